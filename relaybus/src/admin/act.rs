@@ -130,6 +130,9 @@ impl Admin {
             let after = self.step(&progress, steps_before, change).await?;
             progress = Progress::of(&after)?;
             if after.is_finished {
+                if after.count == 0 {
+                    self.require_lasting_pause(&progress.action).await?;
+                }
                 return Ok(progress.shown(&after));
             }
             record = Some(after);

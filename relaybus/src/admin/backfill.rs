@@ -13,6 +13,7 @@
 //! - *A worker has not yet noticed the pause.* The scan waits for two of its poll intervals.
 //! - *An operator resumes the handler.* That is rejected until the backfill has finished or has been abandoned.
 //! - *An operator pauses the handler.* That is rejected too if the backfill owns the pause, because its end removes it.
+//!   A backfill can begin after that check, so a pause that changes nothing is checked again.
 //! - *The process dies.* The cursor is in the action's record, and any worker with the handler continues from there.
 
 use std::collections::BTreeSet;
@@ -121,6 +122,21 @@ impl Admin {
                 "cannot resume `{handler}` during its backfill, because new events would overtake past ones: wait for the backfill, or run `relaybus actions abandon {number}`"
             ),
         })))
+    }
+
+    /// Rejects the pause of a handler that was found paused, if a backfill will end that pause or has ended it. The pause
+    /// is read last, because the backfill can finish between the two reads.
+    pub(super) async fn require_lasting_pause(&self, action: &Action) -> Result {
+        let Action::Pause(PauseTarget { handler, key: None }) = action else {
+            return Ok(());
+        };
+        match self.backfill_refusal(action, handler).await? {
+            Some(refusal) => Err(refusal),
+            None if self.is_paused(handler).await? => Ok(()),
+            None => Err(Error::configuration(format!(
+                "cannot pause `{handler}`, because a backfill or an operator has just ended its existing pause: pause it again"
+            ))),
+        }
     }
 
     /// Rejects a second backfill of a handler: the first to finish would resume the handler during the other's scan.

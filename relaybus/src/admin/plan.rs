@@ -292,7 +292,10 @@ impl Admin {
             plan.notes.push(format!("{limits} early"));
         }
         match (&plan.action, is_paused || limits > 0) {
-            (Action::Pause(_), true) => plan.has_nothing_to_do("It is already paused"),
+            (Action::Pause(_), true) => {
+                self.require_lasting_pause(&plan.action).await?;
+                plan.has_nothing_to_do("It is already paused");
+            }
             (Action::Pause(_), false) => {
                 let workers = self.workers().await?;
                 let running: u64 = workers

@@ -6,10 +6,10 @@ use relaybus::admin::{
 use relaybus::bus::{RetainPayloads, RetentionOptions};
 use relaybus::event::EventType;
 use relaybus::store::RateLimit;
-use relaybus::{Backfill, Error, EventBatch, Handler, OnDead, Route};
+use relaybus::{Backfill, Error, EventBatch, Handler, OnDead, RelayBus, Route};
 
 use super::{PLACED, SHIPPED, Service, id, recording, started};
-use crate::kit::{Broker, Placed, pass, placed, secs, shipped};
+use crate::kit::{Broker, Fault, Placed, Probe, pass, placed, secs, shipped};
 
 fn unsubscribe(event_type: Option<&'static str>, discard: bool) -> Action {
     let event_type = event_type.map(EventType::from_static);
@@ -239,6 +239,30 @@ async fn a_pause_from_before_a_backfill_can_be_repeated_and_lasts() {
     });
     assert!(done.unwrap().number < paused.unwrap().number);
     assert_eq!(service.api().admin().pauses().await.unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_that_a_backfill_overtakes_is_rejected() {
+    let service = Service::new();
+    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    pass(secs(1)).await;
+    let store = Probe::new(service.store.clone());
+    let operator = RelayBus::builder(store.clone()).clock(service.clock);
+    let (admin, actor) = (operator.build().unwrap().admin(), Actor::new("maria"));
+    let plan = admin.plan(Action::Pause(whole("h"))).await.unwrap();
+    // The second reading of the clock lies between the check for a backfill and the step.
+    store.once("server_time", Fault::Delay(secs(0)));
+    store.once("server_time", Fault::Delay(secs(2)));
+    let (paused, done) = tokio::join!(admin.act(plan.clone(), &actor, ""), async {
+        pass(secs(1)).await;
+        service.act(backfill("h")).await
+    });
+    done.unwrap();
+    let error = paused.unwrap_err().to_string();
+    assert!(error.contains("during its backfill"), "{error}");
+    // The same step, checked after the backfill has finished.
+    let error = admin.act(plan, &actor, "").await.unwrap_err().to_string();
+    assert!(error.contains("pause it again"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
