@@ -11,7 +11,7 @@ use super::deliveries::EventView;
 use super::handle::Admin;
 use super::records::ActionRecord;
 use super::why::Why;
-use super::workers::{Worker, claiming, owner, rejects, successor};
+use super::workers::{Worker, claiming, owner, rejects, successor, unresponsive_owner};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::Scheduling;
@@ -135,6 +135,11 @@ impl Admin {
         {
             sentence += ". Its payload has been erased, so it cannot run again";
             remedies.retain(|remedy| matches!(remedy, Action::Discard { .. }));
+        }
+        if matches!(why, Why::GlobalLimit { .. } | Why::Busy { .. })
+            && unresponsive_owner(&facts.workers, id.handler(), now).is_some()
+        {
+            sentence += ". The handler's owner has stopped responding";
         }
         Ok(Explanation {
             id: id.clone(),
@@ -289,7 +294,7 @@ impl Facts {
                 similar: successor(&self.workers, handler, event),
             }
         } else if let [only] = claiming[..]
-            && let Some(limits) = only.global_limits(handler)
+            && let Some(limits) = binding_limits(only, handler)
         {
             Why::GlobalLimit {
                 limits,
@@ -341,4 +346,18 @@ impl Facts {
             .iter()
             .find_map(|worker| Some(&worker.report_of(handler)?.policy))
     }
+}
+
+/// The global limits that hold back the handler's deliveries, according to the worker's latest report. A rate does not
+/// while all slots are in use, and `global_concurrency` does not while a rate leaves slots free.
+fn binding_limits(worker: &Worker, handler: &HandlerId) -> Option<String> {
+    let report = worker.report_of(handler)?;
+    let mut policy = report.policy.clone();
+    if policy.global_rate.is_some() && !worker.stands_by(handler) {
+        match report.free {
+            0 => policy.global_rate = None,
+            _ => policy.global_concurrency = None,
+        }
+    }
+    policy.global_limits()
 }

@@ -14,7 +14,7 @@ use super::keys::HeldKey;
 use super::records::ActionRecord;
 use super::why::failed_times;
 use super::words::{counted, number, rough_span, span, time};
-use super::workers::{Worker, WorkerState, successor};
+use super::workers::{Worker, WorkerState, successor, unresponsive_owner};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventId;
@@ -81,8 +81,8 @@ pub enum NeedKind {
     /// Events of a handler's types were stored without a delivery for it, because a process without the handler
     /// published them. It is more severe than all the problems above.
     Missed,
-    /// A worker reports that it cannot claim deliveries, or that one of its transports does not work. This is the most
-    /// severe problem.
+    /// A worker reports that it cannot claim deliveries, or that one of its transports does not work, or the owner of a
+    /// global limit has stopped responding. This is the most severe problem.
     Impaired,
     /// At least 100 deliveries of a handler wait for a retry, and some of those retries are more than a minute away.
     Retrying,
@@ -217,6 +217,7 @@ impl Admin {
         let (now, mut needs) = (scene.now, Vec::new());
         needs.extend(self.dead(view, dead, now).await?);
         needs.extend(self.missed(&view.queue.handler, scene).await?);
+        needs.extend(stalled(view, scene));
         match view.state {
             HandlerState::NoWorker => needs.extend(self.no_worker(&view.queue, scene).await?),
             HandlerState::Failing if scene.is_failing_now(&view.queue.handler) => {
@@ -466,6 +467,24 @@ fn impaired(workers: &[Worker], now: Timestamp) -> Vec<Need> {
         command: Command::new("workers").0,
     };
     by_text.into_iter().map(need).collect()
+}
+
+fn stalled(view: &HandlerView, scene: &Scene) -> Option<Need> {
+    let handler = &view.queue.handler;
+    let limits = view.policy.as_ref()?.global_limits()?;
+    let (owner, session) = unresponsive_owner(&scene.workers, handler, scene.now)?;
+    let headline = format!("The owner of {handler} has stopped responding");
+    let detail = format!(
+        "Worker {} enforces the handler's global limit ({limits}), and has not renewed its lease, which lasts until {}. \
+         No other worker runs the handler before a takeover. If the worker has died, end its session.",
+        owner.id,
+        time(session.expires_at, scene.now)
+    );
+    let session = session.owner.clone();
+    Some(
+        Need::new(NeedKind::Impaired, handler, headline, detail)
+            .mended_by(Action::EndSession { session }),
+    )
 }
 
 fn database(problem: DatabaseProblem) -> Need {

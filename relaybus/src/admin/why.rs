@@ -103,7 +103,8 @@ pub enum Why {
     /// The delivery is due, and starts when its handler's global limits allow it.
     #[non_exhaustive]
     GlobalLimit {
-        /// The limits as the handler's attribute writes them, such as `global_concurrency = 3`.
+        /// The limit that holds the delivery back, as the handler's attribute writes it, such as `global_concurrency = 3`.
+        /// While the handler has no owner, this lists all of its limits.
         limits: String,
         /// The id of the worker that enforces them, or `None` while the workers elect one.
         owner: Option<String>,

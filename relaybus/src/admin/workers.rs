@@ -192,6 +192,24 @@ pub(super) fn owner(claiming: &[&Worker], handler: &HandlerId) -> Option<String>
     is_owner.then(|| only.id.clone())
 }
 
+/// The owner of the global limits of `handler` and its session, if that session has missed a renewal.
+/// A renewal is due after a third of the lease, and counts as missed after half of it.
+pub(super) fn unresponsive_owner<'w>(
+    workers: &'w [Worker],
+    handler: &HandlerId,
+    now: Timestamp,
+) -> Option<(&'w Worker, &'w Session)> {
+    workers.iter().find_map(|worker| {
+        worker.global_limits(handler)?;
+        let lease = worker.report.as_ref()?.lease;
+        let session = worker
+            .sessions
+            .iter()
+            .find(|one| one.handlers.contains(handler))?;
+        (session.expires_at.since(now) <= lease / 2).then_some((worker, session))
+    })
+}
+
 /// Whether live workers run `handler`, and none of them takes this event type. A route sends events of any type.
 pub(super) fn rejects(workers: &[Worker], handler: &HandlerId, event_type: &EventType) -> bool {
     !handler.is_route()

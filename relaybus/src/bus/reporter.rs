@@ -56,6 +56,7 @@ impl Reporter {
                 seen_at: now,
                 slots: options.dispatcher.concurrency as u64,
                 poll_interval: options.dispatcher.poll_interval,
+                lease: options.dispatcher.lease,
                 ..WorkerReport::default()
             },
             minutes: BTreeMap::new(),

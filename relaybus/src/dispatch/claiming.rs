@@ -5,6 +5,9 @@ use std::time::Duration;
 use super::claim_timer::{Aim, Next};
 use super::dispatch_loop::DispatchLoop;
 use super::poison::Gate;
+use super::rate_budget::Gathered;
+
+const MAX_CLAIMS_PER_BATCH: usize = 8;
 
 impl DispatchLoop {
     /// The number of unoccupied slots.
@@ -81,10 +84,36 @@ impl DispatchLoop {
     /// Claims deliveries: as many as fit, or the single delivery that is to run in isolation.
     pub(super) async fn claim(&mut self) {
         let searches = self.poison.begin_search();
-        self.turn(Aim::Claim).await;
+        match self.rate_budget.as_ref().and_then(|budget| budget.batch) {
+            Some(size) if !searches => self.gather(size).await,
+            _ => self.turn(Aim::Claim).await,
+        }
         let now = self.engine.clock.monotonic();
         if searches && self.poison.end_search(self.in_flight.active(), now) {
             self.timer.wake();
+        }
+    }
+
+    /// Claims until a batch of `size` is nearly full or nothing more is due, and then starts it.
+    async fn gather(&mut self, size: usize) {
+        let began = self.engine.clock.monotonic();
+        let wants_more = |gathered: &mut Gathered| {
+            std::mem::take(&mut gathered.has_more)
+                && (1..size - size / 10).contains(&gathered.deliveries())
+        };
+        self.gathered = Some(Gathered::default());
+        for _ in 0..MAX_CLAIMS_PER_BATCH {
+            self.turn(Aim::Claim).await;
+            if !self.gathered.as_mut().is_some_and(wants_more) {
+                break;
+            }
+        }
+        if let Some(budget) = &mut self.rate_budget {
+            budget.claim_took(self.engine.clock.monotonic().saturating_sub(began));
+        }
+        // The runs of a lost session have lost their leases.
+        if let Some(gathered) = self.gathered.take().filter(|_| self.session.is_some()) {
+            self.start(gathered.runs);
         }
     }
 

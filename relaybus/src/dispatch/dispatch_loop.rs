@@ -42,7 +42,7 @@ use super::overdue;
 use super::planner::{Offer, Planner};
 use super::poison::PoisonIsolation;
 use super::process_dispatchers::{Activity, ProcessDispatchers};
-use super::rate_budget::RateBudget;
+use super::rate_budget::{Gathered, RateBudget};
 use super::rate_limits::KnownLimits;
 use super::shared::Shared;
 use super::slots::{Report, Slots};
@@ -69,8 +69,12 @@ pub(crate) struct DispatchLoop {
     pub(super) timer: ClaimTimer,
     pub(super) planner: Planner,
     pub(super) rate_budget: Option<RateBudget>,
+    /// Set only during [`Self::claim`].
+    pub(super) gathered: Option<Gathered>,
     /// When a dispatcher that is not its handler's owner next tries to become it.
     pub(super) stands_by_until: Duration,
+    /// When an owner that is still shutting down warns that its handler waits for it.
+    pub(super) stop_warning_at: Option<Duration>,
     /// Whether the store keeps rate limits.
     pub(super) stores_rate_limits: bool,
     pub(super) poison: PoisonIsolation,
@@ -133,6 +137,8 @@ impl DispatchLoop {
                 .clone()
                 .map(|one| RateBudget::new(one, batch)),
             stands_by_until: Duration::ZERO,
+            stop_warning_at: None,
+            gathered: None,
             slots,
             planner: Planner::new(std::iter::empty(), Arc::default()),
             stores_rate_limits,
@@ -293,6 +299,7 @@ impl DispatchLoop {
         if let Some(budget) = &mut self.rate_budget {
             budget.catch_up();
         }
+        self.warn_of_slow_stop(now);
         self.expire(now);
         self.release_waiting(now);
         self.poison.tell(if self.in_flight.active() > 0 {
@@ -357,8 +364,11 @@ impl DispatchLoop {
     }
 
     pub(super) fn stop_claiming(&mut self) {
-        self.claiming = false;
-        self.poison.open(self.engine.clock.monotonic());
+        let now = self.engine.clock.monotonic();
+        if std::mem::take(&mut self.claiming) {
+            self.stop_warning_at = Some(now + self.assignment.options.poll_interval);
+        }
+        self.poison.open(now);
         self.slots.board.drain();
         // These runs never started. Closing the session releases them.
         self.held.clear();

@@ -36,6 +36,22 @@ impl DispatchLoop {
             && self.engine.clock.monotonic() >= self.stands_by_until
     }
 
+    /// No standby can become the owner until this dispatcher has closed its session.
+    pub(super) fn warn_of_slow_stop(&mut self, now: Duration) {
+        if let Some(spec) = &self.assignment.limited
+            && self.session.is_some()
+            && self.stop_warning_at.take_if(|at| now >= *at).is_some()
+        {
+            tracing::warn!(
+                handler = %spec.id,
+                global_concurrency = spec.global.concurrency,
+                global_rate = spec.global.rate.map(tracing::field::display),
+                "this worker owns the handler's global limit and is shutting down, so no worker starts a call until the running calls end: \
+                 lower `shutdown_timeout` or the handler's `timeout` to shorten the wait"
+            );
+        }
+    }
+
     /// Opens a session and keeps it, if this dispatcher can become the owner. Otherwise it sets the time of the next try.
     pub(super) async fn stand_for_election(&mut self, phase: &Receiver<Phase>) {
         let (shared, assignment) = (self.shared.clone(), self.assignment.clone());

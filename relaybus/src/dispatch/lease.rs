@@ -150,6 +150,7 @@ impl DispatchLoop {
         request.sweep_interval = self.manual_run.is_none().then_some(options.poll_interval);
         let parking = specs.filter(|spec| spec.parks());
         request.parking = parking.map(|spec| spec.id.clone()).collect();
+        request.has_global_limit = self.assignment.limited.is_some();
         request.siblings = self.assignment.siblings;
         request.alarm = self.lease_deadline.begin();
         request.waker = self.manual_run.is_none().then(|| self.waker());

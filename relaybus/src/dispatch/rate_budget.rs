@@ -1,10 +1,14 @@
 //! Limits the claims of a handler with `global_rate` to the calls that can start soon, so that the other deliveries stay
 //! pending. This is only an estimate: the [`Throttle`] enforces the rate.
+//!
+//! A small batch uses up as much of the rate as a full one. A claim can fall short although more is due, because it limits the
+//! number and the length of its runs separately. So the dispatcher *gathers* a batch from several claims in a row.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::attempt::Throttle;
+use crate::store::Run;
 
 /// A delivery is claimed this long before its call, plus the duration of the previous claim.
 const LEAD: Duration = Duration::from_millis(20);
@@ -18,12 +22,28 @@ pub(super) struct Allowance {
     /// The number of calls that can start in a row before the next claim returns.
     pub(super) calls_in_a_row: usize,
     pub(super) batch: Option<usize>,
+    /// The number of deliveries that the next batch already has.
+    pub(super) gathered: usize,
+}
+
+/// The runs of a batch that is being gathered.
+#[derive(Debug, Default)]
+pub(super) struct Gathered {
+    pub(super) runs: Vec<Run>,
+    /// Whether the last claim succeeded and may have left due deliveries.
+    pub(super) has_more: bool,
+}
+
+impl Gathered {
+    pub(super) fn deliveries(&self) -> usize {
+        self.runs.iter().map(|run| run.deliveries.len()).sum()
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct RateBudget {
     pub(super) throttle: Arc<Throttle>,
-    batch: Option<usize>,
+    pub(super) batch: Option<usize>,
     /// When a call can follow those that are already claimed.
     booked_until: Duration,
     lead: Duration,
@@ -62,6 +82,7 @@ impl RateBudget {
             calls: room.map_or(0, |room| self.calls_in(room)),
             calls_in_a_row: self.calls_in(self.lead),
             batch: self.batch,
+            gathered: 0,
         }
     }
 

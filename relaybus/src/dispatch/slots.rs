@@ -195,11 +195,12 @@ async fn run_members(
     chain: &mut Chain,
 ) {
     let (engine, spec) = (runner.engine, runner.spec);
-    let _slot = spec.meter.occupy();
     let (mut size, mut has_begun, mut must_stop) = (usize::MAX, is_ahead, false);
     let began: Option<Duration> = spec.claims_ahead().then(|| engine.clock.monotonic());
     while rest.len() > 0 {
         must_stop = must_stop || !runner.wait_for_rate().await;
+        // A slot that waits for the rate is not reported as busy, because more slots would not help.
+        let _slot = spec.meter.occupy();
         let members: &[Member] = rest.as_slice();
         size = size.min(spec.batch_size(|| engine.clock.monotonic()));
         let may_run = |&index: &usize| {

@@ -167,6 +167,16 @@ impl DispatchLoop {
             self.in_flight.offers(&self.freed, &mut self.offers);
             taken = taken.saturating_add(self.in_flight.bytes_after(&self.freed));
         }
+        let mut rate = self.rate_budget.as_ref().map(|one| one.allowance(sent.at));
+        if let (Some(rate), Some(gathered)) = (&mut rate, &self.gathered) {
+            rate.gathered = gathered.deliveries();
+            // The call stays allowed even if a quick claim has shortened the lead.
+            rate.calls = rate.calls.max(usize::from(rate.gathered > 0));
+            taken = taken.saturating_add(gathered.runs.iter().map(bytes_of).sum());
+            for offer in &mut self.offers {
+                offer.is_idle &= gathered.runs.is_empty();
+            }
+        }
         let options = &self.assignment.options;
         let capacity = Capacity {
             slots: self.free_with_turn(),
@@ -174,7 +184,7 @@ impl DispatchLoop {
             claim_limit: options.claim_limit(),
             run_length: options.run_length,
             claims_ahead: self.manual_run.is_none(),
-            rate: self.rate_budget.as_ref().map(|one| one.allowance(sent.at)),
+            rate,
             suspect: self.poison.sought(),
             sweeps: sent.sweeps,
             now: sent.now,
@@ -251,7 +261,13 @@ impl DispatchLoop {
             Left::Nothing
         };
         self.release_surplus(&mut turn.runs);
-        self.start(turn.runs);
+        match &mut self.gathered {
+            Some(gathered) => {
+                gathered.runs.append(&mut turn.runs);
+                gathered.has_more = turn.more;
+            }
+            None => self.start(turn.runs),
+        }
         if sent.aim == Aim::Claim {
             self.in_flight.claim_ended(left);
             if let Some(round) = &mut self.manual_run {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::batching::Batching;
+use super::options::MAX_CONCURRENCY;
 use crate::envelope::Envelope;
 use crate::error::Result;
 use crate::event::{EventType, TakenType, TakenTypes};
@@ -93,9 +94,14 @@ impl HandlerSpec {
             && self.global.rate.is_none()
     }
 
-    /// How many calls can run at once on a worker that has `shared` slots.
+    /// How many calls can run at once on a worker that has `shared` slots. A handler with global limits has slots of its own.
     pub(crate) fn slots(&self, shared: usize) -> usize {
-        let local: usize = self.concurrency.map_or(shared, |own| own.min(shared));
+        let most = if self.global.are_set() {
+            MAX_CONCURRENCY
+        } else {
+            shared
+        };
+        let local = self.concurrency.map_or(shared, |own| own.min(most));
         self.global.concurrency.unwrap_or(local)
     }
 

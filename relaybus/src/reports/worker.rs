@@ -44,6 +44,9 @@ pub struct WorkerReport {
     /// How often the worker polls the store for due deliveries when it is not notified of new ones.
     #[serde(with = "seconds")]
     pub poll_interval: Duration,
+    /// The length of the worker's leases. Zero if the worker does not report it.
+    #[serde(with = "seconds")]
+    pub(crate) lease: Duration,
     /// The status of each of the worker's handlers and routes.
     pub handlers: BTreeMap<HandlerId, HandlerReport>,
     /// Up to ten of the worker's slow handler attempts, longest first. An attempt counts as slow once it has been

@@ -59,6 +59,11 @@ pub struct SessionRequest {
     pub sweep_interval: Option<Duration>,
     /// Wakes this session's dispatcher alone. Defaults to `None`, for a session that takes no wake-ups.
     pub waker: Option<SessionWaker>,
+    /// Whether the session enforces its handler's global limit. Defaults to `false`.
+    ///
+    /// Another worker starts the handler as soon as this session is taken over, so the store must not let this session
+    /// continue its deliveries afterwards.
+    pub has_global_limit: bool,
 }
 
 impl SessionRequest {
@@ -84,6 +89,7 @@ impl SessionRequest {
             transactional: Vec::new(),
             sweep_interval: None,
             waker: None,
+            has_global_limit: false,
         }
     }
 

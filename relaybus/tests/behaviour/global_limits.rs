@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::admin::Actor;
 use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::{Clock, VirtualClock};
 use relaybus::store::{DeliveryId, DeliveryStatus};
@@ -14,8 +15,8 @@ use relaybus::{
 use tokio::sync::Semaphore;
 
 use crate::kit::{
-    Fault, Note, Placed, Probe, Seen, deliveries, memory, ms, note, pass, placed, refusal, secs,
-    soon, start_time,
+    Fault, Logged, Note, Placed, Probe, Seen, deliveries, memory, ms, note, pass, placed, refusal,
+    secs, soon, start_time,
 };
 
 #[derive(Clone, Debug)]
@@ -379,7 +380,7 @@ async fn operators_see_the_limits_and_the_owner_and_drain_ignores_them() {
     assert_eq!(
         standby.admin().explain(&id).await.unwrap().sentence,
         format!(
-            "The delivery waits for the handler's global limit (global_concurrency = 3, global_rate = \"1/m\"), which worker {name} enforces"
+            "The delivery waits for the handler's global limit (global_rate = \"1/m\"), which worker {name} enforces"
         )
     );
     assert_eq!(standby.drain().await.unwrap(), 20);
@@ -416,6 +417,89 @@ async fn a_standby_that_cannot_take_a_vacant_handler_is_not_ready() {
         standby.store().heal(call);
         pass(secs(2)).await;
         assert!(standby.is_ready(), "{call}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_can_use_more_slots_than_the_dispatcher_has() {
+    let cluster = Cluster::with_backlog(600, 600).await;
+    let limit = |handler: Handler| handler.global_rate(50, secs(1)).concurrency(100);
+    let _owner = cluster.worker(1, secs(2), limit).await;
+    let calls = cluster.during(secs(10)).await.len();
+    assert!((475..=500).contains(&calls), "{calls}");
+}
+
+async fn why_pending(bus: &RelayBus<Probe>) -> String {
+    let all = deliveries(bus).await;
+    let pending = all.iter().find(|one| one.status == DeliveryStatus::Pending);
+    bus.admin()
+        .explain(&pending.unwrap().id)
+        .await
+        .unwrap()
+        .sentence
+}
+
+#[tokio::test(start_paused = true)]
+async fn explain_names_the_limit_that_holds_a_delivery() {
+    let local: fn(Handler, usize) -> Handler = Handler::concurrency;
+    for (slots, takes, reason) in [
+        (local, secs(25), "slots are in use (1)"),
+        (
+            Handler::global_concurrency,
+            secs(25),
+            "(global_concurrency = 1)",
+        ),
+        // The only slot always holds a delivery that waits for the rate.
+        (local, ms(0), "(global_rate = \"60/s\")"),
+    ] {
+        let cluster = Cluster::with_backlog(800, 800).await;
+        let limit = |handler| slots(handler, 1).global_rate(60, secs(1));
+        let bus = cluster.worker(1, takes, limit).await;
+        pass(secs(12)).await;
+        let sentence = why_pending(&bus).await;
+        assert!(sentence.contains(reason), "{sentence}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unresponsive_owner_is_a_problem_until_it_is_replaced() {
+    let cluster = Cluster::with_backlog(100, 100).await;
+    let limit = |handler: Handler| handler.global_rate(1, secs(1));
+    let owner = cluster.worker(1, ms(0), limit).await;
+    let standby = cluster.worker(2, ms(0), limit).await;
+    let admin = standby.admin();
+    for _ in 0..31 {
+        pass(secs(1)).await;
+        assert_eq!(admin.needs().await.unwrap(), []);
+    }
+    owner.store().always("turn", Fault::Hang);
+    pass(secs(16)).await;
+    let need = admin.needs().await.unwrap().remove(0);
+    assert_eq!(need.headline, "The owner of sync has stopped responding");
+    assert!(
+        why_pending(&standby)
+            .await
+            .ends_with("has stopped responding")
+    );
+    let plan = admin.plan(need.remedy.unwrap()).await.unwrap();
+    admin.act(plan, &Actor::new("maria"), "").await.unwrap();
+    assert_eq!(workers(&cluster.during(secs(3)).await), [2]);
+    assert_eq!(admin.needs().await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_warns_once_if_its_shutdown_keeps_the_handler_waiting() {
+    for (takes, warnings) in [(ms(500), 0), (secs(8), 1)] {
+        let logged = Logged::capture();
+        let cluster = Cluster::with_backlog(1, 1).await;
+        let owner = cluster
+            .worker(1, takes, |handler| handler.global_rate(50, secs(1)))
+            .await;
+        cluster.calls.until(1).await;
+        owner.stop().await.unwrap();
+        let lines = logged.with("owns the handler's global limit");
+        assert_eq!(lines.len(), warnings);
+        assert!(lines.iter().all(|line| line.contains("50/s")), "{lines:?}");
     }
 }
 

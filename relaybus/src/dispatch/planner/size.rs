@@ -100,13 +100,18 @@ impl Plan {
         }
     }
 
-    /// Shortens the runs to the calls that can start soon.
+    /// Shortens the runs to the calls that can start soon, and the claim to what a partly gathered batch lacks.
     pub(super) fn shorten_runs(&mut self, rate: Allowance) {
         let longest = match rate.batch {
             Some(size) => self.slots.saturating_mul(size) / self.limit.max(1),
             None => rate.calls_in_a_row,
         };
         self.run_length = self.run_length.min(longest.max(1));
+        if let Some(size) = rate.batch.filter(|_| rate.gathered > 0) {
+            let room = size.saturating_sub(rate.gathered).max(1);
+            self.run_length = self.run_length.clamp(1, room);
+            self.limit = self.limit.min(room / self.run_length);
+        }
     }
 
     /// The request for the handlers that the planner has chosen, if there are any.
