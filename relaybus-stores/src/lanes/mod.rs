@@ -16,7 +16,6 @@ pub(crate) mod ended_sessions;
 #[cfg(test)]
 mod fleet;
 mod mask;
-pub(crate) mod rejoining;
 pub(crate) mod sharing;
 #[cfg(feature = "postgres")]
 pub(crate) mod takeover;

@@ -25,6 +25,7 @@
 //! | `e` | delivery | the id of its error, while it is dead |
 //! | `ff`, `fl` | delivery | its first failure and its last nine: the line `m` under the claims `c` |
 //! | `ro`, `ra` | delivery | the session for which an early takeover reserved it, and its attempts until then |
+//! | `rj` | delivery | it may rejoin a run while `c` has this value |
 //! | `i` | delivery | how often a commit in doubt was looked up |
 //!
 //! A dead letter that parks its key keeps `l`, and has `d` at [`PARKED`]. A claim therefore finds it as the first
@@ -160,6 +161,7 @@ pub(crate) struct Row {
     pub(super) due: i64,
     due_before_parking: Option<i64>,
     pub(super) claims: i64,
+    pub(super) rejoins_at: i64,
     pub(super) attempts: u32,
     pub(super) error: Option<String>,
     pub(super) error_id: Option<ErrorId>,
@@ -204,6 +206,7 @@ impl Row {
                 "q" => row.queue = value.as_str().map(QueueId::stored),
                 "u" | "d" | "v" => row.due = number(value).unwrap_or(0),
                 "pv" => row.due_before_parking = number(value),
+                "rj" => row.rejoins_at = number(value).unwrap_or(0),
                 "c" => row.claims = number(value).unwrap_or(0),
                 "a" => row.attempts = number(value).unwrap_or(u32::MAX),
                 "err" => row.error = text(),

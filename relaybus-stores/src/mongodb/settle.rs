@@ -9,6 +9,8 @@
 //!   transaction. So several completions go in one behind `mongos`.
 //! - *A commit is in doubt.* A read would see the state before a transaction that is still open. So
 //!   `inspect` writes, which waits for its end.
+//! - *Another session claims a settled run.* Its deliveries did not crash their worker, so `rj` lets them rejoin runs.
+//!   A takeover or an admin action of any release increments the claims, after which `rj` no longer matches.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -189,20 +191,20 @@ impl Inner {
         settlements: &[Settlement],
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
-        let mut verdicts: Vec<(&Lease, &Verdict)> = Vec::new();
+        let mut verdicts = Vec::new();
         for one in settlements {
-            verdicts.push((&one.lease, &one.verdict));
-            verdicts.extend(one.rest.iter().map(|behind| (behind, &Verdict::Release)));
-            if let Some(last) = one.rest.last()
-                && let (Some(key), Some(handler)) =
-                    (&last.key, session.handlers.get_mut(&last.handler))
-            {
-                handler.rejoining.released(key.clone(), last.position);
+            let rest = one.rest.iter().map(|behind| (behind, &Verdict::Release));
+            for (lease, verdict) in std::iter::once((&one.lease, &one.verdict)).chain(rest) {
+                let mut change = change(session, verdict, lease, now);
+                if !one.rest.is_empty() {
+                    change.insert("$max", doc! { "rj": lease.token.claims + 1 });
+                }
+                verdicts.push((lease, verdict, change));
             }
         }
-        let changes: Vec<(Document, Document)> = verdicts
+        let changes: Vec<_> = verdicts
             .iter()
-            .map(|(lease, verdict)| (fence_of(lease), change(session, verdict, lease, now)))
+            .map(|(lease, _, change)| (fence_of(lease), change.clone()))
             .collect();
         let mut commands = self
             .server
@@ -213,11 +215,10 @@ impl Inner {
         let (asked, mut matched) = (changes.len(), commands.update(changes).await?);
         if matched < asked {
             session.must_record = true;
-            let changes = verdicts.into_iter().map(|(lease, verdict)| {
-                let change: Document = change(session, verdict, lease, now);
-                (lease, without_delay(change, lease, verdict))
-            });
-            let changes: Vec<(&Lease, Document)> = changes.collect();
+            let changes = verdicts
+                .into_iter()
+                .map(|(lease, verdict, change)| (lease, without_delay(change, lease, verdict)))
+                .collect();
             matched += self.write_reserved(session, changes).await?;
         }
         let mut answers = vec![Settled::Applied; settlements.len()];

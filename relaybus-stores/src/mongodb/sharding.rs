@@ -19,9 +19,9 @@ use super::inner::Inner;
 use super::options::PRIMARY;
 
 /// The fields of the outbox that change after the insert.
-const CHANGING: [&str; 25] = [
+const CHANGING: [&str; 26] = [
     "p", "hd", "b", "hs", "g", "h", "l", "u", "d", "v", "q", "tn", "pv", "y", "c", "a", "err", "x",
-    "z", "e", "ff", "fl", "ro", "ra", "i",
+    "z", "e", "ff", "fl", "ro", "ra", "rj", "i",
 ];
 
 impl Inner {

@@ -10,6 +10,10 @@
 //!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
 //! - If the handler has ended the transaction that the store began, nothing is completed. See
 //!   `connection/transaction`.
+//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The uncharged deliveries of
+//!   a settled run did not, so they *rejoin* runs in any session. To record that, the settlement copies their new
+//!   `claims` to `error_id`, which is otherwise used only by dead letters. A takeover or an admin action of any release
+//!   increments `claims`, which ends the exception, and dead-lettering overwrites `error_id`.
 //!
 //! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
 //! moved a row, the row is located again through the index.
@@ -83,6 +87,12 @@ impl Ending {
         }
     }
 
+    fn let_rejoin(&mut self) {
+        if !self.dead && self.charge == 0 {
+            self.error_id = self.claims.checked_add(1);
+        }
+    }
+
     /// It is due as before.
     fn is_release(&self) -> bool {
         !self.dead && self.due.is_none()
@@ -112,18 +122,15 @@ impl Inner {
         let mut endings = Vec::new();
         let mut leases = Vec::new();
         for settlement in settlements {
+            let first = endings.len();
             let tid = self.place(session, &settlement.lease).await?;
             endings.push(Ending::of(&settlement.lease, tid, &settlement.verdict));
             for lease in &settlement.rest {
                 let tid = self.place(session, lease).await?;
                 endings.push(Ending::of(lease, tid, &Verdict::Release));
             }
-            if let Some(last) = settlement.rest.last()
-                && let Some(key) = session
-                    .holds(last)
-                    .and_then(|held| Some((held.handler, held.key?)))
-            {
-                session.rejoining.released(key, last.position);
+            if !settlement.rest.is_empty() {
+                endings[first..].iter_mut().for_each(Ending::let_rejoin);
             }
             leases.extend(std::iter::once(&settlement.lease).chain(&settlement.rest));
         }

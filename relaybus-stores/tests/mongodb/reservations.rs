@@ -201,3 +201,58 @@ async fn a_worker_that_returns_within_its_lease_finishes_its_plain_handlers() {
     .await;
     tokio::try_join!(paused.stop(), peer.stop()).unwrap();
 }
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("parcel.v1", key = key)]
+struct Parcel {
+    key: u32,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_owner_of_a_global_limit_does_not_continue_its_run_after_a_takeover() {
+    let place = Place::new();
+    let (client, proxy) = proxied_client(&place.url).await;
+    let (started, mut starts) = watch::channel(Vec::new());
+    let release = watch::Sender::new(false);
+    let start = async |name: &'static str, store: MongoStore| {
+        let (started, release) = (started.clone(), release.subscribe());
+        let handler = Handler::new("send", move |_: Envelope<Parcel>, _: HandlerContext| {
+            started.send_modify(|all| all.push(name));
+            let mut release = release.clone();
+            async move { drop(release.wait_for(|is_released| *is_released).await) }
+        });
+        let dispatcher = DispatcherOptions::default()
+            .poll_interval("100ms")
+            .lease("9s");
+        let bus = RelayBus::builder(store)
+            .dispatcher(dispatcher)
+            .handler(handler.global_concurrency(1));
+        let bus = bus.build().unwrap();
+        bus.start().await.unwrap();
+        bus
+    };
+    let options = place.options().silence_limit(Duration::from_secs(1));
+    let old = start("old", options.with_client(client).unwrap()).await;
+    let run = Vec::from([1; 5].map(|key| Parcel { key }));
+    old.publish_all_detached(run).await.unwrap();
+    starts.wait_for(|all| all.len() == 1).await.unwrap();
+    proxy.harm(|name, _| {
+        ["aggregate", "update"]
+            .contains(&name)
+            .then_some(crate::proxy::Fault::Held(50))
+    });
+
+    let new = start("new", place.options().connect(&place.url).await.unwrap()).await;
+    new.publish_detached(Parcel { key: 2 }).await.unwrap();
+    starts.wait_for(|all| all.contains(&"new")).await.unwrap();
+    proxy.heal();
+    release.send_replace(true);
+    let outbox = collection(new.store(), "relaybus_outbox");
+    until("all are completed", async || {
+        let unfinished = doc! { "l": { "$exists": true } };
+        outbox.count_documents(unfinished).await.unwrap() == 0
+    })
+    .await;
+    assert_eq!(starts.borrow()[1..], ["new"; 6]);
+    tokio::try_join!(old.stop(), new.stop()).unwrap();
+}

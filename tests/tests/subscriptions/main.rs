@@ -56,6 +56,9 @@ macro_rules! on {
             poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
             poison::a_crash_spares_suspects_that_were_not_isolated
             poison::a_rate_limit_does_not_unbatch_a_busy_key
+            poison::a_shutdown_does_not_unbatch_a_busy_key
+            poison::a_poison_message_in_a_released_run_dies_alone
+            poison::batches_under_a_global_rate_fill_from_consecutive_events
             limits::six_workers_that_start_together_elect_one_owner
             limits::a_rolling_deployment_adds_changes_and_removes_a_limit
             recurring::a_tick_in_an_outage_runs_once

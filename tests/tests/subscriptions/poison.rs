@@ -1,4 +1,4 @@
-//! Crashes and rate limits of a batch handler. A worker crashes by losing its whole Tokio runtime.
+//! Crashes, shutdowns and rate limits of a batch handler. A worker crashes by losing its whole Tokio runtime.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use relaybus::{
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
 use serde::{Deserialize, Serialize};
 
-use crate::place::Place;
+use crate::place::{Place, until};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("poison.job.v1", key = key)]
@@ -167,4 +167,62 @@ pub(crate) async fn a_rate_limit_does_not_unbatch_a_busy_key(place: &Place) {
     assert_eq!(work(place, &seen, false), Some(Vec::new()));
     let calls: Vec<usize> = seen.calls.lock().unwrap().clone();
     assert!(calls.len() <= 8, "{calls:?}");
+}
+
+/// Its calls take long enough for a shutdown to begin before the end of a run.
+#[consumer(Job, id = "jobs", batch = 50)]
+async fn slow_jobs(events: &[Job], seen: State<Seen>) {
+    seen.calls.lock().unwrap().push(events.len());
+    // sleep: a handler has no signal for the start of a shutdown.
+    tokio::time::sleep(Duration::from_millis(300)).await;
+}
+
+/// Stops a worker in its first full batch, so that it releases the rest of its run.
+async fn stop_in_a_run(place: &Place) {
+    let seen = Arc::<Seen>::default();
+    let builder = RelayBus::builder(place.open().await).handlers(handlers![slow_jobs]);
+    let bus = builder.provide_shared(seen.clone()).build().unwrap();
+    bus.start().await.unwrap();
+    until("a batch is full", async || {
+        seen.calls.lock().unwrap().contains(&50)
+    })
+    .await;
+    bus.stop().await.unwrap();
+}
+
+pub(crate) async fn a_shutdown_does_not_unbatch_a_busy_key(place: &Place) {
+    publish(place, (0..400).map(|_| (0, false))).await;
+    stop_in_a_run(place).await;
+    let seen = Arc::default();
+    assert_eq!(work(place, &seen, false), Some(Vec::new()));
+    let calls = seen.calls.lock().unwrap().clone();
+    assert!(calls.len() <= 12, "{calls:?}");
+}
+
+pub(crate) async fn a_poison_message_in_a_released_run_dies_alone(place: &Place) {
+    publish(place, (0..20).map(|position| (0, position == 12))).await;
+    let seen = Arc::<Seen>::default();
+    seen.is_rate_limited.store(true, SeqCst);
+    let dead = (0..4).find_map(|_| work(place, &seen, false));
+    assert_eq!(dead, Some(vec!["0".to_owned()]));
+}
+
+#[consumer(Job, id = "jobs", batch = 100, global_rate = "2/s")]
+async fn limited_jobs(events: &[Job], seen: State<Seen>) {
+    seen.calls.lock().unwrap().push(events.len());
+}
+
+pub(crate) async fn batches_under_a_global_rate_fill_from_consecutive_events(place: &Place) {
+    publish(place, (0..1_000).map(|position| (position / 20, false))).await;
+    let seen = Arc::<Seen>::default();
+    let builder = RelayBus::builder(place.open().await).handlers(handlers![limited_jobs]);
+    let bus = builder.provide_shared(seen.clone()).build().unwrap();
+    bus.start().await.unwrap();
+    let calls = || seen.calls.lock().unwrap().clone();
+    until("all are handled", async || {
+        calls().iter().sum::<usize>() == 1_000
+    })
+    .await;
+    bus.stop().await.unwrap();
+    assert!(calls().len() <= 15, "{:?}", calls());
 }

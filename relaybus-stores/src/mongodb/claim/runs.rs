@@ -64,10 +64,7 @@ impl Inner {
             mut limit,
         } in probes
         {
-            let Some(Handler {
-                search, rejoining, ..
-            }) = session.handlers.get_mut(handler)
-            else {
+            let Some(Handler { search, .. }) = session.handlers.get_mut(handler) else {
                 continue;
             };
             for Candidate { key, due, .. } in keys {
@@ -78,11 +75,8 @@ impl Inner {
                 limit = limit.saturating_sub(rows.len());
                 match rows.first() {
                     Some(head) if head.due > wanted.now => search.block(key, head.due),
-                    Some(head) => {
-                        let rejoins: bool = rejoining.0.contains_key(&key);
-                        let length =
-                            run_length(&rows, if rejoins { head.claims } else { 0 }, wanted);
-                        rejoining.claimed(&key, head.position);
+                    Some(_) => {
+                        let length = run_length(&rows, wanted);
                         let is_all = limit > 0 && length == rows.len();
                         rows.truncate(length);
                         found.push(Found { rows, is_all });
@@ -105,12 +99,13 @@ impl Inner {
     }
 }
 
-/// A run ends before what is not due. A delivery with other `claims` or with attempts runs alone, so that it is
-/// the only one charged if it crashes its worker again.
-fn run_length(rows: &[Row], claims: i64, wanted: &Wanted<'_>) -> usize {
-    let fresh = rows
-        .iter()
-        .take_while(|row| row.claims == claims && row.attempts == 0 && row.due <= wanted.now);
+/// A run ends before what is not due, and all its deliveries have the same `claims`. A delivery that was claimed before
+/// runs alone, so that it is the only one charged if it crashes its worker again. `settle` records the exceptions.
+fn run_length(rows: &[Row], wanted: &Wanted<'_>) -> usize {
+    let fresh = rows.iter().take_while(|row| {
+        let may_join = row.claims == row.rejoins_at && row.attempts == 0;
+        may_join && row.claims == rows[0].claims && row.due <= wanted.now
+    });
     fresh.count().clamp(1, wanted.run_length)
 }
 

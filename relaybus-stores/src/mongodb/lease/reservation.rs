@@ -18,6 +18,8 @@
 //! - *An extension misses or is acknowledged after the lease ended,* for example because an operator made the delivery
 //!   due. The session is lost, which cancels its handlers.
 //! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost at once.
+//! - *The session enforces a global limit.* A standby may already use the whole limit, so the session ignores its
+//!   reservations and is lost at once. They still keep the standby from overlapping with it on the same key.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -37,7 +39,7 @@ use crate::mongodb::inner::Inner;
 impl Inner {
     /// Whether the session was taken over early and has reservations. It reads them unless it already knows.
     pub(crate) async fn find_reservations(&self, session: &mut MongoSession) -> Result<bool> {
-        if session.reserved.is_empty() && session.heartbeat.is_some() {
+        if session.reserved.is_empty() && session.heartbeat.is_some() && !session.has_global_limit {
             let held = session.handlers.values().flat_map(|own| own.held.leases());
             let ids: Vec<Bson> = held.map(id_of).collect();
             let found: Vec<RawDocumentBuf> = self

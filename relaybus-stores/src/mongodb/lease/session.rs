@@ -14,7 +14,6 @@ use relaybus::store::{AfterCrash, DeliveryId, Lease, RateLimit, SessionRequest};
 use super::document::{epoch_of, pair};
 use super::silence::Heartbeat;
 use crate::lanes::Mask;
-use crate::lanes::rejoining::Rejoining;
 use crate::lanes::sharing::Owned;
 use crate::mongodb::claim::paused::Paused;
 use crate::mongodb::claim::search::Search;
@@ -32,6 +31,7 @@ pub struct MongoSession {
     pub(crate) epoch: i64,
     pub(crate) lease: Duration,
     pub(crate) siblings: usize,
+    pub(crate) has_global_limit: bool,
     pub(crate) after_crash: AfterCrash,
     /// The handlers whose dead letters block their keys.
     parking: Vec<HandlerId>,
@@ -70,7 +70,6 @@ pub(crate) struct Handler {
     pub(crate) wants: bool,
     pub(crate) is_full: bool,
     pub(crate) held: Held,
-    pub(crate) rejoining: Rejoining<OrderingKey>,
     pub(crate) search: Search,
 }
 
@@ -125,6 +124,7 @@ impl MongoSession {
             epoch: epoch_of(&request.owner),
             lease: request.lease,
             siblings: request.siblings,
+            has_global_limit: request.has_global_limit,
             after_crash: request.after_crash.clone(),
             parking: request.parking.clone(),
             number: 0,

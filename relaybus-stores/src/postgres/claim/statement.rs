@@ -298,7 +298,6 @@ fn claim_binds(
         .collect();
     let (goes_on, keyed_limit, asks) = (&asks.goes_on, asks.keyed_limit(), &asks.handlers);
     let (unkeyed_rows, unkeyed_ats, unkeyed_ids) = part(asks, |ask| ask.unkeyed);
-    let rejoining: (Vec<i16>, Vec<i64>) = session.rejoining.0.keys().copied().unzip();
     let (keyed_rows, keyed_ats, keyed_ids) = part(asks, |ask| ask.keyed);
     binds
         .bind("late", ended.late.as_slice())
@@ -314,8 +313,6 @@ fn claim_binds(
             "busy_keys",
             busy.iter().map(|(_, key)| *key).collect::<Vec<i64>>(),
         )
-        .bind("rejoining_handlers", rejoining.0)
-        .bind("rejoining_keys", rejoining.1)
         .bind(
             "on_handlers",
             goes_on

@@ -17,7 +17,6 @@ use super::liveness_lock::{Mark, Missed};
 use super::row_place::RowPlace;
 use crate::lanes::Mask;
 use crate::lanes::ended_sessions::Other;
-use crate::lanes::rejoining::Rejoining;
 use crate::lanes::sharing::Owned;
 use crate::postgres::args::{Binds, Tid, Time, claims_column, key_number};
 use crate::postgres::background::passed_since;
@@ -76,7 +75,6 @@ pub struct PostgresSession {
     pub(crate) held: HashMap<i64, Held>,
     /// The deliveries of each key that is in hand, in their order.
     pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
-    pub(crate) rejoining: Rejoining<(i16, i64)>,
     /// Those keys that were in hand when a sweep came by.
     pub(crate) unswept: HashSet<(i16, i64)>,
     /// Where it looks for deliveries.
@@ -149,7 +147,6 @@ impl PostgresSession {
             by_name,
             parking: Vec::new(),
             held: HashMap::new(),
-            rejoining: Rejoining::default(),
             runs: HashMap::new(),
             unswept: HashSet::new(),
             dirty: false,
@@ -262,7 +259,6 @@ impl PostgresSession {
             if let Some(place) = self.place_of_number(held.handler) {
                 self.search.key_claimed(place, key);
             }
-            self.rejoining.claimed(&(held.handler, key), id);
             let run: &mut VecDeque<i64> = self.runs.entry((held.handler, key)).or_default();
             if run.is_empty() && self.marks.is_some() {
                 self.key_marks.claimed((held.handler, key), held.sequence);

@@ -104,10 +104,10 @@ LIMIT :keyed_limit::int
 
 -- name: turn
 -- Everything. `on_handlers`, `on_keys` and `on_after` are keys that go on behind a sequence, `busy_*`
--- those that are in hand or paused, and `rejoining_*` those whose runs this session has released. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
+-- those that are in hand or paused. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
 -- `bytes` is what the events may have together; the last one may have more.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late run_length
--- binds: run_budget busy_handlers busy_keys rejoining_handlers rejoining_keys on_handlers on_keys on_after limit handlers slots
+-- binds: run_budget busy_handlers busy_keys on_handlers on_keys on_after limit handlers slots
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id keyed_limit bytes
 -- binds: key_marks row_at
 {>completed}{>kept}, own AS MATERIALIZED (
@@ -133,18 +133,18 @@ LIMIT :keyed_limit::int
 ), runs AS MATERIALIZED (
   SELECT h.after, h.at, r.* FROM heads h CROSS JOIN LATERAL (
     SELECT x.*, bool_and(x.available_at <= :now::timestamptz) OVER w AS due, bool_and(x.claims = 0) OVER w AS clean, row_number() OVER w AS pos,
-      bool_and(x.attempts = 0) OVER w AS uncharged, first_value(x.id) OVER w AS first
+      bool_and(x.claims IN (0, coalesce(x.error_id, 0))) OVER w AS rejoins, first_value(x.id) OVER w AS first
     FROM (
-      SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
+      SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid, d.error_id
       FROM {deliveries} d
       WHERE d.handler = h.handler AND d.key = h.key AND d.key IS NOT NULL AND NOT d.dead AND d.sequence > h.after{>after_mark}{#revised}
         AND d.sequence < h.parked_at{/revised}
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
+  -- `settle.rs` explains `rejoins`.
   -- One with claims may have been requeued or handed over together with earlier ones, which lie before `after`.
-  WHERE r.due AND (r.clean OR (r.pos = 1 OR r.uncharged
-    AND (h.handler, h.key) IN (SELECT * FROM unnest(:rejoining_handlers::smallint[], :rejoining_keys::bigint[]))) AND (h.after < 0 OR r.first = (
+  WHERE r.due AND (r.clean OR (r.pos = 1 OR r.rejoins) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
 ), firsts AS MATERIALIZED (
