@@ -40,7 +40,11 @@ impl OptionalSteps {
             }
         };
         self.task().get_or_insert_with(|| spawn(logged));
-        within(GRACE, ended).await;
+        if within(GRACE, ended).await.is_none() {
+            tracing::warn!(
+                "the upgrade continues in the background until the store closes: to wait for it, call `complete_setup` or run `relaybus setup`"
+            );
+        }
     }
 
     #[cfg(feature = "postgres")]

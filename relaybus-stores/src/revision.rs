@@ -12,13 +12,9 @@
 //! | 4 | 0.3.0 | the revision itself; each session records the revision of its code; durable subscriptions; parked keys |
 //! | 5 | 0.4.0 | PostgreSQL: indexes on the age of events, the expiry of sessions and returned deliveries |
 
-use std::time::Duration;
-
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
 use relaybus::{Error, Result};
-
-use crate::background::pause;
 
 /// The revision of this code.
 pub(crate) const REVISION: i64 = 5;
@@ -26,9 +22,6 @@ pub(crate) const REVISION: i64 = 5;
 const KNOWS_ALL_FEATURES: i64 = 4;
 /// The minimum reader that `setup` writes. Release 0.2.0 starts only if it finds exactly this number.
 pub(crate) const MINIMUM_READER: i64 = 3;
-/// A PostgreSQL session records its revision shortly after it has opened, so a session without one is checked again.
-const RECHECKS: usize = 10;
-const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The two numbers that a store keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,9 +71,9 @@ pub(crate) fn of_sessions(settings: Vec<(String, i64)>) -> Vec<(String, i64)> {
 /// Rejects a finalization while a session of older code is alive.
 ///
 /// `recorded` reads the revision that each session has recorded, by owner. Releases up to 0.2.0 record none.
-pub(crate) async fn require_no_older_session<F: Future<Output = Result<Vec<(String, i64)>>>>(
+pub(crate) async fn require_no_older_session(
     store: &impl EventStore,
-    recorded: impl Fn() -> F,
+    recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
 ) -> Result<()> {
     let older = older_sessions(store, recorded, REVISION).await?;
     if older.is_empty() {
@@ -93,9 +86,9 @@ pub(crate) async fn require_no_older_session<F: Future<Output = Result<Vec<(Stri
 }
 
 /// Warns if a session of older code is alive, because that code ignores `feature`.
-pub(crate) async fn warn_about_older_sessions<F: Future<Output = Result<Vec<(String, i64)>>>>(
+pub(crate) async fn warn_about_older_sessions(
     store: &impl EventStore,
-    recorded: impl Fn() -> F,
+    recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
     feature: &str,
 ) -> Result<()> {
     let older = older_sessions(store, recorded, KNOWS_ALL_FEATURES).await?;
@@ -108,24 +101,26 @@ pub(crate) async fn warn_about_older_sessions<F: Future<Output = Result<Vec<(Str
     Ok(())
 }
 
-async fn older_sessions<F: Future<Output = Result<Vec<(String, i64)>>>>(
+/// Returns whether no older session is alive. A PostgreSQL session records its revision shortly after it has opened, so
+/// this keeps checking for a second.
+#[cfg(any(feature = "postgres", test))]
+pub(crate) async fn all_prove_current<F: Future<Output = Result<Vec<(String, i64)>>>>(
     store: &impl EventStore,
     recorded: impl Fn() -> F,
-    than: i64,
-) -> Result<Vec<String>> {
-    let mut older = apparently_older(store, recorded(), than).await?;
-    for _ in 0..RECHECKS {
-        if older.is_empty() {
-            break;
+) -> Result<bool> {
+    for _ in 0..10 {
+        if older_sessions(store, recorded(), KNOWS_ALL_FEATURES)
+            .await?
+            .is_empty()
+        {
+            return Ok(true);
         }
-        pause(RECHECK_INTERVAL).await;
-        let still = apparently_older(store, recorded(), than).await?;
-        older.retain(|session| still.contains(session));
+        crate::background::pause(std::time::Duration::from_millis(100)).await;
     }
-    Ok(older)
+    Ok(false)
 }
 
-async fn apparently_older(
+async fn older_sessions(
     store: &impl EventStore,
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
     than: i64,
@@ -153,6 +148,7 @@ async fn apparently_older(
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::time::Duration;
 
     use relaybus::MemoryStore;
     use relaybus::store::SessionRequest;
@@ -162,16 +158,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_session_that_records_its_revision_late_is_not_older() -> Result<()> {
         let (store, clock) = (MemoryStore::new(), SystemClock::default());
-        let mut sessions = Vec::new();
-        for owner in ["late", "old"] {
-            let lease = Duration::from_secs(3_600);
-            let mut request = SessionRequest::new(owner, Vec::new(), lease, clock.now());
-            request.steady = Timestamp::EPOCH.after(clock.monotonic());
-            sessions.push(store.open_session(&request).await?);
-        }
+        let mut request =
+            SessionRequest::new("late", Vec::new(), Duration::from_secs(3_600), clock.now());
+        request.steady = Timestamp::EPOCH.after(clock.monotonic());
+        let _session = store.open_session(&request).await?;
         let records = Cell::new(Vec::new());
         let recorded = || async { Ok(records.replace(vec![("late".to_owned(), REVISION)])) };
-        assert_eq!(older_sessions(&store, recorded, REVISION).await?, ["`old`"]);
+        assert!(all_prove_current(&store, recorded).await?);
+        assert!(!all_prove_current(&store, || async { Ok(Vec::new()) }).await?);
         Ok(())
     }
 

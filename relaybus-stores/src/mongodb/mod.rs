@@ -158,7 +158,7 @@ impl MongoStore {
         self.verify().await?;
         require_indexes(&self.inner.missing_index_names().await?)?;
         self.complete_setup().await?;
-        crate::revision::require_no_older_session(self, || self.inner.session_revisions()).await?;
+        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
         self.inner.raise_minimum_reader().await
     }
 
@@ -341,7 +341,7 @@ impl EventStore for MongoStore {
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        let recorded = || self.inner.session_revisions();
+        let recorded = self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 

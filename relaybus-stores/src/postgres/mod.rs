@@ -200,7 +200,7 @@ impl PostgresStore {
         self.verify().await?;
         self.located(Box::pin(self.inner.require_recorded_indexes()).await)?;
         Box::pin(self.complete_setup()).await?;
-        crate::revision::require_no_older_session(self, || self.inner.session_revisions()).await?;
+        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
         self.located(Box::pin(self.inner.finalize()).await)
     }
 
@@ -354,7 +354,10 @@ impl EventStore for PostgresStore {
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         self.located(self.inner.require_additions(feature).await)?;
-        let recorded = || self.inner.session_revisions();
+        if crate::revision::all_prove_current(self, || self.inner.session_revisions()).await? {
+            return Ok(());
+        }
+        let recorded = self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 

@@ -41,6 +41,8 @@ use crate::revision::{REVISION, of_sessions};
 const UPGRADING: &str = "upgrade the tables";
 /// The first key of the upgrade lock. It differs from that of `setup`, for which older releases block.
 const UPGRADE_LOCK: i32 = 0x7262_7570;
+/// Replaces it for adding only the objects of scheduling, which must not wait for another process's index builds.
+const SCHEDULING_LOCK: i32 = 0x7262_7571;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// How long one step is retried before `setup` fails.
@@ -48,19 +50,32 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// A lock timeout, a deadlock, a serialization failure, and a table that another session created first.
 const RETRYABLE: [&str; 4] = ["55P03", "40P01", "40001", "23505"];
 
+/// How far an upgrade goes.
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Required,
+    Additions,
+    Indexes,
+}
+
 impl Inner {
     pub(super) async fn upgrade(self: &Arc<Self>, goal: Goal) -> Result<()> {
-        let pending = self.pending(Goal::Complete).await?;
+        let pending = self.pending(Stage::Indexes).await?;
         if pending.is_empty() {
             return Ok(());
         }
         if pending.iter().any(|step| matches!(step, Step::PrimaryKey)) {
-            self.reject_duplicate_ids().await?;
+            let check = self.reject_duplicate_ids().boxed();
+            warn_while_slow(check, || self.warn_about_wait().boxed()).await?;
         }
-        self.reach(Goal::Usable).await?;
+        self.reach(Stage::Required).await?;
         let inner = Arc::clone(self);
         let rest = async move {
-            inner.reach(Goal::Complete).await?;
+            if pending.iter().any(|step| matches!(step, Step::Addition(_))) {
+                inner.reach(Stage::Additions).await?;
+                inner.look_for_additions().await?;
+            }
+            inner.reach(Stage::Indexes).await?;
             inner.name_errors().await
         };
         match goal {
@@ -70,8 +85,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The steps that remain until `goal`, with the indexes last.
-    async fn pending(&self, goal: Goal) -> Result<Vec<Step>> {
+    /// The steps that remain until the end of `stage`, with the indexes last.
+    async fn pending(&self, stage: Stage) -> Result<Vec<Step>> {
         let revisions = &self.builder.revisions;
         let (required, latest) = (required(revisions), latest(revisions));
         let recorded = self.existing_marker().await?.revision;
@@ -82,7 +97,7 @@ impl Inner {
             if (recorded + 1..=required).contains(&number) {
                 pending.extend(steps);
                 pending.push(Step::Record(number));
-            } else if lacks_additions && (goal == Goal::Complete || lacks_scheduling) {
+            } else if lacks_additions && (stage != Stage::Required || lacks_scheduling) {
                 pending.extend(
                     steps
                         .iter()
@@ -94,7 +109,7 @@ impl Inner {
             pending.extend(SCHEDULING);
         }
         pending.retain(|step| step.index().is_none());
-        if goal == Goal::Complete {
+        if stage == Stage::Indexes {
             pending.extend(self.missing_indexes().await?);
             pending.extend((recorded < latest).then_some(Step::Record(latest)));
         }
@@ -102,12 +117,19 @@ impl Inner {
     }
 
     /// Applies the pending steps, or waits while another process applies them.
-    async fn reach(&self, goal: Goal) -> Result<()> {
+    async fn reach(&self, stage: Stage) -> Result<()> {
         let work = async {
             let mut backoff = POLL_INTERVAL;
-            while !self.pending(goal).await?.is_empty() {
-                if let Some(lock) = self.try_upgrade_lock().await? {
-                    let applied = self.apply_pending(goal).await;
+            while let pending @ [_, ..] = &self.pending(stage).await?[..] {
+                let is_scheduling = stage == Stage::Required
+                    && pending.iter().all(|step| matches!(step, Step::Alter(_)));
+                let class = if is_scheduling {
+                    SCHEDULING_LOCK
+                } else {
+                    UPGRADE_LOCK
+                };
+                if let Some(lock) = self.try_lock(class).await? {
+                    let applied = self.apply_pending(stage).await;
                     // A failed commit means a lost connection, which also releases the lock.
                     let _ = lock.commit().await;
                     return applied;
@@ -136,7 +158,7 @@ impl Inner {
                 )));
             }
             if !self.optional_steps.are_running()
-                && let Some(lock) = self.try_upgrade_lock().await?
+                && let Some(lock) = self.try_lock(UPGRADE_LOCK).await?
             {
                 is_upgrading = lock.commit().await.is_err();
             } else {
@@ -146,14 +168,14 @@ impl Inner {
         Ok(())
     }
 
-    async fn try_upgrade_lock(&self) -> Result<Option<Transaction<'static, Postgres>>> {
+    async fn try_lock(&self, class: i32) -> Result<Option<Transaction<'static, Postgres>>> {
         let failed = |error| store_error(UPGRADING, error);
         let mut tx = self.work().await?.begin_with(BEGIN).await.map_err(failed)?;
         let key = key_slot(key_number(&self.names.table("")));
         // A simple query leaves no portal open, whose snapshot an index build would wait for.
         let text = format!(
             "set_config(name, '0', true) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'transaction_timeout'); \
-             SELECT pg_try_advisory_xact_lock({UPGRADE_LOCK}, {key})"
+             SELECT pg_try_advisory_xact_lock({class}, {key})"
         );
         if self.select(&mut *tx, &text).await.map_err(failed)? {
             return Ok(Some(tx));
@@ -174,12 +196,15 @@ impl Inner {
         Ok(connection)
     }
 
-    async fn apply_pending(&self, goal: Goal) -> Result<()> {
+    async fn apply_pending(&self, stage: Stage) -> Result<()> {
         let mut connection = self.upgrade_connection().await?;
         tracing::info!("upgrading the tables");
-        for step in self.pending(goal).await? {
+        for step in self.pending(stage).await? {
             let (began, mut backoff) = (instant(), POLL_INTERVAL);
             while let Err(error) = self.apply(&mut connection, step).await {
+                if has_duplicate_ids(&error) {
+                    return Err(self.duplicate_ids());
+                }
                 if !is_retryable(&error) || passed_since(began) > RETRY_TIMEOUT {
                     return Err(store_error(UPGRADING, error));
                 }
@@ -226,26 +251,26 @@ impl Inner {
         Ok(())
     }
 
-    /// A worker tells its deliveries apart by their ids, so it could complete the wrong one. The next `setup` advances the
-    /// sequence past the ids that the repair assigns.
+    /// A worker tells its deliveries apart by their ids, so it could complete the wrong one.
     async fn reject_duplicate_ids(&self) -> Result<()> {
         let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
-        // A role that only publishes need not be able to read the table.
-        if !self
-            .select(self.work().await?, duplicates)
-            .await
-            .unwrap_or(false)
-        {
-            return Ok(());
+        // A role may be unable to read the table, or may time out. The build of the primary key then finds them.
+        match self.select(self.work().await?, duplicates).await {
+            Ok(true) => Err(self.duplicate_ids()),
+            _ => Ok(()),
         }
+    }
+
+    /// The next `setup` advances the sequence past the ids that the repair assigns.
+    fn duplicate_ids(&self) -> Error {
         let repair: String = self.names.fill(
             "UPDATE {deliveries} d SET id = n.id FROM (SELECT ctid AS address, \
              (SELECT max(id) FROM {deliveries}) + row_number() OVER (ORDER BY id) AS id FROM {deliveries} \
              WHERE id IN (SELECT id FROM {deliveries} GROUP BY id HAVING count(*) > 1)) n WHERE d.ctid = n.address",
         );
-        Err(Error::configuration(format!(
+        Error::configuration(format!(
             "two deliveries have the same id, as after a restore without the sequences: stop the services, run `{repair}`, and run `relaybus setup` again"
-        )))
+        ))
     }
 
     /// Records the revision of this code for a session that has just opened, and removes the records of
@@ -303,7 +328,6 @@ async fn back_off(backoff: &mut Duration) {
 
 fn is_retryable(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| RETRYABLE.contains(&code.as_str()))
-        && !has_duplicate_ids(error)
 }
 
 /// Whether the primary key cannot be built, because a sequence that was behind has given two deliveries one id.

@@ -210,7 +210,7 @@ impl SqliteStore {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
         self.setup().await?;
-        crate::revision::require_no_older_session(self, || self.inner.session_revisions()).await?;
+        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
         self.inner.raise_minimum_reader().await
     }
 
@@ -469,7 +469,7 @@ impl EventStore for SqliteStore {
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        let recorded = || self.inner.session_revisions();
+        let recorded = self.inner.session_revisions();
         crate::revision::warn_about_older_sessions(self, recorded, feature).await
     }
 

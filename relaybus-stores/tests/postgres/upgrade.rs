@@ -205,7 +205,7 @@ async fn a_start_waits_neither_for_optional_columns_nor_for_the_index_of_schedul
         .await;
     end(dump).await;
     desk.store.require_revision("a feature").await.unwrap();
-    desk.store.close().await.unwrap();
+    desk.until(1, BUILDING).await;
 
     let scheduling = desk.schema.builder().scheduling(true).build().unwrap();
     timeout(HUNG, scheduling.setup()).await.unwrap().unwrap();
@@ -213,8 +213,10 @@ async fn a_start_waits_neither_for_optional_columns_nor_for_the_index_of_schedul
     assert_eq!(worker.claim(1, at(0)).await.len(), 1);
     assert!(problems(&scheduling).await.contains("deliveries_queued"));
     end(report).await;
-    await_revision_5(&desk).await;
-    assert_eq!(problems(&scheduling).await, "");
+    until("every index is built", async || {
+        problems(&scheduling).await.is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -49,7 +49,8 @@ impl Simulation {
         self
     }
 
-    /// Runs `scenario` twice without faults and then with faults, and returns the number of runs.
+    /// Runs `scenario` twice without faults and then with faults, and returns the number of runs, not counting
+    /// those that abandon a call.
     ///
     /// # Errors
     /// Returns a [`Failure`] if a run has a different outcome than the first, or if the first run returns an error, panics
@@ -93,7 +94,7 @@ impl Simulation {
                 let smallest: Trial<T> = trial.shrink(&mut scenario, &first).await;
                 return Err(Failure::of(seed, &smallest.injected, &first, &smallest));
             }
-            runs += 1;
+            runs += u64::from(!trial.has_abandon);
         }
         Ok(runs)
     }
@@ -153,7 +154,10 @@ impl<T: PartialEq> Trial<T> {
         // A correct handler may postpone or fail until the abandoned call's reservation expires, and `drain` does not wait.
         let is_work_kept = self.waits.has_reached_limit
             || self.waits.unfinished().is_some()
-            || self.dead_letters != other.dead_letters;
+            || self
+                .dead_letters
+                .iter()
+                .any(|(handler, count)| Some(count) > other.dead_letters.get(handler));
         if self.has_abandon && is_work_kept {
             return self.panicked != other.panicked;
         }

@@ -15,6 +15,10 @@ pub(super) struct Waits {
     drains: usize,
     /// The deliveries whose last call asked to wait, and whether anything that they may wait for has happened since.
     postponed: HashMap<DeliveryId, bool>,
+    /// How often each delivery has asked to wait in this `drain`.
+    polls: HashMap<DeliveryId, usize>,
+    /// The most postponements after which a delivery has stopped waiting within one `drain`.
+    longest_poll: usize,
     pub(super) has_reached_limit: bool,
 }
 
@@ -22,22 +26,28 @@ impl Waits {
     pub(super) fn for_next_run(&self) -> Self {
         Self {
             learned: self.learned.clone(),
+            longest_poll: self.longest_poll,
             ..Self::default()
         }
     }
 
     pub(super) fn begin_drain(&mut self) {
         self.drains += 1;
+        self.polls.clear();
         self.record_attempt(&[]);
     }
 
     pub(super) fn record_postponement(&mut self, ids: &[DeliveryId]) {
-        self.postponed
-            .extend(ids.iter().map(|id| (id.clone(), false)));
+        for id in ids {
+            self.postponed.insert(id.clone(), false);
+            *self.polls.entry(id.clone()).or_default() += 1;
+        }
     }
 
     /// Records a call that did not ask to wait, after which every postponed delivery gets another call.
     pub(super) fn record_attempt(&mut self, ids: &[DeliveryId]) {
+        let polls = ids.iter().filter_map(|id| self.polls.remove(id));
+        self.longest_poll = polls.fold(self.longest_poll, usize::max);
         self.postponed.retain(|id, has_news| {
             *has_news = true;
             !ids.contains(id)
@@ -56,6 +66,7 @@ impl Waits {
 
     pub(super) fn waits_for_clock(&self, id: &DeliveryId) -> bool {
         self.postponed.get(id) == Some(&false)
+            && self.polls.get(id) > Some(&self.longest_poll)
             && self.learned.contains(&(self.drains, id.handler().clone()))
     }
 

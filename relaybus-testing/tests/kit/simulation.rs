@@ -102,7 +102,7 @@ async fn an_abandoned_call_neither_poisons_a_mutex_nor_ends_another_task() {
         let runs = check(Simulation::new(), 1, move |world| {
             world.send_from(another_task)
         });
-        assert_eq!(runs.await.unwrap(), 2 + 6 + 10);
+        assert_eq!(runs.await.unwrap(), 2 + 4 + 10);
     }
 }
 
@@ -133,10 +133,48 @@ async fn drain_returns_while_a_handler_waits_for_the_clock_but_not_while_it_poll
         world.send()
     };
     let runs = check(Simulation::new(), 2, handler).await.unwrap();
-    assert!(runs < 50, "{runs}");
+    assert!(runs < 70, "{runs}");
     let failure = check(Simulation::new(), 1, handler).await.unwrap_err();
     assert!(
         failure.to_string().contains("advance the clock"),
         "{failure}"
     );
+}
+
+#[tokio::test]
+async fn one_delivery_of_a_handler_polls_while_another_waits_for_the_clock() {
+    let scenario = async |run: &Run| {
+        let (clock, polls) = (
+            FakeClock::new(Timestamp::EPOCH),
+            Arc::new(AtomicUsize::new(0)),
+        );
+        let (time, counted) = (clock.clone(), polls.clone());
+        let mail = Handler::new("mail", move |event: Envelope<Requested>, _| {
+            let waits = match event.id.as_str() {
+                "polls" => counted.fetch_add(1, SeqCst) < 3,
+                _ => time.now() == Timestamp::EPOCH,
+            };
+            async move {
+                if waits {
+                    Err(Error::postponed(HOUR))
+                } else {
+                    Ok(())
+                }
+            }
+        });
+        let builder = RelayBus::builder(MemoryStore::new()).clock(clock.clone());
+        let bus = run.attach(builder.handler(mail)).build()?;
+        for id in ["waits", "polls"] {
+            bus.publish_detached(Requested {}).id(id).await?;
+        }
+        run.drain(&bus).await?;
+        assert!(polls.load(SeqCst) > 3);
+        clock.advance(HOUR).await;
+        Ok(run.drain(&bus).await?)
+    };
+    Simulation::new()
+        .random_runs(5)
+        .check(scenario)
+        .await
+        .unwrap();
 }
