@@ -35,7 +35,7 @@ const TEST_AFTER: Duration = Duration::from_secs(1);
 /// Lets the server look, from version 14 on, whether the client is still there while a statement
 /// runs. Else the transaction of a process that was killed keeps its locks to the end of the
 /// statement, and whoever runs the same event again waits for them.
-const LOOK_FOR_CLIENT: &str = "SELECT set_config(name, '250ms', false) FROM pg_settings WHERE name = 'client_connection_check_interval'";
+const LOOK_FOR_CLIENT: &str = "SET client_connection_check_interval = 250";
 
 /// How a worker learns that another process has published events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -298,10 +298,10 @@ impl PostgresStoreBuilder {
         PgPoolOptions::new()
             .after_connect(move |connection, _| {
                 opened(&way);
-                let reach = way.reach();
+                let (reach, server) = (way.reach(), way.server());
                 Box::pin(async move {
-                    if reach.settings {
-                        // Servers that cannot look say so, and the connection is as good as before.
+                    if reach.settings && server.checks_client {
+                        // After a failover, the server may lack the setting.
                         let _ = sqlx::raw_sql(LOOK_FOR_CLIENT).execute(&mut *connection).await;
                     }
                     if reach.prepared { Ok(()) } else { learn_types(connection).await }

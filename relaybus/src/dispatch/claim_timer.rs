@@ -5,7 +5,8 @@
 //! 1. After a claim that fills its batch, the next claim follows immediately if slots are free.
 //! 2. Otherwise the dispatcher sleeps until a publish or the store wakes it, or until finished deliveries have freed
 //!    70% of a batch, so that slots are refilled in groups.
-//! 3. A smaller number of free slots is refilled after 10 ms without a claim.
+//! 3. A smaller number of free slots is refilled after 10 ms without a claim, or after 30 ms while runs that were claimed
+//!    ahead keep every slot busy.
 //! 4. Wake-ups shortly after a claim are merged into one claim. The merge window is three times the duration of the
 //!    last claim, clamped to between 1 and 5 ms. A fast store is therefore queried promptly, and a busy store gets
 //!    fewer and larger claims.
@@ -21,6 +22,8 @@ use std::time::Duration;
 pub(crate) const REFILL_PERCENT: usize = 70;
 /// A smaller number of free slots is refilled after this time without a claim.
 pub(crate) const REFILL_DELAY: Duration = Duration::from_millis(10);
+/// The same while every slot is busy. It is shorter than the work that is claimed ahead.
+const BUSY_REFILL_DELAY: Duration = Duration::from_millis(30);
 /// Wake-ups that come this close to each other let completions wait for the next one.
 const CLOSE: Duration = Duration::from_millis(4);
 /// Wake-ups are merged for this multiple of the last claim's duration.
@@ -73,6 +76,8 @@ pub(crate) struct ClaimTimer {
     refillable: bool,
     /// No claim before this, after the store failed.
     held_until: Duration,
+    /// Whether runs that were claimed ahead are waiting for a slot.
+    pub(super) has_work_ahead: bool,
 }
 
 impl ClaimTimer {
@@ -87,6 +92,7 @@ impl ClaimTimer {
             merge: MAX_MERGE_WINDOW,
             refillable: false,
             held_until: Duration::ZERO,
+            has_work_ahead: false,
         }
     }
 
@@ -167,7 +173,12 @@ impl ClaimTimer {
         }
         if self.more || self.refillable {
             let grouped = free * 100 >= self.batch * REFILL_PERCENT;
-            at = at.min(if grouped { now } else { last + REFILL_DELAY });
+            let delay = if self.has_work_ahead {
+                BUSY_REFILL_DELAY
+            } else {
+                REFILL_DELAY
+            };
+            at = at.min(if grouped { now } else { last + delay });
         }
         if at <= now {
             Next::Claim
@@ -221,6 +232,16 @@ mod tests {
     fn a_smaller_number_is_refilled_after_ten_milliseconds() {
         let schedule = after_claim(Left::More);
         assert_eq!(schedule.next(ms(109), 1), Next::WaitUntil(ms(110)));
+        assert_eq!(schedule.next(ms(110), 1), Next::Claim);
+    }
+
+    #[test]
+    fn work_that_was_claimed_ahead_delays_a_refill_but_no_wake_up() {
+        let mut schedule = after_claim(Left::More);
+        schedule.has_work_ahead = true;
+        assert_eq!(schedule.next(ms(110), 6), Next::WaitUntil(ms(130)));
+        assert_eq!(schedule.next(ms(110), 7), Next::Claim);
+        schedule.wake();
         assert_eq!(schedule.next(ms(110), 1), Next::Claim);
     }
 

@@ -63,6 +63,9 @@ impl DispatchLoop {
             // The process's other handlers must not wait for this one's rate.
             self.poison.open(now);
         }
+        self.timer.has_work_ahead = self
+            .in_flight
+            .has_work_ahead(self.assignment.options.concurrency);
         match self.poison.gate(now, self.unfinished()) {
             Gate::Nothing(until) => Next::WaitUntil(until),
             Gate::One if free == 0 => Next::WaitUntil(later),

@@ -258,6 +258,12 @@ impl InFlight {
         self.light > 0
     }
 
+    /// Whether a handler that may use all `slots` has claimed enough runs ahead to fill each of them twice more.
+    pub(super) fn has_work_ahead(&self, slots: usize) -> bool {
+        let fills = |count: &HandlerCount| count.limit >= slots && count.light > 3 * slots;
+        self.has_light() && self.handlers.iter().any(fills)
+    }
+
     /// Whether the last claim requested more runs for this handler than it had free slots.
     pub(super) fn claimed_ahead(&self, handler: usize) -> bool {
         self.handlers[handler].asked > self.handlers[handler].free

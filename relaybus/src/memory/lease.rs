@@ -152,10 +152,7 @@ impl State {
 
     fn held_by(&self, session: i64) -> Vec<Place> {
         let held = self.sessions.get(&session).map(|row| &row.held);
-        let mut places: Vec<Place> = held.into_iter().flatten().copied().collect();
-        // The order decides nothing, but a simulation repeats only what has one.
-        places.sort_unstable();
-        places
+        held.into_iter().flatten().copied().collect()
     }
 
     fn may_have_started(&self, place: Place) -> bool {
