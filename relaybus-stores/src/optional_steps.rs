@@ -27,13 +27,20 @@ pub(crate) enum Goal {
 pub(crate) struct OptionalSteps(Mutex<Option<AbortOnDrop>>);
 
 impl OptionalSteps {
-    /// Starts `steps`, unless an earlier call's steps are still running. Logs their failure.
-    pub(crate) async fn start(&self, steps: impl Future<Output = Result<()>> + Send + 'static) {
+    /// Starts `steps`, unless an earlier call's steps are still running. If they fail or take long, a warning names the
+    /// `missing` indexes.
+    pub(crate) async fn start(
+        &self,
+        missing: &[String],
+        steps: impl Future<Output = Result<()>> + Send + 'static,
+    ) {
         let (running, ended) = oneshot::channel::<()>();
+        let missing_indexes = missing.join(", ");
         let logged = async move {
             let _running = running;
             if let Err(error) = steps.await {
                 tracing::warn!(
+                    missing_indexes,
                     error = %ErrorInfo::of(&error).message,
                     "the store is usable, but its upgrade is incomplete: run `relaybus setup` as its owner, on a direct connection"
                 );
@@ -42,7 +49,8 @@ impl OptionalSteps {
         self.task().get_or_insert_with(|| spawn(logged));
         if within(GRACE, ended).await.is_none() {
             tracing::warn!(
-                "the upgrade continues in the background until the store closes: to wait for it, call `complete_setup` or run `relaybus setup`"
+                missing_indexes = missing.join(", "),
+                "the upgrade continues in the background, and is interrupted if the store closes: to wait for it, call `complete_setup` or run `relaybus setup`"
             );
         }
     }

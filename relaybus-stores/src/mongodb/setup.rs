@@ -44,7 +44,7 @@ impl Inner {
         if !outdated.is_empty() {
             self.add_error_ids().await?;
         }
-        let mut deferred = Vec::new();
+        let (mut deferred, mut names) = (Vec::new(), Vec::new());
         for (collection, mut wanted) in self.layout() {
             let found = self.indexes(collection).await?;
             if is_newer {
@@ -54,8 +54,9 @@ impl Inner {
             // A new collection gets all its indexes at once.
             if goal == Goal::Usable && !found.is_empty() {
                 let optional = wanted.extract_if(.., |index| is_optional(index));
-                let missing = optional.filter(|index| is_missing(index, &found));
-                deferred.push((collection.to_owned(), missing.collect()));
+                let missing = Vec::from_iter(optional.filter(|index| is_missing(index, &found)));
+                names.extend(missing.iter().map(|index| name_of(index).to_owned()));
+                deferred.push((collection.to_owned(), missing));
             }
             self.create_indexes(collection, wanted).await?;
         }
@@ -74,7 +75,7 @@ impl Inner {
             }
             Ok(())
         };
-        self.optional_steps.start(Box::pin(rest)).await;
+        self.optional_steps.start(&names, Box::pin(rest)).await;
         let warn =
             || async { tracing::warn!("still copying the events of the TypeScript package") };
         warn_while_slow(Box::pin(self.upgrade()), warn).await
@@ -137,7 +138,7 @@ impl Inner {
                 None => continue,
             };
             return Err(Error::configuration(format!(
-                "the collection `{collection}` {problem}: call `setup` first, or start a bus, which calls it"
+                "the collection `{collection}` {problem}: call `setup`, or run `relaybus setup`"
             )));
         }
         Ok(())

@@ -35,11 +35,14 @@ impl Inner {
     }
 
     pub(super) async fn missing_index_names(&self) -> Result<Vec<String>> {
-        let missing = self.missing_indexes().await?;
-        let names = missing.into_iter().filter_map(Step::index);
-        Ok(names
+        Ok(self.index_names(&self.missing_indexes().await?))
+    }
+
+    pub(super) fn index_names(&self, steps: &[Step]) -> Vec<String> {
+        let names = steps.iter().filter_map(|step| step.index());
+        names
             .map(|name| self.names.fill(name).replace('"', ""))
-            .collect())
+            .collect()
     }
 
     /// Whether any connection is building an index on the store's tables.

@@ -29,7 +29,8 @@ impl Inner {
     pub(super) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
         let inner = Arc::clone(self);
         let ended = to_its_end(async move {
-            if inner.marker().await?.is_none() || !inner.has_history().await? {
+            let marker = inner.marker().await?;
+            if marker.is_none() || !inner.has_history().await? {
                 let warn = || async {
                     tracing::warn!(
                         "`setup` is still waiting to create the tables: look for another `setup` or a migration in `pg_stat_activity`"
@@ -37,7 +38,11 @@ impl Inner {
                 };
                 warn_while_slow(Box::pin(inner.create_missing_tables()), warn).await?;
             }
-            inner.upgrade(goal).await?;
+            let marker = match marker {
+                Some(marker) => marker,
+                None => inner.existing_marker().await?,
+            };
+            inner.upgrade(marker.revision, goal).await?;
             inner.advance_sequences().await?;
             inner.look_for_additions_and(true).await?;
             inner.check_tls().await?;

@@ -59,8 +59,8 @@ enum Stage {
 }
 
 impl Inner {
-    pub(super) async fn upgrade(self: &Arc<Self>, goal: Goal) -> Result<()> {
-        let pending = self.pending(Stage::Indexes).await?;
+    pub(super) async fn upgrade(self: &Arc<Self>, recorded: i64, goal: Goal) -> Result<()> {
+        let pending = self.pending_from(recorded, Stage::Indexes).await?;
         if pending.is_empty() {
             return Ok(());
         }
@@ -69,7 +69,7 @@ impl Inner {
             warn_while_slow(check, || self.warn_about_wait().boxed()).await?;
         }
         self.reach(Stage::Required).await?;
-        let inner = Arc::clone(self);
+        let (inner, missing) = (Arc::clone(self), self.index_names(&pending));
         let rest = async move {
             if pending.iter().any(|step| matches!(step, Step::Addition(_))) {
                 inner.reach(Stage::Additions).await?;
@@ -79,7 +79,7 @@ impl Inner {
             inner.name_errors().await
         };
         match goal {
-            Goal::Usable => self.optional_steps.start(Box::pin(rest)).await,
+            Goal::Usable => self.optional_steps.start(&missing, Box::pin(rest)).await,
             Goal::Complete => rest.await?,
         }
         Ok(())
@@ -87,9 +87,13 @@ impl Inner {
 
     /// The steps that remain until the end of `stage`, with the indexes last.
     async fn pending(&self, stage: Stage) -> Result<Vec<Step>> {
+        self.pending_from(self.existing_marker().await?.revision, stage)
+            .await
+    }
+
+    async fn pending_from(&self, recorded: i64, stage: Stage) -> Result<Vec<Step>> {
         let revisions = &self.builder.revisions;
         let (required, latest) = (required(revisions), latest(revisions));
-        let recorded = self.existing_marker().await?.revision;
         let lacks_additions = !self.has_table("subscriptions_version").await?;
         let lacks_scheduling = self.builder.scheduling && !self.look_for_queues().await?;
         let mut pending = Vec::<Step>::new();

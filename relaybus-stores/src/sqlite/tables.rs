@@ -98,7 +98,7 @@ pub(super) fn compare(
             None if missing == Missing::Allowed => {}
             None => {
                 return Err(Error::configuration(format!(
-                    "`{file}` has no {} `{name}`: call `setup` first, or let `start` do it",
+                    "`{file}` has no {} `{name}`: call `setup`, or run `relaybus setup`",
                     ours.kind
                 )));
             }

@@ -161,6 +161,13 @@ async fn a_start_behind_a_dump_returns_and_logs_what_the_index_waits_for() {
     let dump = desk.run(DUMP).await;
     let bus = RelayBus::builder(desk.store.clone()).build().unwrap();
     timeout(HUNG, bus.start()).await.unwrap().unwrap();
+    assert!(warnings.count("missing_indexes=\"relaybus_events_age") > 0);
+    let verifier = RelayBus::builder(open(&desk.schema))
+        .setup_store(false)
+        .build()
+        .unwrap();
+    verifier.start().await.unwrap();
+    verifier.stop().await.unwrap();
     assert_eq!(warnings.count("invalid indexes: relaybus_events_age"), 1);
     until("the log names the dump", async || {
         warnings.count("(the dump)") > 0

@@ -340,7 +340,7 @@ async fn without_setup_the_error_says_so() {
     assert!(!path.exists(), "verify creates nothing");
     make_foreign(&path, 0).await;
     let empty = store.verify().await.expect_err("no tables").to_string();
-    assert!(empty.contains("call `setup` first"), "{empty}");
+    assert!(empty.contains("call `setup`"), "{empty}");
     let append = store
         .append_alone(&fresh(1, 1, |_| None, at(0)))
         .await

@@ -119,20 +119,15 @@ impl Admin {
             && rejects(&facts.workers, id.handler(), &event.envelope.event_type)
         {
             // A delivery would become a dead letter at once.
-            sentence = format!(
-                "{} does not take events of type {}",
-                id.handler(),
-                event.envelope.event_type
-            );
+            let event_type = &event.envelope.event_type;
+            sentence = format!("{} does not take events of type {event_type}", id.handler());
             remedies.clear();
         }
-        if matches!(
+        let may_rerun = matches!(
             why,
             Why::Dead { .. } | Why::Parked { .. } | Why::NotAddressed
-        ) && event
-            .as_ref()
-            .is_some_and(|event| is_erased(&event.envelope))
-        {
+        );
+        if may_rerun && event.as_ref().is_some_and(|one| is_erased(&one.envelope)) {
             sentence += ". Its payload has been erased, so it cannot run again";
             remedies.retain(|remedy| matches!(remedy, Action::Discard { .. }));
         }

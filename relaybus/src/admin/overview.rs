@@ -84,7 +84,7 @@ pub struct Totals {
     /// When the oldest waiting delivery became due.
     pub oldest_due_at: Option<Timestamp>,
     /// How many deliveries the handlers were processing concurrently, summed over the latest status report of each
-    /// worker. Sends to brokers are not included.
+    /// worker. Sends to brokers and handlers with global limits are not included.
     pub running: u64,
     /// How many deliveries the handlers can process at once, summed over all live workers.
     pub slots: u64,

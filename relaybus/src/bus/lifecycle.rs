@@ -384,7 +384,9 @@ impl Lifecycle {
         warnings::warn_about_copied_type_names(engine);
         warnings::warn_about_parking_without_keys(engine);
         warnings::warn_about_connections(engine, capabilities);
-        warnings::warn_about_the_database(engine).await;
+        if !engine.options.setup_store {
+            warnings::warn_about_the_database(engine).await;
+        }
         warnings::warn_about_unknown_handlers(engine).await
     }
 

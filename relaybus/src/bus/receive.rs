@@ -83,7 +83,8 @@ impl Receive for Engine {
     fn ignores<'a>(&'a self, event_type: &'a EventType) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let elsewhere: Elsewhere = self.unhandled_types(&[event_type]).await?;
-            let is_ignored = is_unhandled(event_type, &elsewhere);
+            let is_ignored =
+                is_unhandled(event_type, &elsewhere) && !self.handles_a_version_of(event_type);
             if is_ignored {
                 self.warn_unhandled(event_type, false);
             }

@@ -155,12 +155,7 @@ impl Reporter {
             since: now.before(monotonic.saturating_sub(running.began)),
         });
         self.worker.seen_at = now;
-        let limited = engine
-            .handlers
-            .by_id
-            .values()
-            .filter(|spec| spec.global.are_set());
-        self.worker.running = taken(None) + limited.map(|spec| spec.meter.running()).sum::<u64>();
+        self.worker.running = taken(None);
         self.worker.handlers = handlers.collect();
         self.worker.long_runs = long_runs.collect();
         // Transports are not connected yet in the first report, and no longer in the last.

@@ -149,7 +149,7 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
-/// Logs the database's problems that `status` would show, such as a missing index.
+/// Logs the database's problems that `status` would show, such as a missing index that `setup` would have built.
 pub(super) async fn warn_about_the_database(engine: &Engine) {
     let Some(store) = engine.store.operate() else {
         return;

@@ -39,7 +39,7 @@ pub struct WorkerReport {
     /// How many deliveries the worker's handlers can process at once. Sends to brokers and handlers with global limits
     /// have separate slots.
     pub slots: u64,
-    /// How many deliveries the worker's handlers were processing concurrently when it wrote this report.
+    /// How many of those slots were in use when the worker wrote this report.
     pub running: u64,
     /// How often the worker polls the store for due deliveries when it is not notified of new ones.
     #[serde(with = "seconds")]

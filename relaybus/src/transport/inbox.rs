@@ -115,7 +115,7 @@ impl Inbox {
         answer.unwrap_or(Ok(ReceiveOutcome::Ignored))
     }
 
-    /// Returns whether the inbox would ignore an event of this type, because no handler takes it. A transport
+    /// Returns whether the inbox would ignore an event of this type, because no handler takes any version of it. A transport
     /// acknowledges an undecodable message of such a type instead of dead-lettering it.
     ///
     /// # Errors

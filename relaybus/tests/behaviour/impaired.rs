@@ -65,7 +65,7 @@ async fn the_inbox_tells_which_types_it_ignores() {
         .build()
         .unwrap();
     bus.start().await.unwrap();
-    for (name, is_ignored) in [("note.v1", false), ("scan.v1", true)] {
+    for (name, is_ignored) in [("note.v1", false), ("note.v2", false), ("scan.v1", true)] {
         assert_eq!(
             broker
                 .inbox()
