@@ -152,7 +152,10 @@ impl State {
 
     fn held_by(&self, session: i64) -> Vec<Place> {
         let held = self.sessions.get(&session).map(|row| &row.held);
-        held.into_iter().flatten().copied().collect()
+        let mut places: Vec<Place> = held.into_iter().flatten().copied().collect();
+        // The order decides nothing, but a simulation repeats only what has one.
+        places.sort_unstable();
+        places
     }
 
     fn may_have_started(&self, place: Place) -> bool {

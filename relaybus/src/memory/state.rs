@@ -6,9 +6,10 @@
 //! [`State::set_status`] derives from a status that changes. `check` in the tests builds all of
 //! them anew from the truth and compares.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
 use super::due::{Due, DueSet};
@@ -282,7 +283,7 @@ pub(super) struct SessionRow {
     pub(super) expires_at: Timestamp,
     /// The time of its last turn.
     pub(super) seen: Timestamp,
-    pub(super) held: BTreeSet<Place>,
+    pub(super) held: HashSet<Place, FixedState>,
 }
 
 /// Everything that is stored. One mutex is around all of it.
@@ -290,7 +291,7 @@ pub(super) struct SessionRow {
 pub(super) struct State {
     pub(super) events: BTreeMap<i64, EventRow>,
     pub(super) ids: HashMap<EventId, i64>,
-    pub(super) names: BTreeMap<HandlerId, usize>,
+    pub(super) names: HashMap<HandlerId, usize, FixedState>,
     pub(super) queues: Vec<Queue>,
     pub(super) sessions: BTreeMap<i64, SessionRow>,
     /// The position of the newest event. Positions are never used twice, not even after a purge.
