@@ -243,10 +243,9 @@ pub(crate) fn fairness(time: Duration) -> Outcome {
             &named("all together"),
             total as f64 / time.as_secs_f64(),
         ));
-        figures.push(Figure::new(
+        figures.push(Figure::ratio(
             &named("smallest share / mean"),
             least as f64 * 8.0 / total.max(1) as f64,
-            "share",
         ));
         figures.push(Figure::new(&named("longest wait"), longest, "ms"));
     }

@@ -18,13 +18,13 @@ pub(crate) struct Run {
 
 #[derive(Debug, Serialize)]
 struct Machine {
-    /// The name and version of the database.
+    /// The name and version of the database, or of the compiler for the `compile` group.
     server: String,
     system: String,
     processor: String,
     cores: usize,
-    /// Whether other work was running when the group started.
-    busy: bool,
+    /// The one-minute load average when the group started.
+    load: f64,
 }
 
 /// The contents of a result file.
@@ -39,8 +39,8 @@ struct Saved<'a, F> {
 }
 
 impl Run {
-    /// Describes a run that starts now. Waits for an idle machine first, except in a smoke run.
-    pub(crate) fn start(server: String, smoke: bool) -> Self {
+    /// Describes a run that starts now on this machine.
+    pub(crate) fn start(server: String) -> Self {
         let unknown = || "unknown".to_owned();
         let mut commit: String =
             output("git", &["rev-parse", "--short", "HEAD"]).unwrap_or_else(unknown);
@@ -54,7 +54,7 @@ impl Run {
         Self {
             date: output("date", &["-u", "+%Y-%m-%d"]).unwrap_or_else(unknown),
             commit,
-            machine: Machine::here(server, !smoke && !crate::effort::wait_until_idle()),
+            machine: Machine::here(server),
         }
     }
 
@@ -81,7 +81,7 @@ impl Run {
 }
 
 impl Machine {
-    fn here(server: String, busy: bool) -> Self {
+    fn here(server: String) -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let processor = read("/proc/cpuinfo");
         let processor = processor
@@ -96,7 +96,11 @@ impl Machine {
                 .join(" "),
             processor: processor.unwrap_or("unknown").trim().to_owned(),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
-            busy,
+            load: read("/proc/loadavg")
+                .split(' ')
+                .next()
+                .and_then(|load| load.parse().ok())
+                .unwrap_or(0.0),
         }
     }
 }

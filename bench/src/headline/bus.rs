@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::Cell;
 use super::drain::{self, TotalsReader};
 use super::order::Order;
-use crate::effort::{Effort, Watch};
 
 /// How long deliveries may remain in the store after all their effects are visible.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,15 +51,15 @@ pub(crate) async fn fill<S: EventStore>(bus: &RelayBus<S>, cell: Cell) -> Result
     Ok(())
 }
 
-/// Starts the bus and measures until it has handled the backlog.
+/// Starts the bus and returns the seconds until it has handled the backlog.
 pub(crate) async fn drain<S: EventStore>(
     bus: &RelayBus<S>,
     reader: &mut impl TotalsReader,
     cell: Cell,
-) -> Result<Effort, BoxError> {
-    let watch = Watch::machine();
+) -> Result<f64, BoxError> {
+    let started: Instant = Instant::now();
     bus.start().await?;
-    drain::wait(reader, cell, watch).await
+    drain::wait(reader, cell, started).await
 }
 
 /// Waits until no delivery remains, so that any duplicate shows in the totals. Then stops the bus, which

@@ -1,6 +1,7 @@
 //! The group `mongodb-headline`: relaybus and a hand-written outbox, both with a majority write concern.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use futures_util::TryStreamExt as _;
 use mongodb::bson::{Document, doc};
@@ -11,14 +12,13 @@ use relaybus::{BoxError, RelayBus, State, consumer, handlers};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
-use super::Scenario::{HotKey, RoundTrips, Unique, UniqueLatency};
+use super::Scenario::{HotKey, RoundTrips, ThousandKeys, Unique, UniqueLatency};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::link::Link;
 use super::order::{Order, Total};
 use super::settings::Settings;
-use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_publishers};
-use crate::effort::Watch;
+use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
 use crate::figures::Outcome;
 use crate::runtime::runtime;
 
@@ -41,7 +41,6 @@ enum Kind {
     LockingPublishers,
 }
 
-/// In the order of measurement, which puts a contender next to its main baseline.
 const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
         name: "relaybus",
@@ -55,23 +54,6 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         ],
     },
     &Contender {
-        name: "hand-written-locked",
-        kind: Kind::LockingPublishers,
-        publish: &[(HotKey, 600)],
-        handle: &[],
-    },
-    &Contender {
-        name: "hand-written",
-        kind: Kind::HandWritten,
-        publish: &[(Unique, 1_000)],
-        handle: &[
-            (Unique, 1_500),
-            (UniqueLatency, 300),
-            (HotKey, 1_500),
-            (RoundTrips, 1_000),
-        ],
-    },
-    &Contender {
         name: "relaybus-shared",
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
@@ -81,7 +63,30 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         name: "relaybus-batch",
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
-        handle: &[(Unique, 4_000), (HotKey, 4_000), (RoundTrips, 2_000)],
+        handle: &[
+            (Unique, 4_000),
+            (ThousandKeys, 5_000),
+            (HotKey, 4_000),
+            (RoundTrips, 2_000),
+        ],
+    },
+    &Contender {
+        name: "hand-written",
+        kind: Kind::HandWritten,
+        publish: &[(Unique, 1_000)],
+        handle: &[
+            (Unique, 1_500),
+            (UniqueLatency, 300),
+            (ThousandKeys, 1_500),
+            (HotKey, 1_500),
+            (RoundTrips, 1_000),
+        ],
+    },
+    &Contender {
+        name: "hand-written-locked",
+        kind: Kind::LockingPublishers,
+        publish: &[(HotKey, 600)],
+        handle: &[],
     },
 ];
 
@@ -179,20 +184,20 @@ async fn relaybus(
     .build()?;
     if cell.phase == Phase::Publish {
         let publish = move |order: Order| publish(bus.clone(), order, cell.scenario == HotKey);
-        let effort = time_publishers(cell, publish).await?;
+        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
         store.close().await?;
         return Ok(Measurement {
-            effort,
+            seconds,
             round_trips: None,
         });
     }
     bus::fill(&bus, cell).await?;
     link.take_round_trips();
-    let effort = bus::drain(&bus, reader, cell).await?;
+    let seconds: f64 = bus::drain(&bus, reader, cell).await?;
     let round_trips: Option<u64> = link.take_round_trips();
     bus::finish(&bus).await?;
     Ok(Measurement {
-        effort,
+        seconds,
         round_trips,
     })
 }
@@ -274,9 +279,9 @@ async fn hand_written(
     let database: Database = database.clone();
     if cell.phase == Phase::Publish {
         let publish = move |order: Order| publish_by_hand(database.clone(), order);
-        let effort = time_publishers(cell, publish).await?;
+        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
         return Ok(Measurement {
-            effort,
+            seconds,
             round_trips: None,
         });
     }
@@ -287,11 +292,11 @@ async fn hand_written(
             .await?;
     }
     link.take_round_trips();
-    let watch = Watch::machine();
+    let started: Instant = Instant::now();
     let relay = async { tokio::spawn(relay(database)).await? };
-    let (effort, ()) = tokio::try_join!(drain::wait(reader, cell, watch), relay)?;
+    let (seconds, ()): (f64, ()) = tokio::try_join!(drain::wait(reader, cell, started), relay)?;
     Ok(Measurement {
-        effort,
+        seconds,
         round_trips: link.take_round_trips(),
     })
 }
@@ -338,7 +343,7 @@ async fn locking_publishers(database: &Database, cell: Cell) -> Result<Measureme
     let database: Database = database.clone();
     let publish = move |order: Order| publish_with_counter(database.clone(), order);
     Ok(Measurement {
-        effort: time_publishers(cell, publish).await?,
+        seconds: publishers::run(cell.events, cell.keys(), publish).await?,
         round_trips: None,
     })
 }

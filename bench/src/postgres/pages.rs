@@ -121,10 +121,12 @@ pub(crate) async fn measure(store: impl EventStore + Clone) -> Outcome {
                 times.push(began.elapsed());
             }
         }
-        for (times, viewer) in times.into_iter().zip(["first", "next"]) {
-            let samples = times.iter().map(|time| time.as_secs_f64() * 1e3);
+        for (mut times, viewer) in times.into_iter().zip(["first", "next"]) {
+            let samples: Vec<f64> = times.iter().map(|time| time.as_secs_f64() * 1e3).collect();
+            times.sort();
             let name = format!("{}: {page:.38}, {viewer}", store.name());
-            figures.push(Figure::median(&name, samples, "ms"));
+            let median: f64 = times[ROUNDS / 2].as_secs_f64() * 1e3;
+            figures.push(Figure::new(&name, median, "ms").with_samples(samples));
         }
     }
     store.close().await?;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
@@ -15,8 +15,7 @@ use relaybus::transport::Transport;
 use relaybus::{BoxError, Envelope};
 use relaybus_transports::kafka::{KafkaTransport, rdkafka};
 
-use super::{Broker, IN_FLIGHT, address};
-use crate::effort::{Effort, Watch};
+use super::{Broker, IN_FLIGHT, address, rate_since};
 
 pub(crate) struct Kafka {
     brokers: String,
@@ -103,15 +102,15 @@ impl Broker for Kafka {
         ))
     }
 
-    async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError> {
+    async fn bare(&self, events: &[Envelope]) -> Result<f64, BoxError> {
         let messages = events
             .iter()
             .map(|event| CloudEvents::Binary.encode(event, Binding::Kafka));
         let messages = messages.collect::<Result<Vec<_>, _>>()?;
         self.send(&messages[..1]).await?;
-        let watch = Watch::machine();
+        let began = Instant::now();
         self.send(&messages).await?;
-        Ok(watch.stop().each(events.len()))
+        Ok(rate_since(began, events.len()))
     }
 
     async fn clean(&self) -> Result<(), BoxError> {

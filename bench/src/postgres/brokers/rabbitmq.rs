@@ -1,7 +1,7 @@
 //! RabbitMQ: the quorum queue of a group, and one channel with confirms as the bare client.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lapin::options::{
@@ -15,12 +15,11 @@ use relaybus::{BoxError, Envelope};
 use relaybus_transports::rabbitmq::{RabbitMqTransport, lapin};
 
 use super::counted::Counted;
-use super::{Broker, IN_FLIGHT, Mode, address};
-use crate::effort::{Effort, Watch};
+use super::{Broker, IN_FLIGHT, Mode, address, rate_since};
 
 /// One delay, so one retry queue.
 const DELAY: Duration = Duration::from_secs(1);
-const MODES: [&str; 3] = ["ordered", "default", "ordered_batches"];
+const MODES: [&str; 3] = ["default", "ordered", "ordered_batches"];
 
 pub(crate) struct RabbitMq {
     url: String,
@@ -128,12 +127,12 @@ impl Broker for RabbitMq {
         MODES.into_iter().map(transport).collect()
     }
 
-    async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError> {
+    async fn bare(&self, events: &[Envelope]) -> Result<f64, BoxError> {
         let properties = events
             .iter()
             .map(properties_of)
             .collect::<Result<Vec<_>, _>>()?;
-        let watch = Watch::machine();
+        let began = Instant::now();
         let sends = events
             .iter()
             .zip(properties)
@@ -142,7 +141,7 @@ impl Broker for RabbitMq {
             .buffer_unordered(IN_FLIGHT)
             .try_collect::<()>()
             .await?;
-        Ok(watch.stop().each(events.len()))
+        Ok(rate_since(began, events.len()))
     }
 
     async fn clean(&self) -> Result<(), BoxError> {
