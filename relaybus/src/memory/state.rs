@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
 use super::due::{Due, DueSet};
@@ -283,7 +282,7 @@ pub(super) struct SessionRow {
     pub(super) expires_at: Timestamp,
     /// The time of its last turn.
     pub(super) seen: Timestamp,
-    pub(super) held: HashSet<Place, FixedState>,
+    pub(super) held: HashSet<Place>,
 }
 
 /// Everything that is stored. One mutex is around all of it.
@@ -291,7 +290,7 @@ pub(super) struct SessionRow {
 pub(super) struct State {
     pub(super) events: BTreeMap<i64, EventRow>,
     pub(super) ids: HashMap<EventId, i64>,
-    pub(super) names: HashMap<HandlerId, usize, FixedState>,
+    pub(super) names: HashMap<HandlerId, usize>,
     pub(super) queues: Vec<Queue>,
     pub(super) sessions: BTreeMap<i64, SessionRow>,
     /// The position of the newest event. Positions are never used twice, not even after a purge.

@@ -157,15 +157,10 @@ struct Derived {
 /// Builds every index from the statuses in the events, and compares.
 fn check(state: &State) {
     let mut queues: Vec<Derived> = state.queues.iter().map(|_| Derived::default()).collect();
-    let mut held: BTreeMap<i64, HashSet<Place, _>> = state
+    let mut held: BTreeMap<i64, HashSet<Place>> = state
         .sessions
         .keys()
-        .map(|&id| {
-            (
-                id,
-                HashSet::with_hasher(foldhash::fast::FixedState::default()),
-            )
-        })
+        .map(|&id| (id, HashSet::new()))
         .collect();
     for (&position, row) in &state.events {
         assert_eq!(state.ids.get(&row.event.id), Some(&position));
