@@ -104,7 +104,7 @@ LIMIT :keyed_limit::int
 
 -- name: turn
 -- Everything. `on_handlers`, `on_keys` and `on_after` are keys that go on behind a sequence, `busy_*`
--- those that are in hand or paused. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
+-- those that are in flight or paused. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
 -- `bytes` is what the events may have together; the last one may have more.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late run_length
 -- binds: run_budget busy_handlers busy_keys on_handlers on_keys on_after limit handlers slots
