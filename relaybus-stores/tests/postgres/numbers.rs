@@ -39,10 +39,8 @@ async fn restore(schema: &Schema, rewrite: &str, name: &str) {
         .fetch_one(&mut admin)
         .await
         .unwrap();
-    assert!(
-        killed >= 2,
-        "the pool's and the one that read the numbers: {killed}"
-    );
+    // Only the pool's connection is certain. The one for notifications reconnects in the background.
+    assert!(killed >= 1, "the store had no connection to end");
 }
 
 /// The handlers of all deliveries, by their events, as the dictionary has them now.
