@@ -63,20 +63,33 @@ pub struct Fault {
 /// The rule of states that have no way to the end of all work.
 pub const STUCK: &str = "nothing is stuck for ever";
 
-/// Two independent multiply-and-fold hashes of 64 bits.
-struct Fingerprint(u64, u64);
+/// Two independent multiply-and-fold hashes of 64 bits. Nearly every field is one byte, so the bytes are collected and then
+/// hashed eight at a time.
+struct Fingerprint<'a> {
+    bytes: &'a mut [u8; 512],
+    length: usize,
+}
 
-impl Fingerprint {
+impl Fingerprint<'_> {
     fn of(state: &impl Hash) -> u128 {
-        let mut hasher = Self(0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f);
+        let mut hasher = Fingerprint {
+            bytes: &mut [0; 512],
+            length: 0,
+        };
         state.hash(&mut hasher);
-        (u128::from(fold(hasher.0, 0xd6e8_feb8_6659_fd93)) << 64)
-            | u128::from(fold(hasher.1, 0xa076_1d64_78bd_642f))
+        let [high, low] = hasher.halves();
+        u128::from(high) << 64 | u128::from(low)
     }
 
-    fn word(&mut self, word: u64) {
-        self.0 = fold(self.0 ^ word, 0xff51_afd7_ed55_8ccd);
-        self.1 = fold(self.1.rotate_left(29) ^ word, 0x8ebc_6af0_9c88_c6e3);
+    fn halves(&self) -> [u64; 2] {
+        let (mut high, mut low) = (0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f_u64);
+        let (words, _) = self.bytes[..self.length.next_multiple_of(8)].as_chunks();
+        let words = words.iter().copied().map(u64::from_le_bytes);
+        for word in words.chain([self.length as u64]) {
+            high = fold(high ^ word, 0xff51_afd7_ed55_8ccd);
+            low = fold(low.rotate_left(29) ^ word, 0x8ebc_6af0_9c88_c6e3);
+        }
+        [high, low]
     }
 }
 
@@ -95,29 +108,25 @@ fn split(wide: u128) -> [u64; 2] {
     [half(0), half(8)]
 }
 
-impl Hasher for Fingerprint {
+impl Hasher for Fingerprint<'_> {
     fn finish(&self) -> u64 {
-        self.0 ^ self.1
+        self.halves()[0]
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            self.word(u64::from_le_bytes(word));
-        }
+        let end = self.length + bytes.len();
+        self.bytes[self.length..end].copy_from_slice(bytes);
+        self.length = end;
     }
 
-    fn write_u8(&mut self, byte: u8) {
-        self.word(u64::from(byte) | 0x100);
-    }
-
+    /// Lengths and the discriminants of enums are small, so they take one byte.
+    #[inline]
     fn write_usize(&mut self, number: usize) {
-        self.word(number as u64);
-    }
-
-    fn write_isize(&mut self, number: isize) {
-        self.word(number as u64);
+        let byte = u8::try_from(number).unwrap_or(u8::MAX);
+        self.write_u8(byte);
+        if byte == u8::MAX {
+            self.write_u64(number as u64);
+        }
     }
 }
 
