@@ -10,7 +10,7 @@ use crate::store::{AnyStore, Claimed, EventStore, StoreFault};
 /// How an attempt ended. `F` describes a failure: it is the error itself inside the slot, and a [`Failure`] summary
 /// outside it.
 #[derive(Debug)]
-pub(crate) enum Ending<F = Failure> {
+pub(crate) enum Ending<F = Box<Failure>> {
     /// The handler succeeded; its completion is still to be written.
     Succeeded,
     /// The handler succeeded and its transaction has committed the completion.
@@ -127,7 +127,7 @@ impl Ending<Error> {
     /// Replaces the handler's error with its summary, and drops the error.
     pub(super) fn kept(self, store: &AnyStore) -> Ending {
         match self {
-            Self::Failed(error) => Ending::Failed(Failure::kept(error, store)),
+            Self::Failed(error) => Ending::Failed(Box::new(Failure::kept(error, store))),
             Self::Succeeded => Ending::Succeeded,
             Self::Committed => Ending::Committed,
             Self::FoundGone => Ending::FoundGone,

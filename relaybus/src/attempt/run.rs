@@ -43,7 +43,7 @@ impl Runner<'_> {
             Ok(deliveries) => deliveries,
             Err(error) => {
                 let failure: Failure = Box::pin(self.rejection(&members[0].claimed, error)).await;
-                return Tried::Ended(smallvec![Ending::Failed(failure)]);
+                return Tried::Ended(smallvec![Ending::Failed(Box::new(failure))]);
             }
         };
         let batching = self.spec.batch.as_ref().filter(|_| deliveries.len() > 1);

@@ -95,7 +95,7 @@ impl Judge<'_> {
             Ending::Succeeded => Decision::Complete,
             Ending::FoundGone => Decision::Confirm,
             Ending::Committed => Decision::Completed,
-            Ending::Failed(failure) => Decision::Settle(self.failed(claimed, failure)),
+            Ending::Failed(failure) => Decision::Settle(self.failed(claimed, *failure)),
             Ending::Stopped => Decision::Settle(released(claimed, None)),
             Ending::Impossible(error) => {
                 Decision::Settle(released(claimed, Some(Trouble::NoTransaction(error))))
@@ -392,7 +392,7 @@ mod tests {
     }
 
     fn failure(error: &Error) -> Ending {
-        Ending::Failed(Failure::of(error))
+        Ending::Failed(Box::new(Failure::of(error)))
     }
 
     fn away() -> Error {

@@ -23,19 +23,19 @@ use crate::error::{Error, ErrorInfo};
 use crate::store::{Claimed, Run, Settlement, Verdict};
 
 impl DispatchLoop {
-    /// Gives claimed runs to the slots.
-    pub(super) fn start(&mut self, runs: Vec<Run>) {
-        let mut batched: BTreeMap<usize, Vec<(ActiveRun, Run)>> = BTreeMap::new();
+    /// Gives claimed runs to the slots. A run is large, so it is emptied in place instead of being moved.
+    pub(super) fn start(&mut self, mut runs: Vec<Run>) {
+        let mut batched: BTreeMap<usize, Vec<(ActiveRun, &mut Run)>> = BTreeMap::new();
         // Other runs wait for a slot to end, normally that of the suspects' release, because one may crash the process.
         let has_suspect: bool =
             !self.poison.is_searching() && runs.iter().any(|run| self.is_suspect(run));
-        for run in runs {
-            let is_suspect: bool = self.is_suspect(&run);
+        for run in &mut runs {
+            let is_suspect: bool = self.is_suspect(run);
             if has_suspect && !is_suspect {
-                self.held.push(run);
+                self.held.push(take(run));
                 continue;
             }
-            let Some((active, run)) = self.admit(run, is_suspect) else {
+            let Some(active) = self.admit(run, is_suspect) else {
                 continue;
             };
             if active.spec.batch.is_some() && !is_suspect {
@@ -65,36 +65,35 @@ impl DispatchLoop {
         first.and_then(standing) == Some(Standing::LastRun)
     }
 
-    /// Returns a run that may start now. Any other run is held back or returned to the store.
-    fn admit(&mut self, run: Run, is_suspect: bool) -> Option<(ActiveRun, Run)> {
+    /// Returns the record of a run that may start now. Any other run is held back or returned to the store.
+    fn admit(&mut self, run: &mut Run, is_suspect: bool) -> Option<ActiveRun> {
         let first = run.deliveries.first()?;
         let (handler, spec) = self.in_flight.spec(&first.lease.handler)?;
         if let Some(limit) = self.slots.board.rate_limits.on(first, || self.engine.now()) {
             let verdict = held_back(first, &limit, self.engine.now());
-            self.give_back(run, verdict);
+            self.give_back(take(run), verdict);
             return None;
         }
         let subject = Subject::of(&first.lease);
         let is_blocked = self.in_flight.blocks(&subject);
         if is_suspect && (is_blocked || !self.poison.is_searching()) {
-            self.run_alone_later(run);
+            self.run_alone_later(take(run));
             return None;
         }
         if is_blocked {
-            self.held.push(run);
+            self.held.push(take(run));
             return None;
         }
         self.in_flight.got(handler);
-        let active = ActiveRun {
-            bytes: bytes_of(&run),
-            is_light: spec.claims_ahead() && is_fresh(&run) && self.may_wait(handler),
+        Some(ActiveRun {
+            bytes: bytes_of(run),
+            is_light: spec.claims_ahead() && is_fresh(run) && self.may_wait(handler),
             ..ActiveRun::new(spec, handler, subject)
-        };
-        Some((active, run))
+        })
     }
 
     /// Divides the runs of a handler with `batch` among as few slots as fill its batches.
-    fn start_batches(&mut self, handler: usize, runs: Vec<(ActiveRun, Run)>) {
+    fn start_batches(&mut self, handler: usize, runs: Vec<(ActiveRun, &mut Run)>) {
         let batch = runs
             .first()
             .and_then(|(active, _)| active.spec.batch.as_ref());
@@ -106,7 +105,7 @@ impl DispatchLoop {
         for slots_left in (0..slots).rev() {
             let mut taken: usize = 0;
             self.start_in_slot(std::iter::from_fn(|| {
-                let fits = |(_, run): &(ActiveRun, Run)| {
+                let fits = |(_, run): &(ActiveRun, &mut Run)| {
                     slots_left == 0 || taken == 0 || taken + run.deliveries.len() <= share
                 };
                 runs.next_if(fits)
@@ -116,15 +115,18 @@ impl DispatchLoop {
     }
 
     /// Gives runs of one handler to one slot. Returns the index of the last.
-    fn start_in_slot(&mut self, runs: impl Iterator<Item = (ActiveRun, Run)>) -> Option<usize> {
+    fn start_in_slot<'r>(
+        &mut self,
+        runs: impl Iterator<Item = (ActiveRun, &'r mut Run)>,
+    ) -> Option<usize> {
         let now = self.engine.clock.monotonic();
         let mut members: SmallVec<[Member; 1]> = SmallVec::new();
         let mut slot: Option<SharedSlot> = None;
-        for (mut active, Run { mut deliveries }) in runs {
+        for (mut active, Run { deliveries }) in runs {
             if !active.spec.is_chained() {
                 active.rest.extend(deliveries.drain(1..));
             }
-            active.begins(&deliveries, now);
+            active.begins(deliveries, now);
             active.is_waiting = !members.is_empty();
             let run: usize = match active.spec.batch {
                 Some(_) => self.in_flight.add_to(slot.get_or_insert_default(), active),
@@ -137,11 +139,7 @@ impl DispatchLoop {
                 before.next_in_slot = Some(run);
             }
             self.in_slots += 1;
-            members.extend(
-                deliveries
-                    .into_iter()
-                    .map(|claimed| Member { run, claimed }),
-            );
+            members.extend(deliveries.drain(..).map(|claimed| Member { run, claimed }));
         }
         self.submit(members)
     }
@@ -278,6 +276,11 @@ impl DispatchLoop {
             is_requested: false,
         });
     }
+}
+
+fn take(run: &mut Run) -> Run {
+    let deliveries = std::mem::take(&mut run.deliveries);
+    Run { deliveries }
 }
 
 /// The size of a run's events in bytes.

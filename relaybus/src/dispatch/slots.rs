@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use smallvec::{IntoIter, SmallVec, smallvec};
+use smallvec::{IntoIter, smallvec};
 use tokio::sync::Notify;
 
 use super::assignment::Assignment;
@@ -27,7 +27,7 @@ pub(super) struct Report {
     pub(super) run: usize,
     pub(super) outcome: Outcome,
     /// Deliveries of the run that were not started because this one did not succeed.
-    pub(super) unstarted: SmallVec<[Claimed; 1]>,
+    pub(super) unstarted: Vec<Claimed>,
     /// Whether the slot is done with the run.
     pub(super) last: bool,
     /// How long the slot has been at its work, if the handler claims ahead and has succeeded.

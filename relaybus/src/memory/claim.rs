@@ -177,7 +177,7 @@ impl State {
         bytes: &mut usize,
         now: Timestamp,
     ) -> Run {
-        let followers = if run_length > 1 {
+        let followers = if run_length > 1 && !self.queues[head.queue].keys.is_empty() {
             self.followers(head, run_length - 1, now)
         } else {
             SmallVec::new()

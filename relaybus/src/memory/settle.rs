@@ -29,9 +29,8 @@ impl State {
         completed: &Completed,
         now: Timestamp,
     ) -> Settled {
-        match completed.part {
-            RunPart::Last => self.drop_behind(place),
-            RunPart::Continues => {}
+        if completed.part == RunPart::Last && !self.queues[place.queue].keys.is_empty() {
+            self.drop_behind(place);
         }
         let status = self
             .completion_history
