@@ -114,7 +114,7 @@ async fn an_index_is_built_while_a_member_is_down() {
         .connect(&place.url)
         .await
         .unwrap();
-    tokio::time::timeout(PATIENCE, store.setup())
+    tokio::time::timeout(PATIENCE, store.complete_setup())
         .await
         .unwrap()
         .unwrap();

@@ -22,7 +22,7 @@ async fn claims_and_searches_do_not_read_the_backlog_of_another_tenant() {
         .schema(&desk.schema.name)
         .scheduling(true);
     let store = builder.clone().build().unwrap();
-    store.setup().await.unwrap();
+    store.complete_setup().await.unwrap();
     fill(&store).await;
     store.close().await.unwrap();
     let before: i64 = rows_read(&mut desk).await;

@@ -36,7 +36,7 @@ async fn check(release: &str) {
         assert!(!response.contains_key("writeErrors"), "{response}");
     }
 
-    upgraded.setup().await.unwrap();
+    upgraded.complete_setup().await.unwrap();
     fresh.setup().await.unwrap();
     let mut second: Option<MongoStore> = None;
     if features::are_in(release) {
@@ -72,7 +72,7 @@ async fn set_up_second(url: &str, database: &Database) -> MongoStore {
         .collection_prefix(features::PREFIX)
         .scheduling(true);
     let store: MongoStore = options.connect(url).await.unwrap();
-    store.setup().await.unwrap();
+    store.complete_setup().await.unwrap();
     store
 }
 
