@@ -99,7 +99,12 @@ impl Settings {
             &mut config,
             &[("max.in.flight", &max_in_flight.to_string())],
         );
-        config.remove("transactional.id");
+        if config.get("transactional.id").is_some() {
+            tracing::warn!(
+                "ignoring `transactional.id`, because the transport does not use Kafka transactions"
+            );
+            config.remove("transactional.id");
+        }
         checked(config)
     }
 
