@@ -234,10 +234,7 @@ impl Inner {
                 row.try_get(0).map_err(failed)?,
                 row.try_get(1).map_err(failed)?,
             );
-            found.push((
-                table.trim_start_matches(names.prefix.as_str()).to_owned(),
-                columns,
-            ));
+            found.push((table.replacen(&names.prefix, "", 1), columns));
         }
         let has = |suffix: &str| found.iter().any(|(table, _)| table == suffix);
         if has("meta") {
