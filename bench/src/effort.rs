@@ -1,9 +1,14 @@
-//! What a piece of work took: time on the clock, and time of the processor by all threads
-//! of this process.
-//!
-//! On a machine that does other things too, the second says more.
+//! Measures wall-clock time, and the CPU time of this process or of the whole machine.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use crate::figures::Figure;
+
+/// The unit of the CPU times in `/proc`, in microseconds.
+pub(crate) const TICK: f64 = 10_000.0;
+/// The machine counts as idle while it uses less than this share of one core.
+const MAX_IDLE_LOAD: f64 = 0.15;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Microseconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,31 +28,87 @@ impl Effort {
     }
 }
 
-/// Measures from its making on.
-#[derive(Debug)]
+/// The rate and the CPU time of several rounds, from each round's effort per event.
+pub(crate) fn rate_and_cpu(name: &str, rounds: &[Effort]) -> [Figure; 2] {
+    let rates = rounds.iter().map(|round| 1e6 / round.wall);
+    let cpu = rounds.iter().map(|round| round.cpu);
+    [
+        Figure::median(name, rates, "per second"),
+        Figure::median(&format!("{name}, processor"), cpu, "us"),
+    ]
+}
+
+/// How many times as fast as the baseline the contender is, by wall-clock time and by CPU time.
+pub(crate) fn speedups(name: &str, contender: &[Effort], baseline: &[Effort]) -> [Figure; 2] {
+    let by = |name: &str, part: fn(&Effort) -> f64| {
+        Figure::ratio(name, baseline.iter().map(part), contender.iter().map(part))
+    };
+    [
+        by(name, |round| round.wall),
+        by(&format!("{name}, processor"), |round| round.cpu),
+    ]
+}
+
+/// A running measurement.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Watch {
-    began: Instant,
+    pub(crate) began: Instant,
     cpu: f64,
+    read_cpu: fn() -> f64,
 }
 
 impl Watch {
+    /// Counts the CPU time of this process.
     pub(crate) fn start() -> Self {
+        Self::with(process_cpu)
+    }
+
+    /// Counts the CPU time of the whole machine, which includes servers and peers.
+    pub(crate) fn machine() -> Self {
+        Self::with(machine_cpu)
+    }
+
+    fn with(read_cpu: fn() -> f64) -> Self {
         Self {
+            cpu: read_cpu(),
             began: Instant::now(),
-            cpu: cpu(),
+            read_cpu,
         }
     }
 
     pub(crate) fn stop(self) -> Effort {
         Effort {
             wall: self.began.elapsed().as_secs_f64() * 1e6,
-            cpu: cpu() - self.cpu,
+            cpu: (self.read_cpu)() - self.cpu,
         }
     }
 }
 
+/// Waits until the machine is idle. Warns and returns `false` if it stays busy.
+pub(crate) fn wait_until_idle() -> bool {
+    let began = Instant::now();
+    while began.elapsed() < IDLE_TIMEOUT {
+        let watch = Watch::machine();
+        std::thread::sleep(Duration::from_millis(500));
+        let effort = watch.stop();
+        if effort.cpu < effort.wall * MAX_IDLE_LOAD {
+            return true;
+        }
+    }
+    println!("warning: the machine is busy, so the results of this group are unreliable");
+    false
+}
+
+/// The busy time of all cores so far, in microseconds.
+fn machine_cpu() -> f64 {
+    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let ticks = |column: usize| stat.split_whitespace().nth(column)?.parse::<f64>().ok();
+    // These columns are user, nice, system, irq and softirq.
+    [1, 2, 3, 6, 7].into_iter().filter_map(ticks).sum::<f64>() * TICK
+}
+
 /// Processor time of the living threads so far, in microseconds.
-fn cpu() -> f64 {
+fn process_cpu() -> f64 {
     let Ok(threads) = std::fs::read_dir("/proc/self/task") else {
         return 0.0;
     };
@@ -58,17 +119,4 @@ fn cpu() -> f64 {
         .filter_map(|text| text.split(' ').next()?.parse::<f64>().ok())
         .sum::<f64>()
         / 1e3
-}
-
-/// The median of each.
-pub(crate) fn median(efforts: &[Effort]) -> Effort {
-    let middle = |of: fn(&Effort) -> f64| {
-        let mut values: Vec<f64> = efforts.iter().map(of).collect();
-        values.sort_by(f64::total_cmp);
-        values.get(values.len() / 2).copied().unwrap_or(0.0)
-    };
-    Effort {
-        wall: middle(|effort| effort.wall),
-        cpu: middle(|effort| effort.cpu),
-    }
 }

@@ -19,7 +19,6 @@ const REPLACEMENTS: &[(&str, &str)] = &[
     ("fsync and page images", "fsync on"),
     ("unkeyed at 10", "unkeyed at concurrency 10"),
     ("at its best", "at concurrency 400"),
-    ("unwatched", "metrics off"),
     ("figures, metrics", "figures, OpenTelemetry"),
     ("with figures", "with built-in metrics"),
     ("one by one", "one event per request"),

@@ -80,7 +80,6 @@ fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Runs the wanted groups among those that need no server.
 fn all_groups() -> impl Iterator<Item = &'static str> {
     let groups: &[&[&str]] = &[
         &["memory-200", "memory-10", "memory-keyed"],
@@ -102,6 +101,7 @@ fn run_in_own_process(group: &str) -> Result<(), BoxError> {
     Err(format!("{group} ended with {status}").into())
 }
 
+/// Runs the wanted groups among those that need no server.
 fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
     let scale = |count: usize| if smoke { count / 100 } else { count };
     let rounds: usize = if smoke { 1 } else { 5 };
@@ -134,27 +134,26 @@ fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), Box
 /// Runs the wanted headline groups of SQLite and MongoDB.
 fn run_headline(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
     let settings: Settings = Settings::read(smoke)?;
-    let discard: bool = smoke || !settings.is_full_run();
     if is_wanted("sqlite-headline") {
         let measure = || headline::sqlite::run(&settings);
-        run_group("sqlite-headline", sqlite::version()?, discard, &measure)?;
+        run_group("sqlite-headline", sqlite::version()?, smoke, &measure)?;
     }
     #[cfg(feature = "mongodb")]
     if is_wanted("mongodb-headline") {
         let measure = || headline::mongodb::run(&settings);
-        run_group("mongodb-headline", mongodb::version()?, discard, &measure)?;
+        run_group("mongodb-headline", mongodb::version()?, smoke, &measure)?;
     }
     Ok(())
 }
 
-/// Runs one group and prints its results. Saves them too, unless `discard` is set.
+/// Runs one group and prints its results. Saves them too, unless the run is a smoke run or partial.
 fn run_group(
     group: &str,
     software: String,
-    discard: bool,
+    smoke: bool,
     measure: &dyn Fn() -> Outcome,
 ) -> Result<(), BoxError> {
-    let run: Run = Run::start(software);
+    let run = Run::start(software, smoke);
     let figures: Vec<Figure> = measure().map_err(|error| format!("{group}: {error}"))?;
     let mut rounds: usize = 1;
     for figure in &figures {
@@ -162,7 +161,7 @@ fn run_group(
         println!("{label:<90} {:>14.2} {}", figure.value, figure.unit);
         rounds = rounds.max(figure.samples.len());
     }
-    if discard {
+    if smoke || (group.ends_with("-headline") && !Settings::read(smoke)?.is_full_run()) {
         return Ok(());
     }
     run.save(group, rounds, &figures, &[])

@@ -9,7 +9,7 @@ use relaybus::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::effort::{Effort, Watch, median};
+use crate::effort::{Effort, Watch};
 use crate::figures::{Figure, Outcome};
 
 #[derive(Event, Serialize, Deserialize)]
@@ -34,12 +34,11 @@ pub(crate) fn deliveries(
         Some(keys) => format!("memory: no-op deliveries, {keys} keys, concurrency {concurrency}"),
         None => format!("memory: no-op deliveries, concurrency {concurrency}"),
     };
-    let middle: Effort = median(&efforts);
-    let rates: Vec<f64> = efforts.iter().map(|effort| 1e6 / effort.wall).collect();
-    let cpu: Vec<f64> = efforts.iter().map(|effort| effort.cpu).collect();
+    let rates = efforts.iter().map(|effort| 1e6 / effort.wall);
+    let cpu = efforts.iter().map(|effort| effort.cpu);
     Ok(vec![
-        Figure::rate(&name, 1e6 / middle.wall).with_samples(rates),
-        Figure::micros(&format!("{name}, a delivery, processor"), middle.cpu).with_samples(cpu),
+        Figure::median(&name, rates, "per second"),
+        Figure::median(&format!("{name}, a delivery, processor"), cpu, "us"),
     ])
 }
 

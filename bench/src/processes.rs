@@ -243,9 +243,10 @@ pub(crate) fn fairness(time: Duration) -> Outcome {
             &named("all together"),
             total as f64 / time.as_secs_f64(),
         ));
-        figures.push(Figure::ratio(
+        figures.push(Figure::new(
             &named("smallest share / mean"),
             least as f64 * 8.0 / total.max(1) as f64,
+            "share",
         ));
         figures.push(Figure::new(&named("longest wait"), longest, "ms"));
     }

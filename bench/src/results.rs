@@ -18,13 +18,13 @@ pub(crate) struct Run {
 
 #[derive(Debug, Serialize)]
 struct Machine {
-    /// The name and version of the database, or of the compiler for the `compile` group.
+    /// The name and version of the database.
     server: String,
     system: String,
     processor: String,
     cores: usize,
-    /// The one-minute load average when the group started.
-    load: f64,
+    /// Whether other work was running when the group started.
+    busy: bool,
 }
 
 /// The contents of a result file.
@@ -39,8 +39,8 @@ struct Saved<'a, F> {
 }
 
 impl Run {
-    /// Describes a run that starts now on this machine.
-    pub(crate) fn start(server: String) -> Self {
+    /// Describes a run that starts now. Waits for an idle machine first, except in a smoke run.
+    pub(crate) fn start(server: String, smoke: bool) -> Self {
         let unknown = || "unknown".to_owned();
         let mut commit: String =
             output("git", &["rev-parse", "--short", "HEAD"]).unwrap_or_else(unknown);
@@ -54,7 +54,7 @@ impl Run {
         Self {
             date: output("date", &["-u", "+%Y-%m-%d"]).unwrap_or_else(unknown),
             commit,
-            machine: Machine::here(server),
+            machine: Machine::here(server, !smoke && !crate::effort::wait_until_idle()),
         }
     }
 
@@ -81,7 +81,7 @@ impl Run {
 }
 
 impl Machine {
-    fn here(server: String) -> Self {
+    fn here(server: String, busy: bool) -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let processor = read("/proc/cpuinfo");
         let processor = processor
@@ -96,11 +96,7 @@ impl Machine {
                 .join(" "),
             processor: processor.unwrap_or("unknown").trim().to_owned(),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
-            load: read("/proc/loadavg")
-                .split(' ')
-                .next()
-                .and_then(|load| load.parse().ok())
-                .unwrap_or(0.0),
+            busy,
         }
     }
 }

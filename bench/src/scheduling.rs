@@ -14,7 +14,7 @@ use relaybus::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::figures::{Figure, Outcome};
+use crate::figures::{Figure, Outcome, alternating};
 
 const POLL: Duration = Duration::from_millis(200);
 /// The tenant that has the backlog.
@@ -22,7 +22,7 @@ const BIG: &str = "big";
 
 /// A database that a group can empty and open.
 pub(crate) trait Database {
-    /// The number of events in a drain at concurrency 10.
+    /// The number of events in a drain.
     const EVENTS: usize;
 
     async fn empty(&mut self) -> Result<(), BoxError>;
@@ -58,13 +58,10 @@ struct Drain {
     is_keyed: bool,
 }
 
-const DRAINS: [Drain; 8] = [
-    Drain::new(1, 1, 1),
+const DRAINS: [Drain; 5] = [
     Drain::new(1, 10, 1),
     Drain::new(1, 10, 100),
     Drain::new(1, 200, 100),
-    Drain::new(4, 1, 1),
-    Drain::new(4, 10, 1),
     Drain::new(4, 10, 100),
     Drain {
         is_keyed: true,
@@ -85,30 +82,22 @@ pub(crate) async fn measure<D: Database>(mut database: D, smoke: bool) -> Outcom
             behind_a_backlog(&mut database, size, if smoke { 1 } else { 9 }, events).await?,
         );
     }
-    for drain in &DRAINS[if smoke { 6 } else { 0 }..] {
-        let count: usize = if drain.concurrency == 1 {
-            events / 5
-        } else {
-            events
-        };
-        let (mut off, mut on): (Vec<f64>, Vec<f64>) = (Vec::new(), Vec::new());
-        for _ in 0..rounds {
-            off.push(drain.rate(&mut database, false, count).await?);
-            on.push(drain.rate(&mut database, true, count).await?);
+    for drain in &DRAINS[if smoke { 3 } else { 0 }..] {
+        let (mut off, mut on) = (Vec::new(), Vec::new());
+        for round in 0..rounds {
+            for (scheduling, rates) in alternating(round, [(false, &mut off), (true, &mut on)]) {
+                rates.push(drain.rate(&mut database, scheduling, events).await?);
+            }
         }
-        let name: String = drain.name();
-        let ratios: Vec<f64> = on.iter().zip(&off).map(|(on, off)| on / off).collect();
-        figures.push(median(&format!("{name}: off"), off, "per second"));
-        figures.push(median(&format!("{name}: on"), on, "per second"));
-        figures.push(median(&format!("{name}: on / off"), ratios, "ratio"));
+        let name = drain.name();
+        figures.extend([
+            Figure::median(&format!("{name}: off"), off.clone(), "per second"),
+            Figure::median(&format!("{name}: on"), on.clone(), "per second"),
+            Figure::ratio(&format!("{name}: on / off"), on, off),
+        ]);
     }
     database.empty().await?;
     Ok(figures)
-}
-
-fn median(name: &str, mut samples: Vec<f64>, unit: &'static str) -> Figure {
-    samples.sort_by(f64::total_cmp);
-    Figure::new(name, samples[samples.len() / 2], unit).with_samples(samples)
 }
 
 fn bus(
@@ -298,12 +287,12 @@ async fn behind_a_backlog(
     sender.stop().await?;
     let rate: f64 = drain_rate(database).await?;
     Ok(vec![
-        median(
+        Figure::median(
             &format!("behind {size}: a new tenant waits"),
             polls,
             "poll intervals",
         ),
-        median(
+        Figure::median(
             &format!("behind {size}: mails that start before a high one"),
             overtaken,
             "mails",

@@ -9,8 +9,9 @@
 //!   formats. One `*` in `NAME` matches any text. A missing result is an error, unless the format
 //!   ends with `?`.
 //! - `{{notes}}` inserts the current group's notes.
-//! - The line `@runs` lists when and where each group ran.
+//! - The line `@runs` says when and where most groups ran, and lists the differences.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fs;
 
@@ -80,7 +81,7 @@ fn render(template: &str, groups: &[Group]) -> Result<String, String> {
         } else if line == "@end" {
             current = None;
         } else if line == "@runs" {
-            lines.extend(groups.iter().filter_map(run_row));
+            lines.push(runs(groups));
         } else if let Some(group) = current {
             let filled: String = fill(line, &group.saved)
                 .map_err(|error| format!("{TEMPLATE}, group `{}`: {error}", group.name))?;
@@ -92,23 +93,56 @@ fn render(template: &str, groups: &[Group]) -> Result<String, String> {
     Ok(lines.join("\n") + "\n")
 }
 
-/// The table row that says when and where a group ran.
-fn run_row(group: &Group) -> Option<String> {
-    let saved: &Value = &group.saved;
-    let machine: &Value = &saved["machine"];
-    // Leaves out build details, as in `PostgreSQL 15.18 (Debian 15.18-0+deb12u1)`.
-    let software: &str = text(&machine["server"]).split(" (").next()?;
-    Some(format!(
-        "| `{}` | {} | `{}` | {} | {software} | {} × {}, {} | {:.2} |",
-        group.name,
-        text(&saved["date"]),
-        text(&saved["commit"]),
-        saved["rounds"],
-        machine["cores"],
-        text(&machine["processor"]),
-        text(&machine["system"]).replace(" version", ""),
-        machine["load"].as_f64()?,
-    ))
+/// One sentence on when and where most groups ran, and one for each difference.
+fn runs(groups: &[Group]) -> String {
+    let all = Vec::from_iter(groups.iter().map(|group| circumstances(&group.saved)));
+    let usual = all
+        .iter()
+        .max_by_key(|one| all.iter().filter(|other| other == one).count());
+    let usual = usual.cloned().unwrap_or_default();
+    let mut servers = BTreeSet::new();
+    let mut differences = BTreeMap::<String, Vec<&str>>::new();
+    for (group, own) in groups.iter().zip(all) {
+        let machine = &group.saved["machine"];
+        if !group.name.starts_with("memory") {
+            // Leaves out build details, as in `PostgreSQL 15.18 (Debian 15.18-0+deb12u1)`.
+            servers.extend(text(&machine["server"]).split(" (").next());
+        }
+        let mut unusual = Vec::from_iter(own.into_iter().filter(|part| !usual.contains(part)));
+        if machine["busy"].as_bool() == Some(true) {
+            unusual.push("while the machine was busy".to_owned());
+        }
+        if !unusual.is_empty() {
+            differences
+                .entry(unusual.join(" "))
+                .or_default()
+                .push(&group.name);
+        }
+    }
+    let servers = Vec::from_iter(servers).join(", ");
+    let mut sentences = vec![format!(
+        "The groups ran {}, with {servers}.",
+        usual.join(" ")
+    )];
+    for (difference, names) in differences {
+        sentences.push(format!("`{}` ran {difference}.", names.join("`, `")));
+    }
+    sentences.join("\n")
+}
+
+/// The date, the commit and the machine of a run, as parts of a sentence.
+fn circumstances(saved: &Value) -> [String; 3] {
+    let machine = &saved["machine"];
+    [
+        format!("on {}", text(&saved["date"])),
+        format!("at commit `{}`", text(&saved["commit"])),
+        format!(
+            "on {} × {} ({})",
+            machine["cores"],
+            text(&machine["processor"]),
+            text(&machine["system"]).replace(" version", "")
+        ),
+    ]
 }
 
 /// Replaces the placeholders in one line.
@@ -135,9 +169,10 @@ fn fill(line: &str, saved: &Value) -> Result<String, String> {
 /// Formats the result that a placeholder names. The formats are:
 ///
 /// - `value`: the value, followed by its range if the rounds were saved.
-/// - `rate`: like `value`, but converts microseconds per event to events per second.
 /// - `plain`: the value without its range.
-/// - `ratio`: the value with two decimals.
+/// - `ratio`: like `value`, with two significant digits.
+/// - `factor`: like `ratio`, without the range.
+/// - `fixed`: the value with two decimals.
 /// - `span`: the lowest and the highest value among all matching results.
 fn figure(placeholder: &str, saved: &Value) -> Result<String, String> {
     let (style, pattern): (&str, &str) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
@@ -160,11 +195,12 @@ fn figure(placeholder: &str, saved: &Value) -> Result<String, String> {
         .filter_map(Value::as_f64)
         .collect();
     match style.trim_end_matches('?') {
-        "value" => Ok(with_range(value, &samples, std::convert::identity)),
-        "rate" => Ok(with_range(value, &samples, |micros| 1e6 / micros)),
+        "value" => Ok(with_range(value, &samples, number)),
         "plain" => Ok(number(value)),
-        "ratio" => Ok(format!("{value:.2}")),
-        "span" => Ok(range(&values)),
+        "ratio" => Ok(with_range(value, &samples, two_digits)),
+        "factor" => Ok(two_digits(value)),
+        "fixed" => Ok(format!("{value:.2}")),
+        "span" => Ok(range(&values, number)),
         other => Err(format!("`{other}` is not a placeholder format")),
     }
 }
@@ -176,19 +212,27 @@ fn is_match(pattern: &str, name: &str) -> bool {
     }
 }
 
-fn with_range(value: f64, samples: &[f64], convert: fn(f64) -> f64) -> String {
-    let shown: String = number(convert(value));
+fn with_range(value: f64, samples: &[f64], show: fn(f64) -> String) -> String {
     if samples.len() < 2 {
-        return shown;
+        return show(value);
     }
-    let converted: Vec<f64> = samples.iter().copied().map(convert).collect();
-    format!("{shown} ({})", range(&converted))
+    format!("{} ({})", show(value), range(samples, show))
 }
 
-fn range(values: &[f64]) -> String {
+/// Rounds a value to two significant digits.
+fn two_digits(value: f64) -> String {
+    let scientific = format!("{value:.1e}");
+    let exponent = scientific
+        .split_once('e')
+        .and_then(|(_, exponent)| exponent.parse::<i32>().ok());
+    let decimals = usize::try_from(1 - exponent.unwrap_or(0)).unwrap_or(0);
+    format!("{:.decimals$}", scientific.parse::<f64>().unwrap_or(value))
+}
+
+fn range(values: &[f64], show: fn(f64) -> String) -> String {
     let lowest: f64 = values.iter().copied().fold(f64::INFINITY, f64::min);
     let highest: f64 = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    format!("{}–{}", number(lowest), number(highest))
+    format!("{}–{}", show(lowest), show(highest))
 }
 
 /// Rounds a value to between two and four significant digits, and separates thousands by commas.
@@ -229,30 +273,30 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    use super::{PAGE, fill, load, number, page};
+    use super::{PAGE, fill, load, number, page, two_digits};
     use crate::workspace;
 
     /// The phrases of the root README that repeat a result, and the group of each.
     const HEADLINES: [(&str, &str); 7] = [
         (
             "postgres-headline",
-            "{{plain unique-keys, publish: relaybus}} events per second | {{ratio unique-keys, publish: relaybus / riverqueue}} times as fast",
+            "{{plain unique-keys, publish: relaybus}} events per second | {{factor unique-keys, publish: relaybus / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain unique-keys, handle: relaybus}} events per second | {{ratio unique-keys, handle: relaybus / riverqueue}} times as fast",
+            "{{plain unique-keys, handle: relaybus}} events per second | {{factor unique-keys, handle: relaybus / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain unique-keys, handle: relaybus-shared}} events per second | {{ratio unique-keys, handle: relaybus-shared / riverqueue}} times as fast",
+            "{{plain unique-keys, handle: relaybus-shared}} events per second | {{factor unique-keys, handle: relaybus-shared / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain unique-keys, handle: relaybus-batch}} events per second | {{ratio unique-keys, handle: relaybus-batch / riverqueue}} times as fast",
+            "{{plain unique-keys, handle: relaybus-batch}} events per second | {{factor unique-keys, handle: relaybus-batch / riverqueue}} times as fast",
         ),
         (
             "postgres-headline",
-            "{{plain unique-keys, handle: obix}} events per second | {{ratio unique-keys, handle: obix / riverqueue}} times as fast",
+            "{{plain unique-keys, handle: obix}} events per second | {{factor unique-keys, handle: obix / riverqueue}} times as fast",
         ),
         (
             "postgres-latency",
@@ -301,7 +345,8 @@ mod tests {
     fn placeholders_are_replaced_by_results() {
         for (line, expected) in [
             ("{{value one, time}}", "20.0 (10.0–25.0)"),
-            ("{{rate one, time}}", "50,000 (40,000–100,000)"),
+            ("{{ratio one, time}}", "20 (10–25)"),
+            ("{{factor one, time}}", "20"),
             ("a {{plain one*}} b {{ratio two*}} c", "a 20.0 b 0.50 c"),
             ("{{span *, time}}", "0.50–20.0"),
             ("{{value? three}}", "not measured"),
@@ -321,6 +366,12 @@ mod tests {
     fn a_group_without_results_is_an_error() {
         let error: String = load("unknown").unwrap_err().to_string();
         assert!(error.contains("run `cargo xtask bench unknown`"), "{error}");
+    }
+
+    #[test]
+    fn ratios_have_two_significant_digits() {
+        let shown = [0.0468, 0.996, 2.12, 9.96, 21.51, 123.0].map(two_digits);
+        assert_eq!(shown, ["0.047", "1.0", "2.1", "10", "22", "120"]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Cell;
 use super::drain::{self, TotalsReader};
 use super::order::Order;
+use crate::effort::{Effort, Watch};
 
 /// How long deliveries may remain in the store after all their effects are visible.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,15 +52,15 @@ pub(crate) async fn fill<S: EventStore>(bus: &RelayBus<S>, cell: Cell) -> Result
     Ok(())
 }
 
-/// Starts the bus and returns the seconds until it has handled the backlog.
+/// Starts the bus and measures until it has handled the backlog.
 pub(crate) async fn drain<S: EventStore>(
     bus: &RelayBus<S>,
     reader: &mut impl TotalsReader,
     cell: Cell,
-) -> Result<f64, BoxError> {
-    let started: Instant = Instant::now();
+) -> Result<Effort, BoxError> {
+    let watch = Watch::machine();
     bus.start().await?;
-    drain::wait(reader, cell, started).await
+    drain::wait(reader, cell, watch).await
 }
 
 /// Waits until no delivery remains, so that any duplicate shows in the totals. Then stops the bus, which

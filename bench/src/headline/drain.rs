@@ -8,6 +8,7 @@ use relaybus::BoxError;
 
 use super::Cell;
 use super::order::{Order, Total, totals};
+use crate::effort::{Effort, Watch};
 
 const MIN_POLL_SECONDS: f64 = 0.002;
 const MAX_POLL_SECONDS: f64 = 0.1;
@@ -23,20 +24,20 @@ pub(crate) trait TotalsReader {
     async fn rows(&mut self) -> Result<BTreeMap<String, Total>, BoxError>;
 }
 
-/// Waits until all events of the cell have been handled, and returns the seconds since `started`.
+/// Waits until all events of the cell have been handled, and stops the watch.
 pub(crate) async fn wait(
     reader: &mut impl TotalsReader,
     cell: Cell,
-    started: Instant,
-) -> Result<f64, BoxError> {
+    watch: Watch,
+) -> Result<Effort, BoxError> {
     let events: i64 = i64::try_from(cell.events)?;
     let mut previous: i64 = 0;
-    let mut progressed: Instant = started;
+    let mut progressed = watch.began;
     loop {
         let handled: i64 = reader.handled().await?;
-        let elapsed: f64 = started.elapsed().as_secs_f64();
+        let elapsed = watch.began.elapsed().as_secs_f64();
         if handled >= events {
-            return Ok(elapsed);
+            return Ok(watch.stop());
         }
         if handled > previous {
             (previous, progressed) = (handled, Instant::now());

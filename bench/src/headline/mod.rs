@@ -13,7 +13,7 @@ pub(crate) mod mongodb;
 #[path = "../../peers/order.rs"]
 pub(crate) mod order;
 #[path = "../../peers/publishers.rs"]
-pub(crate) mod publishers;
+mod publishers;
 pub(crate) mod settings;
 pub(crate) mod sqlite;
 #[allow(dead_code, reason = "only the peers read the values")]
@@ -22,7 +22,8 @@ mod tuning;
 
 use relaybus::BoxError;
 
-use crate::figures::{Figure, Outcome};
+use crate::effort::{Effort, Watch, rate_and_cpu, speedups};
+use crate::figures::{Figure, Outcome, alternating};
 use settings::Settings;
 
 /// The number of events per transaction in the hand-written relays.
@@ -99,9 +100,20 @@ impl Cell {
 /// The result of one cell in one round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Measurement {
-    pub(crate) seconds: f64,
+    pub(crate) effort: Effort,
     /// The number of round trips, if the connections went through a proxy.
     pub(crate) round_trips: Option<u64>,
+}
+
+/// Measures how long concurrent publishers take to call `publish` for each of the cell's orders.
+pub(crate) async fn time_publishers<P, F>(cell: Cell, publish: P) -> Result<Effort, BoxError>
+where
+    P: Fn(order::Order) -> F + Clone + Send + 'static,
+    F: Future<Output = Result<(), BoxError>> + Send,
+{
+    let watch = Watch::machine();
+    publishers::run(cell.events, cell.keys(), publish).await?;
+    Ok(watch.stop())
 }
 
 /// Runs the selected cells in interleaved rounds. `measure` runs one cell on an empty database.
@@ -117,9 +129,9 @@ pub(crate) async fn compare<K: Copy>(
     for (variable, value) in &settings.overrides {
         println!("`{variable}` is {value}, so this run does not save its results");
     }
-    for round in 1..=settings.rounds {
-        for series in &mut all {
-            if round > 1 && series.cell.scenario == Scenario::RoundTrips {
+    for round in 0..settings.rounds {
+        for series in alternating(round, &mut all) {
+            if round > 0 && series.cell.scenario == Scenario::RoundTrips {
                 continue;
             }
             let name: String = series.name();
@@ -127,8 +139,10 @@ pub(crate) async fn compare<K: Copy>(
                 .await
                 .map_err(|error| format!("{name}: {error}"))?;
             println!(
-                "round {round}, {name}: {} events in {:.2} s",
-                series.cell.events, measured.seconds
+                "round {}, {name}: {} events in {:.2} s",
+                round + 1,
+                series.cell.events,
+                measured.effort.wall / 1e6
             );
             series.rounds.push(measured);
         }
@@ -190,8 +204,8 @@ impl<K> Series<K> {
                 count.map(|count| Figure::new(&name, per_event(count), "per event")),
             );
         }
-        let rate: f64 = median(self.rates());
-        let mut figures: Vec<Figure> = vec![Figure::rate(&name, rate).with_samples(self.rates())];
+        let efforts = self.efforts();
+        let mut figures = Vec::from(rate_and_cpu(&name, &efforts));
         let is_client: bool = self.contender.starts_with("client-");
         let baselines: &[&str] = if is_client {
             CLIENT_BASELINES
@@ -203,28 +217,18 @@ impl<K> Series<K> {
                 && other.contender != self.contender
                 && baselines.contains(&other.contender)
             {
-                let ratio: f64 = rate / median(other.rates());
-                figures.push(Figure::ratio(
-                    &format!("{name} / {}", other.contender),
-                    ratio,
-                ));
+                let name = format!("{name} / {}", other.contender);
+                figures.extend(speedups(&name, &efforts, &other.efforts()));
             }
         }
         figures
     }
 
-    fn rates(&self) -> Vec<f64> {
-        let events: f64 = self.cell.events as f64;
+    /// Each round's effort per event.
+    fn efforts(&self) -> Vec<Effort> {
         self.rounds
             .iter()
-            .map(|round| events / round.seconds)
+            .map(|round| round.effort.each(self.cell.events))
             .collect()
     }
-}
-
-/// The middle value, or the lower of the two middle values.
-pub(crate) fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    let middle: usize = values.len().saturating_sub(1) / 2;
-    values.get(middle).copied().unwrap_or(0.0)
 }

@@ -1,7 +1,6 @@
 //! The group `mongodb-headline`: relaybus and a hand-written outbox, both with a majority write concern.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use futures_util::TryStreamExt as _;
 use mongodb::bson::{Document, doc};
@@ -12,13 +11,14 @@ use relaybus::{BoxError, RelayBus, State, consumer, handlers};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
-use super::Scenario::{HotKey, RoundTrips, ThousandKeys, Unique, UniqueLatency};
+use super::Scenario::{HotKey, RoundTrips, Unique, UniqueLatency};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::link::Link;
 use super::order::{Order, Total};
 use super::settings::Settings;
-use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
+use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_publishers};
+use crate::effort::Watch;
 use crate::figures::Outcome;
 use crate::runtime::runtime;
 
@@ -41,6 +41,7 @@ enum Kind {
     LockingPublishers,
 }
 
+/// In the order of measurement, which puts a contender next to its main baseline.
 const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
         name: "relaybus",
@@ -54,6 +55,23 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         ],
     },
     &Contender {
+        name: "hand-written-locked",
+        kind: Kind::LockingPublishers,
+        publish: &[(HotKey, 600)],
+        handle: &[],
+    },
+    &Contender {
+        name: "hand-written",
+        kind: Kind::HandWritten,
+        publish: &[(Unique, 1_000)],
+        handle: &[
+            (Unique, 1_500),
+            (UniqueLatency, 300),
+            (HotKey, 1_500),
+            (RoundTrips, 1_000),
+        ],
+    },
+    &Contender {
         name: "relaybus-shared",
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
@@ -63,30 +81,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         name: "relaybus-batch",
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
-        handle: &[
-            (Unique, 4_000),
-            (ThousandKeys, 5_000),
-            (HotKey, 4_000),
-            (RoundTrips, 2_000),
-        ],
-    },
-    &Contender {
-        name: "hand-written",
-        kind: Kind::HandWritten,
-        publish: &[(Unique, 1_000)],
-        handle: &[
-            (Unique, 1_500),
-            (UniqueLatency, 300),
-            (ThousandKeys, 1_500),
-            (HotKey, 1_500),
-            (RoundTrips, 1_000),
-        ],
-    },
-    &Contender {
-        name: "hand-written-locked",
-        kind: Kind::LockingPublishers,
-        publish: &[(HotKey, 600)],
-        handle: &[],
+        handle: &[(Unique, 4_000), (HotKey, 4_000), (RoundTrips, 2_000)],
     },
 ];
 
@@ -184,20 +179,20 @@ async fn relaybus(
     .build()?;
     if cell.phase == Phase::Publish {
         let publish = move |order: Order| publish(bus.clone(), order, cell.scenario == HotKey);
-        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        let effort = time_publishers(cell, publish).await?;
         store.close().await?;
         return Ok(Measurement {
-            seconds,
+            effort,
             round_trips: None,
         });
     }
     bus::fill(&bus, cell).await?;
     link.take_round_trips();
-    let seconds: f64 = bus::drain(&bus, reader, cell).await?;
+    let effort = bus::drain(&bus, reader, cell).await?;
     let round_trips: Option<u64> = link.take_round_trips();
     bus::finish(&bus).await?;
     Ok(Measurement {
-        seconds,
+        effort,
         round_trips,
     })
 }
@@ -279,9 +274,9 @@ async fn hand_written(
     let database: Database = database.clone();
     if cell.phase == Phase::Publish {
         let publish = move |order: Order| publish_by_hand(database.clone(), order);
-        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        let effort = time_publishers(cell, publish).await?;
         return Ok(Measurement {
-            seconds,
+            effort,
             round_trips: None,
         });
     }
@@ -292,11 +287,11 @@ async fn hand_written(
             .await?;
     }
     link.take_round_trips();
-    let started: Instant = Instant::now();
+    let watch = Watch::machine();
     let relay = async { tokio::spawn(relay(database)).await? };
-    let (seconds, ()): (f64, ()) = tokio::try_join!(drain::wait(reader, cell, started), relay)?;
+    let (effort, ()) = tokio::try_join!(drain::wait(reader, cell, watch), relay)?;
     Ok(Measurement {
-        seconds,
+        effort,
         round_trips: link.take_round_trips(),
     })
 }
@@ -343,7 +338,7 @@ async fn locking_publishers(database: &Database, cell: Cell) -> Result<Measureme
     let database: Database = database.clone();
     let publish = move |order: Order| publish_with_counter(database.clone(), order);
     Ok(Measurement {
-        seconds: publishers::run(cell.events, cell.keys(), publish).await?,
+        effort: time_publishers(cell, publish).await?,
         round_trips: None,
     })
 }

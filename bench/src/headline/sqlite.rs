@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use relaybus::store::EventStore as _;
 use relaybus::{BoxError, RelayBus, consumer, handlers};
@@ -12,12 +11,13 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, S
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, SqlitePool};
 use tempfile::TempDir;
 
-use super::Scenario::{HotKey, ThousandKeys, Unique};
+use super::Scenario::{HotKey, Unique};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::order::{Order, Total, totals};
 use super::settings::Settings;
-use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, publishers};
+use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_publishers};
+use crate::effort::{Effort, Watch};
 use crate::figures::Outcome;
 use crate::runtime::runtime;
 
@@ -32,12 +32,19 @@ enum Kind {
     HandWritten,
 }
 
+/// In the order of measurement, which puts a contender next to its main baseline.
 const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
         publish: &[(Unique, 5_000)],
-        handle: &[(Unique, 5_000), (ThousandKeys, 5_000), (HotKey, 4_000)],
+        handle: &[(Unique, 5_000), (HotKey, 4_000)],
+    },
+    &Contender {
+        name: "hand-written",
+        kind: Kind::HandWritten,
+        publish: &[(Unique, 6_000)],
+        handle: &[(Unique, 20_000), (HotKey, 25_000)],
     },
     &Contender {
         name: "relaybus-shared",
@@ -49,13 +56,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         name: "relaybus-batch",
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
-        handle: &[(Unique, 20_000), (ThousandKeys, 30_000), (HotKey, 30_000)],
-    },
-    &Contender {
-        name: "hand-written",
-        kind: Kind::HandWritten,
-        publish: &[(Unique, 6_000)],
-        handle: &[(Unique, 20_000), (ThousandKeys, 25_000), (HotKey, 25_000)],
+        handle: &[(Unique, 20_000), (HotKey, 30_000)],
     },
 ];
 
@@ -69,7 +70,7 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
     let path: PathBuf = folder.path().join("headline.db");
     let mut reader: SqliteConnection = options(&path).connect().await?;
     reader.execute(TABLES).await?;
-    let seconds: f64 = match kind {
+    let effort = match kind {
         Kind::Relaybus(form) => relaybus(&path, form, &mut reader, cell).await?,
         Kind::HandWritten => hand_written(&path, &mut reader, cell).await?,
     };
@@ -78,7 +79,7 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
     }
     reader.close().await?;
     Ok(Measurement {
-        seconds,
+        effort,
         round_trips: None,
     })
 }
@@ -97,7 +98,7 @@ async fn relaybus(
     form: HandlerForm,
     reader: &mut SqliteConnection,
     cell: Cell,
-) -> Result<f64, BoxError> {
+) -> Result<Effort, BoxError> {
     let store: SqliteStore = SqliteStore::open(path).await?;
     store.setup().await?;
     let builder = RelayBus::builder(store.clone());
@@ -109,14 +110,14 @@ async fn relaybus(
     .build()?;
     if cell.phase == Phase::Publish {
         let publish = move |order: Order| publish(bus.clone(), order);
-        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        let effort = time_publishers(cell, publish).await?;
         store.close().await?;
-        return Ok(seconds);
+        return Ok(effort);
     }
     bus::fill(&bus, cell).await?;
-    let seconds: f64 = bus::drain(&bus, reader, cell).await?;
+    let effort = bus::drain(&bus, reader, cell).await?;
     bus::finish(&bus).await?;
-    Ok(seconds)
+    Ok(effort)
 }
 
 async fn publish(bus: RelayBus<SqliteStore>, order: Order) -> Result<(), BoxError> {
@@ -148,7 +149,7 @@ async fn hand_written(
     path: &Path,
     reader: &mut SqliteConnection,
     cell: Cell,
-) -> Result<f64, BoxError> {
+) -> Result<Effort, BoxError> {
     if cell.phase == Phase::Publish {
         // SQLite has one writer, so queueing for one connection is faster than competing for the lock.
         let pool: SqlitePool = SqlitePoolOptions::new()
@@ -158,9 +159,9 @@ async fn hand_written(
             .await?;
         let shared: SqlitePool = pool.clone();
         let publish = move |order: Order| publish_by_hand(shared.clone(), order);
-        let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
+        let effort = time_publishers(cell, publish).await?;
         pool.close().await;
-        return Ok(seconds);
+        return Ok(effort);
     }
     let mut connection: SqliteConnection = options(path).connect().await?;
     for orders in Order::batches(cell.events, cell.keys()) {
@@ -169,10 +170,10 @@ async fn hand_written(
             .execute(&mut connection)
             .await?;
     }
-    let started: Instant = Instant::now();
+    let watch = Watch::machine();
     let relay = async { tokio::spawn(relay(connection)).await? };
-    let (seconds, ()): (f64, ()) = tokio::try_join!(drain::wait(reader, cell, started), relay)?;
-    Ok(seconds)
+    let (effort, ()) = tokio::try_join!(drain::wait(reader, cell, watch), relay)?;
+    Ok(effort)
 }
 
 async fn publish_by_hand(pool: SqlitePool, order: Order) -> Result<(), BoxError> {

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::effort::{Effort, Watch};
+use crate::effort::{Effort, TICK, Watch};
 
 /// Microseconds.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
@@ -27,20 +27,6 @@ impl Cost {
     /// The processor's time of both sides.
     pub(crate) fn processor(self) -> f64 {
         self.client + self.server
-    }
-}
-
-/// The median of each part.
-pub(crate) fn median(costs: &[Cost]) -> Cost {
-    let middle = |of: fn(&Cost) -> f64| {
-        let mut values: Vec<f64> = costs.iter().map(of).collect();
-        values.sort_by(f64::total_cmp);
-        values.get(values.len() / 2).copied().unwrap_or(0.0)
-    };
-    Cost {
-        wall: middle(|cost| cost.wall),
-        client: middle(|cost| cost.client),
-        server: middle(|cost| cost.server),
     }
 }
 
@@ -79,9 +65,6 @@ impl Meter {
     }
 }
 
-/// Ticks of the processor's time in `/proc/<id>/stat`, for each second.
-const TICKS: f64 = 100.0;
-
 /// Processor time of the server so far, in microseconds: of its living processes, and of those that
 /// it has waited for.
 fn server(postmaster: u32) -> f64 {
@@ -110,5 +93,5 @@ fn ended(postmaster: u32) -> Option<f64> {
     let stat = fs::read_to_string(format!("/proc/{postmaster}/stat")).ok()?;
     let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
     let ticks = |place: usize| fields.get(place)?.parse::<f64>().ok();
-    Some((ticks(13)? + ticks(14)?) / TICKS * 1e6)
+    Some((ticks(13)? + ticks(14)?) * TICK)
 }

@@ -2,10 +2,11 @@
 
 use relaybus::{BoxError, DispatcherOptions};
 
-use super::cost::{Cost, median};
+use super::cost::Cost;
 use super::drains::Drain;
 use super::report::{Goal, Report};
 use super::server::Server;
+use crate::figures::alternating;
 
 const DATABASE: &str = "bench_keys";
 
@@ -73,17 +74,19 @@ pub(crate) async fn tune(
         (2_400, 3),
     ];
     let mut costs: Vec<Vec<Cost>> = vec![Vec::new(); counts.len()];
-    for _ in 0..rounds {
-        for (&(count, sessions), costs) in counts.iter().zip(&mut costs) {
+    for round in 0..rounds {
+        for (&(count, sessions), costs) in alternating(round, counts.iter().zip(&mut costs)) {
             let events = (count * 75).clamp(20_000, 60_000) * percent / 100;
             let drain = Drain::new(events, slots(count).sessions(sessions));
             costs.push(drain.measure(server, DATABASE).await?);
         }
     }
+    let defaults = &costs[0];
     for (&(count, sessions), costs) in counts.iter().zip(&costs) {
         let name: String = format!("the whole bus with {count} slots, sessions({sessions})");
         report.throughput(&name, costs);
         report.cost(&format!("{name}: a delivery"), costs);
+        report.ratios(&format!("{name} / defaults"), defaults, costs, Goal::None);
     }
     server.drop(DATABASE).await?;
     Ok(report)
@@ -98,17 +101,18 @@ pub(crate) async fn run(
     let mut report = Report::new("keys");
     for pair in pairs((20_000 * percent / 100).max(200)) {
         let (mut keyed, mut unkeyed): (Vec<Cost>, Vec<Cost>) = (Vec::new(), Vec::new());
-        for _ in 0..rounds {
-            keyed.push(pair.keyed.measure(server, DATABASE).await?);
-            unkeyed.push(pair.unkeyed.measure(server, DATABASE).await?);
+        for round in 0..rounds {
+            let sides = [(&pair.keyed, &mut keyed), (&pair.unkeyed, &mut unkeyed)];
+            for (drain, costs) in alternating(round, sides) {
+                costs.push(drain.measure(server, DATABASE).await?);
+            }
         }
         report.throughput(&format!("{}: keyed", pair.name), &keyed);
         report.throughput(&format!("{}: unkeyed", pair.name), &unkeyed);
-        let (keyed, unkeyed) = (median(&keyed), median(&unkeyed));
         report.ratios(
             &format!("keys: {}", pair.name),
-            unkeyed,
-            keyed,
+            &unkeyed,
+            &keyed,
             Goal::AtLeast(pair.goal),
         );
     }

@@ -52,22 +52,17 @@ pub(crate) async fn run(
         };
         let mut halves: Vec<f64> = Vec::new();
         let mut tails: Vec<f64> = Vec::new();
+        server.durable(durable).await?;
         for _ in 0..rounds {
-            server.durable(durable).await?;
             let waits = waits(server, seconds, elsewhere).await?;
             halves.push(share(&waits, 0.5));
             tails.push(share(&waits, 0.99));
         }
-        let middle = |mut values: Vec<f64>| {
-            values.sort_by(f64::total_cmp);
-            share(&values, 0.5)
-        };
-        let (half, tail) = (middle(halves.clone()), middle(tails.clone()));
         let scenario: String = format!("commit to handler in {name}, 1,000 events a second");
-        let p50: Figure = Figure::new(&format!("{scenario}: half"), half, "ms");
-        let p99: Figure = Figure::new(&format!("{scenario}: 99 %"), tail, "ms");
-        report.add(p50.with_samples(halves), goals[0]);
-        report.add(p99.with_samples(tails), goals[1]);
+        let p50 = Figure::median(&format!("{scenario}: half"), halves, "ms");
+        let p99 = Figure::median(&format!("{scenario}: 99 %"), tails, "ms");
+        report.add(p50, goals[0]);
+        report.add(p99, goals[1]);
     }
     server.durable(false).await?;
     server.drop(DATABASE).await?;

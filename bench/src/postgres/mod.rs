@@ -87,7 +87,7 @@ pub(crate) fn run(group: &str, smoke: bool) -> Result<(), BoxError> {
     };
     runtime()?.block_on(async {
         let mut server = Server::connect().await?;
-        let run: Run = Run::start(format!("PostgreSQL {}", server.version().await?));
+        let run: Run = Run::start(format!("PostgreSQL {}", server.version().await?), smoke);
         println!("running {group}");
         let (report, discard): (Report, bool) = if group == "postgres-headline" {
             let settings: Settings = Settings::read(smoke)?;
@@ -113,11 +113,11 @@ async fn group_of(
         "postgres-latency" => latency::run(server, rounds.min(3), percent).await,
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
         "postgres-scheduling" => scheduling::run(server, percent < 100).await,
-        "postgres-watched" => watched::cost(server, (rounds * rounds).min(24), percent).await,
+        "postgres-watched" => watched::cost(server, rounds.min(3), percent).await,
         "postgres-pages" => watched::pages(server, percent).await,
         "postgres-sustained" => sustained::run(percent).await,
         "postgres-fleet" => sustained::fleet::run(percent).await,
-        "postgres-peers" => peers::run(server, run, rounds.min(2), percent).await,
+        "postgres-peers" => peers::run(server, run, rounds.min(3), percent).await,
         #[cfg(feature = "kafka")]
         "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,
         #[cfg(feature = "rabbitmq")]

@@ -121,12 +121,10 @@ pub(crate) async fn measure(store: impl EventStore + Clone) -> Outcome {
                 times.push(began.elapsed());
             }
         }
-        for (mut times, viewer) in times.into_iter().zip(["first", "next"]) {
-            let samples: Vec<f64> = times.iter().map(|time| time.as_secs_f64() * 1e3).collect();
-            times.sort();
+        for (times, viewer) in times.into_iter().zip(["first", "next"]) {
+            let samples = times.iter().map(|time| time.as_secs_f64() * 1e3);
             let name = format!("{}: {page:.38}, {viewer}", store.name());
-            let median: f64 = times[ROUNDS / 2].as_secs_f64() * 1e3;
-            figures.push(Figure::new(&name, median, "ms").with_samples(samples));
+            figures.push(Figure::median(&name, samples, "ms"));
         }
     }
     store.close().await?;

@@ -10,11 +10,12 @@ use std::process::Command;
 use relaybus::{BoxError, DispatcherOptions};
 use serde::Deserialize;
 
-use super::cost::{Cost, median, rate};
+use super::cost::{Cost, rate};
 use super::drains::Drain;
 use super::keys::slots;
 use super::report::{Goal, Plot, Report};
 use super::server::Server;
+use crate::figures::{alternating, median};
 use crate::processes::Started;
 use crate::results::Run;
 
@@ -26,7 +27,7 @@ const DATABASE: &str = "bench_peers";
 const SESSIONS: usize = 3;
 const SLOTS: usize = 2_400;
 /// The jobs for `graphile_worker` with default settings, which takes one job per core and second.
-const SLOW: usize = 60;
+const SLOW: usize = 20;
 
 /// One comparison.
 struct Match {
@@ -35,45 +36,16 @@ struct Match {
     tuned: bool,
     durable: bool,
     jobs: usize,
-    rounds: usize,
     goal: f64,
 }
 
-const MATCHES: [Match; 6] = [
-    Match {
-        name: "drain, tuned",
-        works: false,
-        tuned: true,
-        durable: false,
-        jobs: 60_000,
-        rounds: 3,
-        goal: 2.0,
-    },
-    Match {
-        name: "insert and work, tuned",
-        works: true,
-        tuned: true,
-        durable: false,
-        jobs: 20_000,
-        rounds: 3,
-        goal: 2.0,
-    },
+const MATCHES: [Match; 3] = [
     Match {
         name: "drain, defaults",
         works: false,
         tuned: false,
         durable: false,
         jobs: 6_000,
-        rounds: 2,
-        goal: 4.0,
-    },
-    Match {
-        name: "insert and work, defaults",
-        works: true,
-        tuned: false,
-        durable: false,
-        jobs: 6_000,
-        rounds: 2,
         goal: 4.0,
     },
     Match {
@@ -82,7 +54,6 @@ const MATCHES: [Match; 6] = [
         tuned: true,
         durable: true,
         jobs: 60_000,
-        rounds: 2,
         goal: 2.0,
     },
     Match {
@@ -91,7 +62,6 @@ const MATCHES: [Match; 6] = [
         tuned: true,
         durable: true,
         jobs: 20_000,
-        rounds: 2,
         goal: 2.0,
     },
 ];
@@ -123,6 +93,7 @@ fn peers(report: &mut Report) -> Vec<Peer> {
     let native =
         |name: &'static str, file: &str| (name, folder.join(file), folder.join(file), Vec::new());
     let all = [
+        native("riverqueue (Rust)", "riverqueue"),
         native("River (Go)", "river"),
         (
             "graphile-worker (Node)",
@@ -130,7 +101,6 @@ fn peers(report: &mut Report) -> Vec<Peer> {
             Path::new("node").to_owned(),
             vec![script],
         ),
-        native("riverqueue (Rust)", "riverqueue"),
         native("graphile_worker (Rust)", "graphile-worker-rs"),
         native("apalis (Rust)", "apalis"),
     ];
@@ -171,11 +141,10 @@ pub(crate) async fn run(
     let peers = peers(&mut report);
     for game in MATCHES {
         let game = Match {
-            rounds: game.rounds.min(rounds),
             jobs: (game.jobs * percent / 100).max(100),
             ..game
         };
-        play(server, &game, &peers, &mut report).await?;
+        play(server, &game, rounds, &peers, &mut report).await?;
         if percent == 100 {
             report.keep(this_run)?;
         }
@@ -188,15 +157,22 @@ pub(crate) async fn run(
 async fn play(
     server: &mut Server,
     game: &Match,
+    rounds: usize,
     peers: &[Peer],
     report: &mut Report,
 ) -> Result<(), BoxError> {
     server.durable(game.durable).await?;
     let mut ours = Vec::new();
-    let mut theirs: Vec<Vec<Cost>> = peers.iter().map(|_| Vec::new()).collect();
-    for _ in 0..game.rounds {
-        ours.push(relaybus(game).measure(server, DATABASE).await?);
-        for (peer, costs) in peers.iter().zip(&mut theirs) {
+    let mut theirs = vec![Vec::<Cost>::new(); peers.len()];
+    for round in 0..rounds {
+        let mut sides = Vec::from_iter(peers.iter().zip(&mut theirs).map(Some));
+        // relaybus runs in the middle, between the two peers that are fastest when tuned.
+        sides.insert(peers.len().div_ceil(2), None);
+        for side in alternating(round, sides) {
+            let Some((peer, costs)) = side else {
+                ours.push(relaybus(game).measure(server, DATABASE).await?);
+                continue;
+            };
             match peer.play(server, game).await {
                 Ok(cost) => costs.push(cost),
                 Err(error) => report.note(&format!(
@@ -208,26 +184,25 @@ async fn play(
         }
     }
     add_results(report, game, "relaybus", &ours);
-    let ours = median(&ours);
-    let mut bars = vec![("relaybus".to_owned(), rate(ours))];
-    let mut best: Option<(&str, Cost)> = None;
+    let median_rate = |costs: &[Cost]| median(costs.iter().copied().map(rate).collect());
+    let mut bars = vec![("relaybus".to_owned(), median_rate(&ours))];
+    let mut best: Option<(&str, &[Cost])> = None;
     for (peer, costs) in peers
         .iter()
         .zip(&theirs)
-        .filter(|(_, costs)| !costs.is_empty())
+        .filter(|(_, costs)| costs.len() == rounds)
     {
-        let cost = median(costs);
         add_results(report, game, peer.name, costs);
-        bars.push((peer.name.to_owned(), rate(cost)));
-        if best.is_none_or(|(_, other)| cost.wall < other.wall) {
-            best = Some((peer.name, cost));
+        bars.push((peer.name.to_owned(), median_rate(costs)));
+        if best.is_none_or(|(_, other)| median_rate(costs) > median_rate(other)) {
+            best = Some((peer.name, costs.as_slice()));
         }
     }
-    if let Some((name, cost)) = best {
+    if let Some((name, costs)) = best {
         report.ratios(
             &format!("{}: relaybus / {name}", game.name),
-            cost,
-            ours,
+            costs,
+            &ours,
             Goal::AtLeast(game.goal),
         );
     }

@@ -4,7 +4,7 @@
 use relaybus::BoxError;
 use serde::Serialize;
 
-use super::cost::{Cost, median, rate};
+use super::cost::{Cost, rate};
 use super::plot;
 use crate::figures::Figure;
 use crate::labels::label;
@@ -111,16 +111,14 @@ impl Report {
 
     /// Adds the median rate per second of several rounds.
     pub(crate) fn throughput(&mut self, name: &str, rounds: &[Cost]) {
-        let samples: Vec<f64> = rounds.iter().copied().map(rate).collect();
-        let figure: Figure = Figure::rate(name, rate(median(rounds)));
-        self.add(figure.with_samples(samples), Goal::None);
+        let rates = rounds.iter().copied().map(rate);
+        self.add(Figure::median(name, rates, "per second"), Goal::None);
     }
 
-    /// Adds one part of the median cost of several rounds, in microseconds.
+    /// Adds the median of one part of the cost of several rounds, in microseconds.
     pub(crate) fn micros(&mut self, name: &str, rounds: &[Cost], part: fn(Cost) -> f64) {
-        let samples: Vec<f64> = rounds.iter().copied().map(part).collect();
-        let figure: Figure = Figure::micros(name, part(median(rounds)));
-        self.add(figure.with_samples(samples), Goal::None);
+        let times = rounds.iter().copied().map(part);
+        self.add(Figure::median(name, times, "us"), Goal::None);
     }
 
     /// Adds the median wall-clock time, total CPU time and server CPU time of several rounds.
@@ -136,19 +134,15 @@ impl Report {
 
     /// Adds the cost of `one` divided by the cost of `other`, for wall-clock time and for CPU time. The
     /// CPU ratio depends less on what else the machine is doing.
-    pub(crate) fn ratios(&mut self, name: &str, one: Cost, other: Cost, goal: Goal) {
-        let by = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
-        self.figure(name, by(one.wall, other.wall), "ratio", goal);
-        self.figure(
-            &format!("{name}, processor"),
-            by(one.processor(), other.processor()),
-            "ratio",
-            goal,
-        );
-        self.figure(
-            &format!("{name}, processor of the server"),
-            by(one.server, other.server),
-            "ratio",
+    pub(crate) fn ratios(&mut self, name: &str, one: &[Cost], other: &[Cost], goal: Goal) {
+        let by = |suffix: &str, part: fn(Cost) -> f64| {
+            let [one, other] = [one, other].map(|rounds| rounds.iter().copied().map(part));
+            Figure::ratio(&format!("{name}{suffix}"), one, other)
+        };
+        self.add(by("", |cost| cost.wall), goal);
+        self.add(by(", processor", Cost::processor), goal);
+        self.add(
+            by(", processor of the server", |cost| cost.server),
             Goal::None,
         );
     }

@@ -8,19 +8,21 @@ use super::keys::slots;
 use super::report::{Goal, Report};
 use super::server::Server;
 use super::watching::{REFRESH, Watching};
-use crate::figures::Figure;
+use crate::effort::{Effort, speedups};
+use crate::figures::alternating;
 use crate::postgres::pages;
 
 const DATABASE: &str = "bench_watched";
 
-/// The difference is smaller than that between two rounds. So rounds are many and short, the sides change
-/// places, and times are summed: a median would leave out the rounds that a fetch falls into.
+/// The overhead is smaller than the difference between two drains. A round therefore sums several short drains of
+/// each side, which together cover the dashboard's refresh interval, so that every round pays for its share of fetches.
 pub(super) async fn cost(
     server: &mut Server,
     rounds: usize,
     percent: usize,
 ) -> Result<Report, BoxError> {
     let mut report = Report::new("watched");
+    let passes = if percent < 100 { 1 } else { 8 };
     let drains = [
         (
             "defaults",
@@ -29,41 +31,30 @@ pub(super) async fn cost(
         ("1,000 slots", Drain::new(600 * percent, slots(1_000))),
     ];
     for (name, mut drain) in drains {
-        let mut sums = [(0.0, 0.0); 3];
-        let mut plain_rates: Vec<f64> = Vec::new();
-        for round in 0..rounds {
-            let first_fetch = REFRESH.mul_f64((round as f64 + 0.5) / rounds as f64);
+        let mut sums = [(); 3].map(|()| vec![Effort::default(); rounds]);
+        for pass in 0..rounds * passes {
+            let (round, step) = (pass / passes, pass % passes);
+            let first_fetch = REFRESH.mul_f64((step as f64 + 0.5) / passes as f64);
             let sides = [
-                Watching::Nothing,
                 Watching::Figures,
+                Watching::Nothing,
                 Watching::everything(first_fetch)?,
             ];
-            for side in (round..round + 3).map(|side| side % 3) {
-                drain.watching = sides[side].clone();
+            for (side, sum) in alternating(pass, sides.into_iter().zip(&mut sums)) {
+                drain.watching = side;
                 let cost = drain.measure(server, DATABASE).await?;
-                sums[side].0 += cost.wall;
-                sums[side].1 += cost.processor();
-                if side == 0 {
-                    plain_rates.push(1e6 / cost.wall);
-                }
+                sum[round].wall += cost.wall;
+                sum[round].cpu += cost.processor();
             }
         }
-        let [plain, figures, everything] = sums;
-        let unwatched: Figure =
-            Figure::rate(&format!("{name}: unwatched"), 1e6 * rounds as f64 / plain.0);
-        report.add(unwatched.with_samples(plain_rates), Goal::None);
+        let [figures, plain, everything] = sums;
         for (side, sum) in [
             ("figures", figures),
             ("figures, metrics, dashboard", everything),
         ] {
-            let name = format!("{name}: with {side}");
-            report.figure(&name, plain.0 / sum.0, "ratio", Goal::AtLeast(0.97));
-            report.figure(
-                &format!("{name}, processor"),
-                plain.1 / sum.1,
-                "ratio",
-                Goal::None,
-            );
+            let [wall, cpu] = speedups(&format!("{name}: with {side}"), &sum, &plain);
+            report.add(wall, Goal::AtLeast(0.97));
+            report.add(cpu, Goal::None);
         }
     }
     server.drop(DATABASE).await?;

@@ -13,10 +13,11 @@ use relaybus_stores::PostgresStore;
 use sqlx::postgres::PgConnection;
 use sqlx::{ConnectOptions, Connection, Row};
 
-use super::cost::{Cost, median};
+use super::cost::Cost;
 use super::keys::slots;
 use super::report::{Goal, Report};
 use super::server::Server;
+use crate::figures::{Figure, alternating};
 use crate::postgres::events::event;
 use crate::processes::{Started, rendezvous_async};
 
@@ -51,27 +52,25 @@ pub(crate) async fn run(
     let mut report = Report::new("workers");
     let count = (60_000 * percent / 100).next_multiple_of(1_000);
     let (mut one, mut four) = (Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        one.push(drained(server, 1, count).await?);
-        four.push(drained(server, 4, count).await?);
+    for round in 0..rounds {
+        for (processes, costs) in alternating(round, [(1, &mut one), (4, &mut four)]) {
+            costs.push(drained(server, processes, count).await?);
+        }
     }
     report.cost("one process drains: a delivery", &one);
     report.cost("four processes drain: a delivery", &four);
-    let (one, four) = (median(&one), median(&four));
-    let by = |of: fn(Cost) -> f64| of(one) / of(four);
-    report.figure(
+    let rate = Figure::ratio(
         "four processes / one: rate",
-        by(|cost| cost.wall),
-        "ratio",
-        Goal::AtLeast(1.0),
+        one.iter().map(|cost| cost.wall),
+        four.iter().map(|cost| cost.wall),
     );
-    let spent = four.server / one.server;
-    report.figure(
+    report.add(rate, Goal::AtLeast(1.0));
+    let spent = Figure::ratio(
         "four processes / one: the server's time a delivery",
-        spent,
-        "ratio",
-        Goal::AtMost(1.05),
+        four.iter().map(|cost| cost.server),
+        one.iter().map(|cost| cost.server),
     );
+    report.add(spent, Goal::AtMost(1.05));
     server.drop(DATABASE).await?;
     Ok(report)
 }
@@ -137,7 +136,8 @@ async fn fill(store: &PostgresStore, count: usize, due: Timestamp) -> Result<(),
     Ok(())
 }
 
-async fn empty(watch: &mut PgConnection) -> Result<(), BoxError> {
+/// Waits until the store has no deliveries.
+pub(super) async fn empty(watch: &mut PgConnection) -> Result<(), BoxError> {
     let text = "SELECT EXISTS (SELECT 1 FROM relaybus_deliveries WHERE handler IS NOT NULL)";
     for _ in 0..6_000 {
         if !sqlx::query(text)

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use relaybus::transport::{Inbox, Receive, ReceiveOutcome, Received, SendRequest, Transport};
 use relaybus::{BoxError, Error, Result};
 use tokio::sync::Notify;
+
+use crate::effort::{Effort, Watch};
 
 pub(super) const NAME: &str = "broker";
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -19,7 +21,7 @@ pub(super) struct Counted(Arc<State>);
 struct State {
     inner: Option<Arc<dyn Transport>>,
     inbox: OnceLock<Inbox>,
-    began: OnceLock<Instant>,
+    began: OnceLock<Watch>,
     expected: usize,
     count: AtomicUsize,
     all: Notify,
@@ -37,14 +39,14 @@ impl Counted {
         }))
     }
 
-    /// Events a second, from the beginning of the first to the end of the last.
-    pub(super) async fn rate(&self) -> Result<f64, BoxError> {
+    /// Waits for all events. Returns the effort per event, from the start of the first to the end of the last.
+    pub(super) async fn wait(&self) -> Result<Effort, BoxError> {
         let all = tokio::time::timeout(PATIENCE, self.0.all.notified()).await;
         let began = all
             .ok()
             .and(self.0.began.get())
             .ok_or_else(|| format!("stuck at {self:?}"))?;
-        Ok(self.0.expected as f64 / began.elapsed().as_secs_f64())
+        Ok(began.stop().each(self.0.expected))
     }
 
     /// The bus's inbox, counted.
@@ -74,7 +76,7 @@ impl Transport for Counted {
 
     fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result> {
         Box::pin(async move {
-            self.0.began.get_or_init(Instant::now);
+            self.0.began.get_or_init(Watch::machine);
             if let Some(inner) = &self.0.inner {
                 inner.publish(request).await?;
             }
@@ -114,7 +116,7 @@ impl Receive for Counted {
         batch: Vec<Received>,
     ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>> {
         Box::pin(async move {
-            self.0.began.get_or_init(Instant::now);
+            self.0.began.get_or_init(Watch::machine);
             let inbox = self
                 .0
                 .inbox

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
@@ -15,7 +15,8 @@ use relaybus::transport::Transport;
 use relaybus::{BoxError, Envelope};
 use relaybus_transports::kafka::{KafkaTransport, rdkafka};
 
-use super::{Broker, IN_FLIGHT, address, rate_since};
+use super::{Broker, IN_FLIGHT, address};
+use crate::effort::{Effort, Watch};
 
 pub(crate) struct Kafka {
     brokers: String,
@@ -102,15 +103,15 @@ impl Broker for Kafka {
         ))
     }
 
-    async fn bare(&self, events: &[Envelope]) -> Result<f64, BoxError> {
+    async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError> {
         let messages = events
             .iter()
             .map(|event| CloudEvents::Binary.encode(event, Binding::Kafka));
         let messages = messages.collect::<Result<Vec<_>, _>>()?;
         self.send(&messages[..1]).await?;
-        let began = Instant::now();
+        let watch = Watch::machine();
         self.send(&messages).await?;
-        Ok(rate_since(began, events.len()))
+        Ok(watch.stop().each(events.len()))
     }
 
     async fn clean(&self) -> Result<(), BoxError> {

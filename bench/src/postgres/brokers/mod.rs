@@ -9,8 +9,8 @@ pub(super) mod kafka;
 #[cfg(feature = "rabbitmq")]
 pub(super) mod rabbitmq;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use relaybus::clock::{Clock, SystemClock};
 use relaybus::event::OrderingKey;
@@ -19,10 +19,12 @@ use relaybus::transport::{Progress, Received, SendRequest, Transport};
 use relaybus::{BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus, Route};
 use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
+use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::report::{Goal, Report};
 use super::server::Server;
-use crate::figures::Figure;
+use crate::effort::{Effort, Watch, rate_and_cpu, speedups};
+use crate::figures::{Figure, alternating};
 use crate::postgres::events::{HANDLER, event};
 use counted::{Counted, NAME};
 
@@ -58,8 +60,8 @@ pub(super) trait Broker {
         Ok(Vec::new())
     }
 
-    /// The rate at which the client alone gets these events confirmed, encoded beforehand.
-    async fn bare(&self, events: &[Envelope]) -> Result<f64, BoxError>;
+    /// The effort per event with which the client alone gets these events confirmed, encoded beforehand.
+    async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError>;
 
     /// Deletes what it has made.
     async fn clean(&self) -> Result<(), BoxError>;
@@ -69,32 +71,30 @@ pub(super) trait Broker {
 #[event("order.placed.v1")]
 struct Placed {}
 
-/// Rates of each round, by what was measured.
-#[derive(Default)]
-struct Rates(Vec<(String, f64)>);
+/// A route, or one of the measurements that it is compared with.
+enum Side {
+    NoOp,
+    Route,
+    Bare,
+}
 
-impl Rates {
-    fn add(&mut self, shape: &str, side: &str, rate: f64) {
-        self.0.push((format!("{shape}: {side}"), rate));
+/// Each round's effort per event, by the name of the result.
+#[derive(Default)]
+struct Efforts(BTreeMap<String, Vec<Effort>>);
+
+impl Efforts {
+    fn add(&mut self, shape: &str, side: &str, effort: Effort) {
+        self.0
+            .entry(format!("{shape}: {side}"))
+            .or_default()
+            .push(effort);
     }
 
-    /// Reports the median, and gives it.
-    fn tell(&self, report: &mut Report, shape: &str, side: &str) -> f64 {
-        let name = format!("{shape}: {side}");
-        let mut rates: Vec<f64> = self
-            .0
-            .iter()
-            .filter(|one| one.0 == name)
-            .map(|one| one.1)
-            .collect();
-        let samples: Vec<f64> = rates.clone();
-        rates.sort_by(f64::total_cmp);
-        let median = rates.get(rates.len() / 2).copied().unwrap_or_default();
-        report.add(
-            Figure::rate(&name, median).with_samples(samples),
-            Goal::None,
-        );
-        median
+    fn of(&self, shape: &str, side: &str) -> &[Effort] {
+        self.0
+            .get(&format!("{shape}: {side}"))
+            .map(Vec::as_slice)
+            .unwrap_or_default()
     }
 }
 
@@ -105,51 +105,59 @@ pub(super) async fn run<B: Broker>(
     percent: usize,
 ) -> Result<Report, BoxError> {
     let count = B::EVENTS * percent / 100;
-    let mut rates = Rates::default();
+    let mut efforts = Efforts::default();
     let usual = || DispatcherOptions::default().send_concurrency(IN_FLIGHT);
     // A broker that has just started is slow, which would lower the bound.
     let mut to = broker.empty().await?;
     broker.bare(&envelopes(count, None)).await?;
-    for _ in 0..rounds {
-        let (few, singly) = (envelopes(count / 10, Some(10)), usual().send_run_length(1));
-        rates.add(
-            "10 keys",
-            "one by one",
-            send(server, Some(broker.transport()?), &to, &few, singly).await?,
-        );
+    for round in 0..rounds {
         for (shape, keys) in SHAPES {
             let events = envelopes(count, keys);
-            broker.empty().await?;
-            rates.add(
-                shape,
-                "no-op route",
-                send(server, None, &to, &events, usual()).await?,
-            );
-            rates.add(shape, "bare client", broker.bare(&events).await?);
-            to = broker.empty().await?;
-            rates.add(
-                shape,
-                "route",
-                send(server, Some(broker.transport()?), &to, &events, usual()).await?,
+            for side in alternating(round, [Side::NoOp, Side::Route, Side::Bare]) {
+                let (name, effort) = match side {
+                    Side::NoOp => (
+                        "no-op route",
+                        send(server, None, &to, &events, usual()).await?,
+                    ),
+                    Side::Route => {
+                        to = broker.empty().await?;
+                        let transport = Some(broker.transport()?);
+                        (
+                            "route",
+                            send(server, transport, &to, &events, usual()).await?,
+                        )
+                    }
+                    Side::Bare => {
+                        to = broker.empty().await?;
+                        ("bare client", broker.bare(&events).await?)
+                    }
+                };
+                efforts.add(shape, name, effort);
+            }
+            if keys == Some(10) {
+                let (few, singly) = (&events[..count / 10], usual().send_run_length(1));
+                let effort = send(server, Some(broker.transport()?), &to, few, singly).await?;
+                efforts.add(shape, "one by one", effort);
+            }
+        }
+        // The destination still holds the events of the last shape.
+        let events = envelopes(count, Some(1_000));
+        let sides = [
+            ("from the broker", Some(broker.transport()?)),
+            ("inbox alone", None),
+        ];
+        for (name, transport) in alternating(round, sides) {
+            efforts.add(
+                "receiving",
+                name,
+                receive(server, transport, &to, &events).await?,
             );
         }
-        // What the last route has sent.
-        let events = envelopes(count, Some(1_000));
-        rates.add(
-            "receiving",
-            "from the broker",
-            receive(server, Some(broker.transport()?), &to, &events).await?,
-        );
-        rates.add(
-            "receiving",
-            "inbox alone",
-            receive(server, None, &to, &events).await?,
-        );
     }
-    ordered_modes(&broker, server, &to, count / 4, rounds, &mut rates).await?;
+    ordered_modes(&broker, server, &to, count / 4, rounds, &mut efforts).await?;
     broker.clean().await?;
     server.drop(DATABASE).await?;
-    Ok(judge(B::NAME, &rates))
+    Ok(judge(B::NAME, &efforts))
 }
 
 /// Receives the same backlog in each ordered mode, and in the default mode that they are compared with.
@@ -159,7 +167,7 @@ async fn ordered_modes<B: Broker>(
     from: &str,
     count: usize,
     rounds: usize,
-    rates: &mut Rates,
+    efforts: &mut Efforts,
 ) -> Result<(), BoxError> {
     let modes = broker.ordered_transports()?;
     if modes.is_empty() {
@@ -171,11 +179,11 @@ async fn ordered_modes<B: Broker>(
             .await?;
         declaring.close().await?;
     }
-    for _ in 0..rounds {
+    for round in 0..rounds {
         let events: Vec<Envelope> = envelopes(count, Some(1_000));
         broker.bare(&events).await?;
-        for (mode, transport) in broker.ordered_transports()? {
-            rates.add(
+        for (mode, transport) in alternating(round, broker.ordered_transports()?) {
+            efforts.add(
                 ORDERED,
                 mode,
                 receive(server, Some(transport), from, &events).await?,
@@ -185,52 +193,54 @@ async fn ordered_modes<B: Broker>(
     Ok(())
 }
 
-fn judge(group: &'static str, rates: &Rates) -> Report {
+fn judge(group: &'static str, efforts: &Efforts) -> Report {
     let mut report = Report::new(group);
-    for (shape, keys) in SHAPES {
-        let [store, client, ours] = ["no-op route", "bare client", "route"]
-            .map(|side| rates.tell(&mut report, shape, side));
-        let bound = 1.0 / (1.0 / store + 1.0 / client);
-        report.figure(
+    for (name, rounds) in &efforts.0 {
+        for figure in rate_and_cpu(name, rounds) {
+            report.add(figure, Goal::None);
+        }
+    }
+    let mut compare = |name: &str, ours: &[Effort], baseline: &[Effort], goal: Goal| {
+        let [wall, cpu] = speedups(name, ours, baseline);
+        report.add(wall, goal);
+        report.add(cpu, Goal::None);
+    };
+    for (shape, _) in SHAPES {
+        let [store, client, ours] =
+            ["no-op route", "bare client", "route"].map(|side| efforts.of(shape, side));
+        let bound = Vec::from_iter(store.iter().zip(client).map(|(store, client)| Effort {
+            wall: store.wall + client.wall,
+            cpu: store.cpu + client.cpu,
+        }));
+        compare(
             &format!("{shape}: route / bound"),
-            ours / bound,
-            "ratio",
+            ours,
+            &bound,
             Goal::AtLeast(0.8),
         );
-        if keys == Some(10) {
-            let singly = rates.tell(&mut report, shape, "one by one");
-            report.figure(
-                &format!("{shape}: route / one by one"),
-                ours / singly,
-                "ratio",
-                Goal::AtLeast(5.0),
-            );
+    }
+    for (shape, side, baseline, goal) in [
+        ("10 keys", "route", "one by one", Goal::AtLeast(5.0)),
+        ("receiving", "from the broker", "inbox alone", Goal::None),
+        (ORDERED, "ordered", "default", Goal::None),
+        (ORDERED, "ordered_batches", "default", Goal::AtLeast(0.5)),
+    ] {
+        let ours = efforts.of(shape, side);
+        if !ours.is_empty() {
+            let name = format!("{shape}: {side} / {baseline}");
+            compare(&name, ours, efforts.of(shape, baseline), goal);
         }
     }
     let [inbox, ours] =
-        ["inbox alone", "from the broker"].map(|side| rates.tell(&mut report, "receiving", side));
-    let name = "receiving: from the broker / the lower of 20,000 and the inbox alone";
-    report.figure(
-        name,
-        ours / inbox.min(20_000.0),
-        "ratio",
-        Goal::AtLeast(1.0),
+        ["inbox alone", "from the broker"].map(|side| efforts.of("receiving", side));
+    let receiving = Figure::ratio(
+        "receiving: from the broker / the lower of 20,000 and the inbox alone",
+        ours.iter().map(|round| 1e6 / round.wall),
+        inbox
+            .iter()
+            .map(|round| f64::min(1e6 / round.wall, 20_000.0)),
     );
-    if rates.0.iter().any(|(name, _)| name.starts_with(ORDERED)) {
-        let usual: f64 = rates.tell(&mut report, ORDERED, "default");
-        for (mode, goal) in [
-            ("ordered", Goal::None),
-            ("ordered_batches", Goal::AtLeast(0.5)),
-        ] {
-            let rate: f64 = rates.tell(&mut report, ORDERED, mode);
-            report.figure(
-                &format!("{ORDERED}: {mode} / default"),
-                rate / usual,
-                "ratio",
-                goal,
-            );
-        }
-    }
+    report.add(receiving, Goal::AtLeast(1.0));
     report
 }
 
@@ -252,14 +262,14 @@ async fn fresh_store(server: &mut Server) -> Result<PostgresStore, BoxError> {
     Ok(store)
 }
 
-/// The rate at which a route works off a backlog of these events.
+/// The effort per event with which a route works off a backlog of these events.
 async fn send(
     server: &mut Server,
     transport: Option<Arc<dyn Transport>>,
     to: &str,
     events: &[Envelope],
     options: DispatcherOptions,
-) -> Result<f64, BoxError> {
+) -> Result<Effort, BoxError> {
     let (store, route) = (
         fresh_store(server).await?,
         Route::to(NAME, to).event::<Placed>(),
@@ -288,19 +298,25 @@ async fn send(
         .route(route)
         .dispatcher(options)
         .build()?;
+    let mut connection = server.options(DATABASE)?.connect().await?;
+    // One claim can take a whole keyed backlog, so timing only the sends would leave out the store's work.
+    let watch = Watch::machine();
     bus.start().await?;
-    let rate = counted.rate().await?;
+    counted.wait().await?;
+    super::workers::empty(&mut connection).await?;
+    let effort = watch.stop().each(events.len());
+    connection.close().await?;
     bus.stop().await?;
-    Ok(rate)
+    Ok(effort)
 }
 
-/// The rate at which these events are stored, from the broker or from memory. No handler runs.
+/// The effort per event with which these events are stored, from the broker or from memory. No handler runs.
 async fn receive(
     server: &mut Server,
     transport: Option<Arc<dyn Transport>>,
     from: &str,
     events: &[Envelope],
-) -> Result<f64, BoxError> {
+) -> Result<Effort, BoxError> {
     let is_alone = transport.is_none();
     let counted = Counted::new(transport, events.len());
     let bus = RelayBus::builder(fresh_store(server).await?)
@@ -318,13 +334,9 @@ async fn receive(
             counted.inbox().receive_all(batch.collect()).await?;
         }
     }
-    let rate = counted.rate().await?;
+    let effort = counted.wait().await?;
     bus.stop().await?;
-    Ok(rate)
-}
-
-fn rate_since(began: Instant, count: usize) -> f64 {
-    count as f64 / began.elapsed().as_secs_f64()
+    Ok(effort)
 }
 
 fn address(variable: &str) -> Result<String, BoxError> {

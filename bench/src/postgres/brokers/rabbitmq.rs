@@ -1,7 +1,7 @@
 //! RabbitMQ: the quorum queue of a group, and one channel with confirms as the bare client.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lapin::options::{
@@ -15,11 +15,12 @@ use relaybus::{BoxError, Envelope};
 use relaybus_transports::rabbitmq::{RabbitMqTransport, lapin};
 
 use super::counted::Counted;
-use super::{Broker, IN_FLIGHT, Mode, address, rate_since};
+use super::{Broker, IN_FLIGHT, Mode, address};
+use crate::effort::{Effort, Watch};
 
 /// One delay, so one retry queue.
 const DELAY: Duration = Duration::from_secs(1);
-const MODES: [&str; 3] = ["default", "ordered", "ordered_batches"];
+const MODES: [&str; 3] = ["ordered", "default", "ordered_batches"];
 
 pub(crate) struct RabbitMq {
     url: String,
@@ -127,12 +128,12 @@ impl Broker for RabbitMq {
         MODES.into_iter().map(transport).collect()
     }
 
-    async fn bare(&self, events: &[Envelope]) -> Result<f64, BoxError> {
+    async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError> {
         let properties = events
             .iter()
             .map(properties_of)
             .collect::<Result<Vec<_>, _>>()?;
-        let began = Instant::now();
+        let watch = Watch::machine();
         let sends = events
             .iter()
             .zip(properties)
@@ -141,7 +142,7 @@ impl Broker for RabbitMq {
             .buffer_unordered(IN_FLIGHT)
             .try_collect::<()>()
             .await?;
-        Ok(rate_since(began, events.len()))
+        Ok(watch.stop().each(events.len()))
     }
 
     async fn clean(&self) -> Result<(), BoxError> {

@@ -3,17 +3,15 @@
 //!
 //! Each key belongs to one relay, so a key's events stay in order and relays never wait for each other.
 
-use std::time::Instant;
-
 use futures_util::future::try_join_all;
 use relaybus::BoxError;
-use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, PgPool};
 
 use super::statements;
 use super::testbed::Testbed;
+use crate::effort::Watch;
 use crate::headline::order::Order;
-use crate::headline::{Cell, Measurement, Phase, RELAY_BATCH, drain, publishers};
+use crate::headline::{Cell, Measurement, Phase, RELAY_BATCH, drain, time_publishers};
 
 const TABLE: &str = "CREATE TABLE outbox \
     (relay integer NOT NULL, id bigserial, payload jsonb NOT NULL, PRIMARY KEY (relay, id))";
@@ -21,8 +19,6 @@ const INSERT: &str = "INSERT INTO outbox (relay, payload) VALUES (0, $1::text::j
 /// The lock is in the `FROM` clause, so the row gets its id only after the lock is granted.
 const INSERT_LOCKED: &str = "INSERT INTO outbox (relay, payload) \
     SELECT 0, $1::text::jsonb FROM pg_advisory_xact_lock(hashtextextended($2, 0))";
-/// The size of the publishers' connection pool, which is the default of relaybus.
-const POOL_SIZE: u32 = 16;
 /// The number of events that a relay reads at once if each event has its own transaction.
 const PREFETCH: usize = 10;
 
@@ -59,16 +55,16 @@ pub(super) async fn measure(
     testbed.connection.execute(TABLE).await?;
     fill(&mut testbed.connection, cell, relays).await?;
     testbed.settle().await?;
-    let started: Instant = Instant::now();
+    let watch = Watch::machine();
     let tasks = (0..relays).map(|number| {
         let url: String = testbed.link.url.clone();
         async move { tokio::spawn(relay(url, number, strategy)).await? }
     });
-    let (seconds, _): (f64, Vec<()>) = tokio::try_join!(
-        drain::wait(&mut testbed.connection, cell, started),
+    let (effort, _) = tokio::try_join!(
+        drain::wait(&mut testbed.connection, cell, watch),
         try_join_all(tasks)
     )?;
-    Ok(testbed.measurement(seconds))
+    Ok(testbed.measurement(effort))
 }
 
 /// Runs the testbed's cell, which must be in the publish phase.
@@ -78,17 +74,12 @@ pub(super) async fn measure_publishers(
 ) -> Result<Measurement, BoxError> {
     let cell: Cell = testbed.cell;
     testbed.connection.execute(TABLE).await?;
-    let pool: PgPool = PgPoolOptions::new()
-        .max_connections(POOL_SIZE)
-        // The pool of relaybus also skips this round trip.
-        .test_before_acquire(false)
-        .connect(&testbed.link.url)
-        .await?;
+    let pool = testbed.pool().await?;
     testbed.settle().await?;
     let shared: PgPool = pool.clone();
     let publish = move |order: Order| publish(shared.clone(), order, lock);
-    let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
-    let measured: Measurement = testbed.measurement(seconds);
+    let effort = time_publishers(cell, publish).await?;
+    let measured: Measurement = testbed.measurement(effort);
     pool.close().await;
     Ok(measured)
 }

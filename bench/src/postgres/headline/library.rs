@@ -9,7 +9,7 @@ use super::statements;
 use super::testbed::Testbed;
 use crate::headline::bus::{self, HandlerForm, OrderPlaced};
 use crate::headline::order::Order;
-use crate::headline::{Cell, Measurement, Phase, publishers};
+use crate::headline::{Cell, Measurement, Phase, time_publishers};
 
 /// Runs the testbed's cell.
 pub(super) async fn measure(
@@ -26,9 +26,23 @@ pub(super) async fn measure(
     testbed.settle().await?;
     let shared: RelayBus<PostgresStore> = bus.clone();
     let publish = move |order: Order| publish(shared.clone(), order);
-    let seconds: f64 = publishers::run(cell.events, cell.keys(), publish).await?;
-    let measured: Measurement = testbed.measurement(seconds);
+    let effort = time_publishers(cell, publish).await?;
+    let measured: Measurement = testbed.measurement(effort);
     bus.store().close().await?;
+    Ok(measured)
+}
+
+/// Drains the backlog with the default handler on a supplied pool, where transactions are not chained by default.
+pub(super) async fn measure_supplied(testbed: &mut Testbed) -> Result<Measurement, BoxError> {
+    fill(testbed, HandlerForm::Single).await?;
+    let pool = testbed.pool().await?;
+    let store = PostgresStore::with_pool(pool.clone()).build()?;
+    store.setup().await?;
+    let bus = RelayBus::builder(store)
+        .handlers(handlers![add_single])
+        .build()?;
+    let measured = drain(testbed, &bus).await?;
+    pool.close().await;
     Ok(measured)
 }
 
@@ -45,8 +59,8 @@ pub(super) async fn drain<S: EventStore>(
     bus: &RelayBus<S>,
 ) -> Result<Measurement, BoxError> {
     testbed.settle().await?;
-    let seconds: f64 = bus::drain(bus, &mut testbed.connection, testbed.cell).await?;
-    let measured: Measurement = testbed.measurement(seconds);
+    let effort = bus::drain(bus, &mut testbed.connection, testbed.cell).await?;
+    let measured: Measurement = testbed.measurement(effort);
     bus::finish(bus).await?;
     Ok(measured)
 }

@@ -17,14 +17,14 @@ use sqlx::{Connection as _, Executor as _, PgConnection};
 
 use super::report::{Goal, Report};
 use super::server::Server;
-use crate::figures::{Figure, Outcome};
+use crate::figures::{Figure, Outcome, median};
 use crate::headline::Scenario::{
     HotKey, HotKeyLatency, RoundTrips, ThousandKeys, Unique, UniqueLatency,
 };
 use crate::headline::bus::HandlerForm;
 use crate::headline::link::Link;
 use crate::headline::settings::Settings;
-use crate::headline::{Cell, Contender, Measurement, Scenario, compare, median, order};
+use crate::headline::{Cell, Contender, Measurement, Scenario, compare, order};
 use hand_written::{KeyLock, Strategy};
 use testbed::{DATABASE, Testbed};
 
@@ -34,6 +34,8 @@ const ROUND_TRIP_SAMPLES: usize = 101;
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Relaybus(HandlerForm),
+    /// relaybus on the application's own sqlx pool.
+    SuppliedPool,
     /// relaybus with its transactions on another client.
     #[cfg(feature = "clients")]
     Client(clients::Client),
@@ -45,7 +47,31 @@ enum Kind {
     LockingPublishers,
 }
 
+/// In the order of measurement, which puts a contender next to its main baseline.
 const CONTENDERS: &[Contender<Kind>] = &[
+    Contender {
+        name: "limit-single",
+        kind: Kind::Relays(10, Strategy::TransactionPerEvent),
+        publish: &[],
+        handle: &[(Unique, 5_000), (UniqueLatency, 4_000), (RoundTrips, 2_000)],
+    },
+    Contender {
+        name: "relaybus-supplied",
+        kind: Kind::SuppliedPool,
+        publish: &[],
+        handle: &[(Unique, 5_000), (RoundTrips, 2_000)],
+    },
+    Contender {
+        name: "riverqueue",
+        kind: Kind::Peer("riverqueue"),
+        publish: &[(Unique, 5_000), (UniqueLatency, 2_000), (HotKey, 1_500)],
+        handle: &[
+            (Unique, 5_000),
+            (UniqueLatency, 4_000),
+            (HotKey, 500),
+            (RoundTrips, 2_000),
+        ],
+    },
     Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
@@ -53,13 +79,29 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (Unique, 5_000),
             (UniqueLatency, 2_000),
             (HotKey, 1_500),
-            (HotKeyLatency, 1_500),
+            (HotKeyLatency, 500),
         ],
         handle: &[
             (Unique, 5_000),
             (UniqueLatency, 4_000),
-            (ThousandKeys, 5_000),
             (HotKey, 1_500),
+            (RoundTrips, 2_000),
+        ],
+    },
+    Contender {
+        name: "hand-written-locked",
+        kind: Kind::LockingPublishers,
+        publish: &[(HotKey, 1_500), (HotKeyLatency, 500)],
+        handle: &[],
+    },
+    Contender {
+        name: "hand-written",
+        kind: Kind::Relays(1, Strategy::SharedTransaction),
+        publish: &[(Unique, 5_000), (UniqueLatency, 2_000)],
+        handle: &[
+            (Unique, 4_000),
+            (UniqueLatency, 500),
+            (HotKey, 4_000),
             (RoundTrips, 2_000),
         ],
     },
@@ -87,18 +129,6 @@ const CONTENDERS: &[Contender<Kind>] = &[
         ],
     },
     Contender {
-        name: "riverqueue",
-        kind: Kind::Peer("riverqueue"),
-        publish: &[(Unique, 5_000), (UniqueLatency, 2_000), (HotKey, 1_500)],
-        handle: &[
-            (Unique, 5_000),
-            (UniqueLatency, 4_000),
-            (ThousandKeys, 5_000),
-            (HotKey, 500),
-            (RoundTrips, 2_000),
-        ],
-    },
-    Contender {
         name: "obix",
         kind: Kind::Peer("obix"),
         publish: &[(Unique, 2_500)],
@@ -111,39 +141,16 @@ const CONTENDERS: &[Contender<Kind>] = &[
         ],
     },
     Contender {
-        name: "hand-written",
-        kind: Kind::Relays(1, Strategy::SharedTransaction),
-        publish: &[(Unique, 5_000), (UniqueLatency, 2_000)],
-        handle: &[
-            (Unique, 4_000),
-            (UniqueLatency, 500),
-            (HotKey, 4_000),
-            (RoundTrips, 2_000),
-        ],
-    },
-    Contender {
-        name: "hand-written-locked",
-        kind: Kind::LockingPublishers,
-        publish: &[(HotKey, 1_500), (HotKeyLatency, 1_500)],
-        handle: &[],
-    },
-    Contender {
-        name: "limit-single",
-        kind: Kind::Relays(10, Strategy::TransactionPerEvent),
+        name: "limit-batch",
+        kind: Kind::Relays(10, Strategy::BulkStatement),
         publish: &[],
-        handle: &[(Unique, 5_000), (UniqueLatency, 4_000), (RoundTrips, 2_000)],
+        handle: &[(ThousandKeys, 60_000)],
     },
     Contender {
         name: "limit-shared",
         kind: Kind::Relays(10, Strategy::SharedTransaction),
         publish: &[],
         handle: &[(Unique, 15_000), (RoundTrips, 5_000)],
-    },
-    Contender {
-        name: "limit-batch",
-        kind: Kind::Relays(10, Strategy::BulkStatement),
-        publish: &[],
-        handle: &[(ThousandKeys, 60_000)],
     },
 ];
 
@@ -161,7 +168,11 @@ const TARGETS: &[(&str, Goal)] = &[
     ),
     (
         "unique-keys, handle: relaybus / riverqueue",
-        Goal::AtLeast(1.5),
+        Goal::AtLeast(2.0),
+    ),
+    (
+        "unique-keys, handle: relaybus-supplied / riverqueue",
+        Goal::AtLeast(1.2),
     ),
     (
         "unique-keys-latency, handle: relaybus / riverqueue",
@@ -208,9 +219,11 @@ pub(crate) async fn run(server: &mut Server, settings: &Settings) -> Result<Repo
             }
             _ => contenders.push(contender),
         }
+        #[cfg(feature = "clients")]
+        if contender.name == "relaybus" {
+            contenders.extend(clients::CONTENDERS);
+        }
     }
-    #[cfg(feature = "clients")]
-    contenders.extend(clients::CONTENDERS);
     server.fresh(DATABASE).await?;
     for (name, scenario) in [
         ("SELECT 1, local", Unique),
@@ -255,6 +268,7 @@ async fn measure(server: &Server, kind: Kind, cell: Cell) -> Result<Measurement,
     let mut testbed: Testbed = Testbed::empty(server.url(DATABASE), cell).await?;
     let measured: Measurement = match kind {
         Kind::Relaybus(form) => library::measure(&mut testbed, form).await?,
+        Kind::SuppliedPool => library::measure_supplied(&mut testbed).await?,
         #[cfg(feature = "clients")]
         Kind::Client(client) => clients::measure(&mut testbed, client).await?,
         Kind::Peer(name) => peer::measure(&mut testbed, name).await?,

@@ -3,11 +3,11 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
 
 use relaybus::BoxError;
 
 use super::testbed::Testbed;
+use crate::effort::Watch;
 use crate::headline::{Cell, Measurement, Phase, drain};
 use crate::postgres::peers::VARIABLE;
 use crate::processes::Started;
@@ -23,16 +23,17 @@ pub(super) async fn measure(testbed: &mut Testbed, name: &str) -> Result<Measure
     if cell.phase == Phase::Publish {
         let mut publisher: Started = start(name, &testbed.link.url, "publish", cell)?;
         testbed.settle().await?;
-        publisher.go()?;
-        return Ok(testbed.measurement(publisher.answer()?));
+        let watch = Watch::machine();
+        publisher.ask::<f64>(&"go")?;
+        return Ok(testbed.measurement(watch.stop()));
     }
     drop(start(name, &testbed.url, "fill", cell)?);
     let mut worker: Started = start(name, &testbed.link.url, "handle", cell)?;
     testbed.settle().await?;
-    let started: Instant = Instant::now();
+    let watch = Watch::machine();
     worker.go()?;
-    let seconds: f64 = drain::wait(&mut testbed.connection, cell, started).await?;
-    Ok(testbed.measurement(seconds))
+    let effort = drain::wait(&mut testbed.connection, cell, watch).await?;
+    Ok(testbed.measurement(effort))
 }
 
 /// Starts the peer and waits until it is ready. Dropping the result ends the process.

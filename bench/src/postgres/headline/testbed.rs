@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 
 use relaybus::BoxError;
-use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, PgPool};
 
+use crate::effort::Effort;
 use crate::headline::drain::{self, TotalsReader};
 use crate::headline::link::Link;
 use crate::headline::order::Total;
 use crate::headline::{Cell, Measurement, Phase};
 
 pub(super) const DATABASE: &str = "bench_headline";
+/// The size of a connection pool, which is the default of relaybus.
+const POOL_SIZE: u32 = 16;
 
 /// Recreating the schema is much faster than recreating the database. The first statement ends the
 /// connections that an earlier contender left behind.
@@ -47,6 +51,16 @@ impl Testbed {
         })
     }
 
+    /// Opens a connection pool on the link, with the same settings as the pools of the peers.
+    pub(super) async fn pool(&self) -> Result<PgPool, sqlx::Error> {
+        PgPoolOptions::new()
+            .max_connections(POOL_SIZE)
+            // The pool of relaybus also skips this round trip.
+            .test_before_acquire(false)
+            .connect(&self.link.url)
+            .await
+    }
+
     /// Updates the statistics of the tables that hold a backlog, writes a checkpoint and resets the count
     /// of round trips. Call it just before the measurement.
     pub(super) async fn settle(&mut self) -> Result<(), BoxError> {
@@ -69,9 +83,9 @@ impl Testbed {
     }
 
     /// The result of a measurement that has just ended.
-    pub(super) fn measurement(&self, seconds: f64) -> Measurement {
+    pub(super) fn measurement(&self, effort: Effort) -> Measurement {
         Measurement {
-            seconds,
+            effort,
             round_trips: self.link.take_round_trips(),
         }
     }
