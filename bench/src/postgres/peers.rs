@@ -173,25 +173,16 @@ async fn play(
                 ours.push(relaybus(game).measure(server, DATABASE).await?);
                 continue;
             };
-            match peer.play(server, game).await {
-                Ok(cost) => costs.push(cost),
-                Err(error) => report.note(&format!(
-                    "{}: {} failed: {error}",
-                    crate::labels::label(game.name),
-                    peer.name
-                )),
-            }
+            // Leaving a failed peer out could raise the ratio to the fastest one.
+            let cost = peer.play(server, game).await;
+            costs.push(cost.map_err(|error| format!("{} failed: {error}", peer.name))?);
         }
     }
     add_results(report, game, "relaybus", &ours);
     let median_rate = |costs: &[Cost]| median(costs.iter().copied().map(rate).collect());
     let mut bars = vec![("relaybus".to_owned(), median_rate(&ours))];
     let mut best: Option<(&str, &[Cost])> = None;
-    for (peer, costs) in peers
-        .iter()
-        .zip(&theirs)
-        .filter(|(_, costs)| costs.len() == rounds)
-    {
+    for (peer, costs) in peers.iter().zip(&theirs) {
         add_results(report, game, peer.name, costs);
         bars.push((peer.name.to_owned(), median_rate(costs)));
         if best.is_none_or(|(_, other)| median_rate(costs) > median_rate(other)) {

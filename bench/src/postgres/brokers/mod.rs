@@ -140,8 +140,9 @@ pub(super) async fn run<B: Broker>(
                 efforts.add(shape, "one by one", effort);
             }
         }
-        // The destination still holds the events of the last shape.
         let events = envelopes(count, Some(1_000));
+        to = broker.empty().await?;
+        broker.bare(&events).await?;
         let sides = [
             ("from the broker", Some(broker.transport()?)),
             ("inbox alone", None),

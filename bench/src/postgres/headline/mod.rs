@@ -68,7 +68,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
         handle: &[
             (Unique, 5_000),
             (UniqueLatency, 4_000),
-            (HotKey, 500),
+            (HotKey, 1_500),
             (RoundTrips, 2_000),
         ],
     },
