@@ -213,6 +213,19 @@ async fn a_run_role_needs_only_dml_rights() {
 }
 
 #[tokio::test]
+async fn a_prefix_may_repeat_the_start_of_a_table_name() {
+    let schema = Schema::new();
+    // The second setup inspects the table `mmeta` before it adds the history.
+    for history in [false, true] {
+        let builder = schema.builder().table_prefix("m");
+        let store = builder.completion_history(history).build().unwrap();
+        store.setup().await.unwrap();
+        works(&store, &format!("history-{history}")).await;
+        store.close().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn stores_share_a_schema_by_their_prefixes() {
     let schema = Schema::new();
     let long = "p".repeat(41);
