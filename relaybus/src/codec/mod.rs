@@ -8,7 +8,8 @@
 //! | [`PlainJson`] | CloudEvents in binary mode | Any JSON body, and CloudEvents |
 //! | Your own [`Codec`] | Any format | Any format |
 //!
-//! The payload's JSON text is passed through unchanged, so a number such as `12.50` keeps its exact digits.
+//! The payload's JSON text is passed through unchanged, so a number such as `12.50` keeps its exact digits. The exception is
+//! the `other_fields` option of `JsonEnvelope`, which rewrites the payload.
 //!
 //! ```
 //! use relaybus::codec::{Binding, CloudEvents, Codec};

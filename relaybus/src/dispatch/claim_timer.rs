@@ -22,7 +22,7 @@ use std::time::Duration;
 pub(crate) const REFILL_PERCENT: usize = 70;
 /// A smaller number of free slots is refilled after this time without a claim.
 pub(crate) const REFILL_DELAY: Duration = Duration::from_millis(10);
-/// The same while every slot is busy. It is shorter than the work that is claimed ahead.
+/// The same while enough work waits for the slots: see `has_work_ahead`.
 const BUSY_REFILL_DELAY: Duration = Duration::from_millis(30);
 /// Wake-ups that come this close to each other let completions wait for the next one.
 const CLOSE: Duration = Duration::from_millis(4);
@@ -76,7 +76,7 @@ pub(crate) struct ClaimTimer {
     refillable: bool,
     /// No claim before this, after the store failed.
     held_until: Duration,
-    /// Whether runs that were claimed ahead are waiting for a slot.
+    /// Whether the runs that were claimed ahead can fill every slot twice more.
     pub(super) has_work_ahead: bool,
 }
 
