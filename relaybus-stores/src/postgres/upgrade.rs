@@ -226,8 +226,15 @@ impl Inner {
 
     async fn apply(&self, connection: &mut PgConnection, step: Step) -> sqlx::Result<()> {
         if let Some(name) = step.index() {
+            // A concurrent build releases its lock and ends its progress report before it commits the index as valid.
+            let is_committing = index_exists(
+                name,
+                "EXISTS (SELECT FROM pg_locks WHERE transactionid = pg_index.xmax)",
+            );
             let mut backoff = POLL_INTERVAL;
-            while self.is_building(&mut *connection).await? {
+            while self.is_building(&mut *connection).await?
+                || self.select(&mut *connection, &is_committing).await?
+            {
                 back_off(&mut backoff).await;
             }
             let is_invalid = index_exists(name, "NOT indisvalid");

@@ -245,6 +245,28 @@ async fn an_index_that_a_migration_tool_is_building_is_kept() {
     assert_eq!(number(&desk, oid).await, begun);
 }
 
+/// The open `UPDATE` stands for a concurrent build that has released its lock and is committing.
+#[tokio::test]
+async fn an_index_that_a_migration_tool_is_committing_is_kept() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let desk = Desk::new().await;
+    let mark = |valid: bool| {
+        format!(
+            "UPDATE pg_index SET indisvalid = {valid} WHERE indexrelid = '@events_age'::regclass"
+        )
+    };
+    let oid = "SELECT '@events_age'::regclass::oid::bigint";
+    let built = number(&desk, oid).await;
+    desk.run(&mark(false)).await;
+    let mut tool = desk.run(&format!("BEGIN; {}", mark(true))).await;
+    let setup = start_setup(&desk);
+    let has_seen_it = "(query LIKE '%pg_index.xmax%' OR query LIKE 'DROP INDEX CONCURRENTLY%')";
+    desk.until(1, has_seen_it).await;
+    sqlx::raw_sql("COMMIT").execute(&mut tool).await.unwrap();
+    setup.await.unwrap().unwrap();
+    assert_eq!(number(&desk, oid).await, built);
+}
+
 #[tokio::test]
 async fn every_lost_index_is_named_blocks_a_finalization_and_is_rebuilt() {
     let _alone = ONE_AT_A_TIME.lock().await;
