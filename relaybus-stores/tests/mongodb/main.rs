@@ -26,6 +26,8 @@ mod finalize;
 mod kit;
 #[path = "../shared/lanes.rs"]
 mod lanes;
+#[path = "../postgres/log.rs"]
+mod log;
 mod many_keys;
 mod parked;
 #[path = "../shared/parked_keys.rs"]

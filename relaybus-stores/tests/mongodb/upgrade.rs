@@ -12,6 +12,7 @@ use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
 use crate::kit::{Place, collection, count};
+use crate::log::Warnings;
 
 const THEN: DateTime = DateTime::from_millis(1_700_000_000_000);
 const UUID: &str = "0192f5c4-0000-7000-8000-000000000001";
@@ -227,8 +228,31 @@ async fn a_copy_that_stopped_at_a_strange_document_is_finished_by_several_at_onc
 }
 
 #[tokio::test]
+async fn data_that_was_restored_without_its_indexes_is_reported() {
+    let (place, warnings) = (Place::new(), Warnings::collect());
+    let (events, deliveries) = (
+        vec![event("e", doc! {})],
+        vec![delivery("e", "pending", doc! {})],
+    );
+    let store = old(&place, place.options(), events, deliveries).await;
+    let restored = collection(&store, "relaybus_deliveries");
+    restored.drop_indexes().await.unwrap();
+    store.setup().await.unwrap();
+    assert_eq!(warnings.count("createIndex"), 1);
+    store.verify().await.unwrap();
+    assert_eq!(warnings.count("createIndex"), 2);
+
+    let index = IndexModel::builder().keys(doc! { "eventId": 1, "handler": 1 });
+    restored.create_index(index.build()).await.unwrap();
+    let (bus, runs) = started(&store).await;
+    bus.drain().await.unwrap();
+    assert_eq!(*runs.lock().unwrap(), ["e 1"]);
+    assert_eq!(warnings.count("createIndex"), 2);
+}
+
+#[tokio::test]
 async fn collections_that_only_have_the_names_are_left_alone() {
-    let place = Place::new();
+    let (place, warnings) = (Place::new(), Warnings::collect());
     let store = place.store().await;
     for name in ["relaybus_events", "relaybus_deliveries"] {
         collection(&store, name)
@@ -238,4 +262,5 @@ async fn collections_that_only_have_the_names_are_left_alone() {
     }
     store.setup().await.unwrap();
     assert_eq!(count(&store, "relaybus_outbox").await, 0);
+    assert_eq!(warnings.count("createIndex"), 0);
 }

@@ -71,15 +71,34 @@ impl Inner {
             indexes => indexes?,
         };
         // The name alone may be that of a collection of the application.
-        let is_there = indexes
+        let has_index = indexes
             .iter()
             .filter_map(|index| index.as_document()?.get_document("key").ok())
             .any(|key| key.keys().eq(["eventId", "handler"]));
-        Ok(is_there
-            && !self
-                .marker(&mut self.server.to(UPGRADING))
-                .await?
-                .contains_key("done"))
+        let mut commands = self.server.to(UPGRADING);
+        if indexes.is_empty() || self.marker(&mut commands).await?.contains_key("done") {
+            return Ok(false);
+        }
+        if !has_index {
+            self.warn_about_missing_index(&mut commands).await;
+        }
+        Ok(has_index)
+    }
+
+    /// A restore can leave out the index by which the store recognizes the TypeScript data.
+    async fn warn_about_missing_index(&self, commands: &mut Commands<'_>) {
+        let (name, exists) = (self.old("deliveries"), doc! { "$exists": true });
+        let sample = Query::on(&name, doc! {})
+            .then(doc! { "$limit": 1 })
+            .then(doc! { "$match": { "eventId": &exists, "handler": &exists } });
+        // A check that fails must not prevent the start.
+        let found = commands.ask(vec![sample]).await.unwrap_or_default();
+        if !found.is_empty() {
+            tracing::warn!(
+                "`{name}` has deliveries from the TypeScript package but not its index, so they are not migrated: \
+                 run `db.getCollection('{name}').createIndex({{ eventId: 1, handler: 1 }})` and restart"
+            );
+        }
     }
 
     async fn marker(&self, commands: &mut Commands<'_>) -> Result<Document> {
