@@ -172,7 +172,7 @@ impl Subscription {
         if self.connection.health.is_up() {
             let access: Access = Access::check(&self.config, &self.topics).await;
             match access.problem() {
-                Some(problem) if access.reads_nothing => return Err(Error::configuration(problem)),
+                Some(problem) if access.fails_start() => return Err(Error::configuration(problem)),
                 Some(problem) => tracing::warn!("{problem}"),
                 None => {}
             }
@@ -193,14 +193,16 @@ impl Subscription {
     /// One attempt to move newly assigned partitions to their start. Nothing is polled meanwhile, so the assignment
     /// stays as it is. Returns whether none is left.
     async fn seek(&self, consumer: &Consumer) -> bool {
-        let Some(partitions) = consumer.context().unsought() else {
+        let (partitions, ends) = (consumer.context().unsought(), lock(&self.ends).clone());
+        // A member without partitions must not keep the ends for later, when their topics may have been recreated.
+        if partitions.is_none() && !(ends.is_some() && self.status.borrow().has_joined) {
             return true;
-        };
-        let (client, ends) = (consumer.clone(), lock(&self.ends).clone());
+        }
+        let client = consumer.clone();
         let config: ClientConfig = self.config.clone();
         let sought = on_a_thread(move || {
             ends.map_or(Ok(()), |ends| offsets::skip_history(&client, &ends))?;
-            offsets::seek_committed(&client, config, partitions)
+            partitions.map_or(Ok(()), |own| offsets::seek_committed(&client, config, own))
         });
         match sought.await {
             Ok(Ok(())) => {

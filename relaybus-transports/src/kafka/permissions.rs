@@ -1,4 +1,4 @@
-//! Finds the topics that the consumer may not read.
+//! Finds the topics that the consumer cannot read.
 //!
 //! Joining a group needs no permission on its topics. The client reports a rejected fetch once, without the topic, and
 //! does not report when fetches succeed again. A short-lived consumer therefore fetches from the end of each topic.
@@ -14,16 +14,19 @@ use tokio::sync::watch;
 use super::close::on_a_thread;
 use super::producer::ANSWER_TIME;
 use super::rebalance::Status;
+use super::settings::has_new_protocol;
 use crate::shared::background::pause;
 
-/// The time between two checks while a topic is forbidden.
+/// The time between two checks while a topic is forbidden or missing.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The result of a check. A topic whose broker did not answer counts as readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Access {
     forbidden: Vec<String>,
-    /// Whether a topic is forbidden, and all others are forbidden too or missing.
+    /// Empty with the classic group protocol, where the client reports missing topics and does not join without a topic.
+    missing: Vec<String>,
+    /// Whether there is a problem, and every topic is forbidden or missing.
     pub(super) reads_nothing: bool,
 }
 
@@ -31,22 +34,25 @@ impl Access {
     pub(super) async fn check(config: &ClientConfig, topics: &[String]) -> Self {
         let (config, topics) = (config.clone(), topics.to_vec());
         let checked = on_a_thread(move || {
-            let (mut forbidden, mut missing): (Vec<String>, usize) = (Vec::new(), 0);
+            let (mut forbidden, mut missing) = (Vec::new(), Vec::new());
             for topic in &topics {
                 match fetch(&config, topic)
                     .err()
                     .and_then(|error| error.rdkafka_error_code())
                 {
                     Some(Code::TopicAuthorizationFailed) => forbidden.push(topic.clone()),
-                    Some(Code::UnknownTopicOrPartition) => missing += 1,
+                    Some(Code::UnknownTopicOrPartition) => missing.push(topic.clone()),
                     _ => {}
                 }
             }
-            let reads_nothing: bool =
-                !forbidden.is_empty() && forbidden.len() + missing == topics.len();
+            let has_none = forbidden.len() + missing.len() == topics.len();
+            if !has_new_protocol(&config) {
+                missing.clear();
+            }
             Self {
+                reads_nothing: has_none && forbidden.len() + missing.len() > 0,
                 forbidden,
-                reads_nothing,
+                missing,
             }
         });
         checked.await.unwrap_or_default()
@@ -56,14 +62,24 @@ impl Access {
         self.forbidden.iter().any(|own| own == topic)
     }
 
+    /// Missing topics alone do not fail the start, because they may be created later.
+    pub(super) fn fails_start(&self) -> bool {
+        self.reads_nothing && !self.forbidden.is_empty()
+    }
+
     pub(super) fn problem(&self) -> Option<String> {
-        let topics: String = self.forbidden.join("`, `");
-        (!topics.is_empty())
-            .then(|| format!("Kafka rejects fetches from `{topics}`: grant this user read access"))
+        let (forbidden, missing) = (self.forbidden.join("`, `"), self.missing.join("`, `"));
+        if !forbidden.is_empty() {
+            return Some(format!(
+                "Kafka rejects fetches from `{forbidden}`: grant this user read access"
+            ));
+        }
+        (!missing.is_empty())
+            .then(|| format!("Kafka has no topic `{missing}`: create it, or correct the name"))
     }
 }
 
-/// Checks again whenever the client has reported a rejection, and then until every topic is readable. It never returns.
+/// Checks again whenever the access is in doubt, and then until every topic is readable. It never returns.
 pub(super) async fn watch(
     config: &ClientConfig,
     topics: &[String],
@@ -81,7 +97,7 @@ pub(super) async fn watch(
         if access != status.borrow().access {
             match access.problem() {
                 Some(problem) => tracing::warn!("{problem}"),
-                None => tracing::info!("the Kafka consumer may read all of its topics again"),
+                None => tracing::info!("the Kafka consumer can read all of its topics again"),
             }
         }
         status.send_modify(|status| status.access = access);

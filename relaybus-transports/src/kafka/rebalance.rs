@@ -36,7 +36,7 @@ pub(super) struct Status {
     /// What the broker has forbidden since the consumer last joined.
     pub(super) forbidden: Option<String>,
     pub(super) access: Access,
-    /// Whether a fetch was rejected since the last check of `access`.
+    /// Whether a fetch was rejected or the last partition was revoked since the last check of `access`.
     pub(super) doubts_access: bool,
     /// Whether the group's offsets for `from_beginning(false)` or a seek are outstanding.
     pub(super) is_seeking: bool,
@@ -260,6 +260,10 @@ impl Member {
             consumer.unassign()
         };
         log("released", partitions, given);
+        // With `group.protocol=consumer`, this is the only sign that the topics were deleted.
+        if is_cooperative && consumer.assignment().is_ok_and(|left| left.count() == 0) {
+            self.report(|status| status.doubts_access = true);
+        }
     }
 }
 

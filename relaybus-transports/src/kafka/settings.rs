@@ -111,7 +111,7 @@ impl Settings {
     pub(super) fn for_consumer(&self, group: &str) -> Result<ClientConfig> {
         let mut config = self.of_user(&self.consumer);
         below(&mut config, CONSUMER_DEFAULTS);
-        if config.get("group.protocol") == Some("consumer") {
+        if has_new_protocol(&config) {
             above(&mut config, &[("statistics.interval.ms", "1000")]);
         } else {
             below(&mut config, CLASSIC_GROUP_DEFAULTS);
@@ -147,6 +147,10 @@ fn usual_name(name: &str) -> &str {
     let name = bare.unwrap_or(name);
     let alias = ALIASES.iter().find(|(other, _)| *other == name);
     alias.map_or(name, |(_, usual)| usual)
+}
+
+pub(super) fn has_new_protocol(config: &ClientConfig) -> bool {
+    config.get("group.protocol") == Some("consumer")
 }
 
 fn below(config: &mut ClientConfig, defaults: Layer<'_>) {

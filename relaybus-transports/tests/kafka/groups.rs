@@ -229,3 +229,24 @@ async fn a_topic_that_is_deleted_and_made_again_is_read_from_its_beginning() {
     assert_in_order(&heard.ids(), 20);
     both.close().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_member_of_the_new_protocol_is_not_ready_without_its_topic() {
+    let (cluster, topic) = (Cluster::shared(), unique("late"));
+    let options = cluster
+        .options()
+        .group(unique("g"))
+        .consumer_set("group.protocol", "consumer");
+    let (member, heard) = listening(options, &topic).await;
+    assert!(!member.is_ready());
+    assert!(member.problem().unwrap().contains(&topic));
+
+    cluster.create(&[new_topic(&topic, 1)]).await;
+    route(&member, &topic, &runs(1, 0..1)).await;
+    heard.until(1).await;
+    until("it is ready", || member.is_ready()).await;
+
+    cluster.delete(&topic).await;
+    until("it notices the deletion", || !member.is_ready()).await;
+    member.close().await.unwrap();
+}
