@@ -32,10 +32,9 @@ pub(super) const WORK_CONNECTIONS: u32 = 4;
 /// An idle connection is tested before it is used again after this time.
 const TEST_AFTER: Duration = Duration::from_secs(1);
 
-/// Lets the server look, from version 14 on, whether the client is still there while a statement
-/// runs. Else the transaction of a process that was killed keeps its locks to the end of the
-/// statement, and whoever runs the same event again waits for them.
-const LOOK_FOR_CLIENT: &str = "SET client_connection_check_interval = 250";
+/// Makes the server check that the client is still connected while a statement runs. Otherwise a killed process keeps its
+/// locks until the statement ends, and blocks the worker that retries the event.
+pub(super) const CHECK_CLIENT: &str = "client_connection_check_interval = 250";
 
 /// How a worker learns that another process has published events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -301,8 +300,9 @@ impl PostgresStoreBuilder {
                 let (reach, server) = (way.reach(), way.server());
                 Box::pin(async move {
                     if reach.settings && server.checks_client {
-                        // After a failover, the server may lack the setting.
-                        let _ = sqlx::raw_sql(LOOK_FOR_CLIENT).execute(&mut *connection).await;
+                        // The error is ignored, because after a failover the server may lack the setting.
+                        let set = sqlx::AssertSqlSafe(format!("SET {CHECK_CLIENT}"));
+                        let _ = sqlx::raw_sql(set).execute(&mut *connection).await;
                     }
                     if reach.prepared { Ok(()) } else { learn_types(connection).await }
                 })

@@ -185,7 +185,7 @@ impl RabbitMqOptions {
     }
 
     /// Sets the initial and maximum delay between redeliveries of a received message that could not be stored in the
-    /// database. By default, it doubles each time. Unless the `ordered` option is enabled, messages wait in retry queues on
+    /// database. By default, it doubles each time. Without `ordered` or `ordered_batches`, messages wait in retry queues on
     /// the broker, with one queue for each delay. Defaults to 2 s and 5 min.
     pub fn redelivery_backoff(mut self, initial: Duration, max: Duration) -> Self {
         (self.tiers.0.next, self.tiers.0.max) = (initial, max);

@@ -70,7 +70,7 @@ impl RabbitMqTransport {
         !self.0.ended.is_cancelled() && publisher.is_ok_and(|publisher| publisher.link.is_up())
     }
 
-    /// Returns whether the transport is subscribed to its queue. With the `ordered` option, only one consumer is active
+    /// Returns whether the transport is subscribed to its queue. With `ordered` or `ordered_batches`, only one consumer is active
     /// at a time, and the standby consumers also return `true`.
     #[must_use]
     pub fn is_consuming(&self) -> bool {

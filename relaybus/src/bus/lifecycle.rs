@@ -384,7 +384,7 @@ impl Lifecycle {
         warnings::warn_about_copied_type_names(engine);
         warnings::warn_about_parking_without_keys(engine);
         warnings::warn_about_connections(engine, capabilities);
-        // A setup logs the missing indexes itself.
+        // `setup` logs missing indexes itself. Only `status` then shows the other problems.
         if !engine.options.setup_store {
             warnings::warn_about_the_database(engine).await;
         }

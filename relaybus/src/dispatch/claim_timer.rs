@@ -22,7 +22,7 @@ use std::time::Duration;
 pub(crate) const REFILL_PERCENT: usize = 70;
 /// A smaller number of free slots is refilled after this time without a claim.
 pub(crate) const REFILL_DELAY: Duration = Duration::from_millis(10);
-/// The same while enough work waits for the slots: see `has_work_ahead`.
+/// Replaces [`REFILL_DELAY`] while `has_work_ahead` is set.
 const BUSY_REFILL_DELAY: Duration = Duration::from_millis(30);
 /// Wake-ups that come this close to each other let completions wait for the next one.
 const CLOSE: Duration = Duration::from_millis(4);

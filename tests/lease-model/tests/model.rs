@@ -10,7 +10,7 @@ use relaybus_lease_model::{
 
 /// States that are looked at in one configuration at most.
 const MOST: usize = 12_000_000;
-/// These have more states, so only the states nearest to the start are checked.
+/// Configurations with more than [`MOST`] states. Only the states nearest to the start are checked.
 const TOO_LARGE: [&str; 2] = ["{a}{a}, cplr", "{a}{a}, pplh"];
 
 fn wanted() -> Vec<Config> {

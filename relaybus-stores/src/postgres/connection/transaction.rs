@@ -32,6 +32,7 @@ use super::taken::{GUARD, Taken};
 use crate::postgres::background::to_its_end;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
+use crate::postgres::options::CHECK_CLIENT;
 
 /// Sets the marker, which disappears however the transaction ends. No savepoint can undo it, because it is set first.
 pub(crate) const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
@@ -41,8 +42,6 @@ const KEEPALIVES: [&str; 3] = [
     "tcp_keepalives_interval = 3",
     "tcp_keepalives_count = 3",
 ];
-/// Without it, the statement of a process that has exited runs to its end and keeps its locks.
-const CHECK_CLIENT: &str = "client_connection_check_interval = 250";
 /// The first server version that has `transaction_timeout`.
 const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
