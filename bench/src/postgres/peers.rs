@@ -181,18 +181,19 @@ async fn play(
     add_results(report, game, "relaybus", &ours);
     let median_rate = |costs: &[Cost]| median(costs.iter().copied().map(rate).collect());
     let mut bars = vec![("relaybus".to_owned(), median_rate(&ours))];
-    let mut best: Option<(&str, &[Cost])> = None;
     for (peer, costs) in peers.iter().zip(&theirs) {
         add_results(report, game, peer.name, costs);
         bars.push((peer.name.to_owned(), median_rate(costs)));
-        if best.is_none_or(|(_, other)| median_rate(costs) > median_rate(other)) {
-            best = Some((peer.name, costs.as_slice()));
-        }
     }
-    if let Some((name, costs)) = best {
+    let fastest_in = |round: usize| {
+        let costs = theirs.iter().map(|costs| costs[round]);
+        costs.max_by(|one, other| rate(*one).total_cmp(&rate(*other)))
+    };
+    let fastest = Vec::from_iter((0..rounds).filter_map(fastest_in));
+    if !fastest.is_empty() {
         report.ratios(
-            &format!("{}: relaybus / {name}", game.name),
-            costs,
+            &format!("{}: relaybus / fastest", game.name),
+            &fastest,
             &ours,
             Goal::AtLeast(game.goal),
         );

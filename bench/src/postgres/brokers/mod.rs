@@ -263,7 +263,7 @@ async fn fresh_store(server: &mut Server) -> Result<PostgresStore, BoxError> {
     Ok(store)
 }
 
-/// The effort per event with which a route works off a backlog of these events.
+/// The effort per event with which a route drains a backlog of these events.
 async fn send(
     server: &mut Server,
     transport: Option<Arc<dyn Transport>>,
