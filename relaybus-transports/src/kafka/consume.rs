@@ -156,7 +156,8 @@ struct Subscription {
 
 impl Subscription {
     fn create(&self, ids: TopicIds) -> Result<Consumer> {
-        let member = Member::new(self.connection.health.clone(), self.status.clone(), ids);
+        let (health, status) = (self.connection.health.clone(), self.status.clone());
+        let member = Member::new(health, status, ids, &self.config);
         let config: ClientConfig = topic_ids::with_logging(&self.config);
         let client = config.create_with_context(member).map_err(unusable)?;
         Ok(Arc::new(Client::new(client, &self.connection.life)))
@@ -169,15 +170,19 @@ impl Subscription {
 
     /// Checks the permissions, and notes the ends of the topics if the history is not wanted.
     async fn prepare(&self, consumer: &Consumer) -> Result<()> {
+        let mut checked = None;
         if self.connection.health.is_up() {
-            let access: Access = Access::check(&self.config, &self.topics).await;
+            checked = Access::check(&self.config, &self.topics).await;
+        }
+        if let Some(access) = &checked {
             match access.problem() {
                 Some(problem) if access.fails_start() => return Err(Error::configuration(problem)),
                 Some(problem) => tracing::warn!("{problem}"),
                 None => {}
             }
-            self.status.send_modify(|status| status.access = access);
         }
+        self.status
+            .send_modify(|status| status.record_access(checked));
         while !self.connection.options.from_beginning && lock(&self.ends).is_none() {
             let (consumer, mut topics) = (consumer.clone(), self.topics.clone());
             // The broker would reject the commit for such a topic, and with it the start of all others.
@@ -195,7 +200,8 @@ impl Subscription {
     async fn seek(&self, consumer: &Consumer) -> bool {
         let (partitions, ends) = (consumer.context().unsought(), lock(&self.ends).clone());
         // A member without partitions must not keep the ends for later, when their topics may have been recreated.
-        if partitions.is_none() && !(ends.is_some() && self.status.borrow().has_joined) {
+        let must_commit = ends.is_some() && self.status.borrow().has_joined;
+        if partitions.is_none() && !must_commit {
             return true;
         }
         let client = consumer.clone();

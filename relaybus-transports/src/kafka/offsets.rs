@@ -15,7 +15,7 @@
 //!   before its offset is therefore reset too. A new log that has already reached the offset goes unnoticed.
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, StreamConsumer};
-use rdkafka::error::KafkaResult;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
@@ -64,7 +64,11 @@ pub(super) fn skip_history(
     if starts.count() == 0 {
         return Ok(());
     }
-    consumer.commit(&starts, CommitMode::Sync)
+    match consumer.commit(&starts, CommitMode::Sync) {
+        // The topic was deleted. A retry would commit its end offsets to a new topic of the same name.
+        Err(KafkaError::ConsumerCommit(Code::UnknownTopicOrPartition)) => Ok(()),
+        committed => committed,
+    }
 }
 
 /// Moves the partitions to their committed offsets. It blocks, and fails until the client has begun to fetch them.

@@ -17,24 +17,25 @@ use super::rebalance::Status;
 use super::settings::has_new_protocol;
 use crate::shared::background::pause;
 
-/// The time between two checks while a topic is forbidden or missing.
+/// The time between two checks while there is a problem.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The result of a check. A topic whose broker did not answer counts as readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Access {
     forbidden: Vec<String>,
-    /// Empty with the classic group protocol, where the client reports missing topics and does not join without a topic.
+    /// Filled only if no topic is readable, and only with `group.protocol=consumer`. A classic member does not join then.
     missing: Vec<String>,
     /// Whether there is a problem, and every topic is forbidden or missing.
     pub(super) reads_nothing: bool,
 }
 
 impl Access {
-    pub(super) async fn check(config: &ClientConfig, topics: &[String]) -> Self {
+    /// Returns `None` if no broker answered.
+    pub(super) async fn check(config: &ClientConfig, topics: &[String]) -> Option<Self> {
         let (config, topics) = (config.clone(), topics.to_vec());
         let checked = on_a_thread(move || {
-            let (mut forbidden, mut missing) = (Vec::new(), Vec::new());
+            let (mut forbidden, mut missing, mut unanswered) = (Vec::new(), Vec::new(), 0);
             for topic in &topics {
                 match fetch(&config, topic)
                     .err()
@@ -42,20 +43,21 @@ impl Access {
                 {
                     Some(Code::TopicAuthorizationFailed) => forbidden.push(topic.clone()),
                     Some(Code::UnknownTopicOrPartition) => missing.push(topic.clone()),
+                    Some(Code::OperationTimedOut | Code::BrokerTransportFailure) => unanswered += 1,
                     _ => {}
                 }
             }
             let has_none = forbidden.len() + missing.len() == topics.len();
-            if !has_new_protocol(&config) {
+            if !(has_none && has_new_protocol(&config)) {
                 missing.clear();
             }
-            Self {
+            (unanswered < topics.len()).then_some(Self {
                 reads_nothing: has_none && forbidden.len() + missing.len() > 0,
                 forbidden,
                 missing,
-            }
+            })
         });
-        checked.await.unwrap_or_default()
+        checked.await.ok().flatten()
     }
 
     pub(super) fn forbids(&self, topic: &str) -> bool {
@@ -79,7 +81,7 @@ impl Access {
     }
 }
 
-/// Checks again whenever the access is in doubt, and then until every topic is readable. It never returns.
+/// Checks again whenever the access is in doubt, and then until no problem is left. It never returns.
 pub(super) async fn watch(
     config: &ClientConfig,
     topics: &[String],
@@ -93,14 +95,16 @@ pub(super) async fn watch(
                 .await,
         );
         status.send_modify(|status| status.doubts_access = false);
-        let access: Access = Access::check(config, topics).await;
-        if access != status.borrow().access {
+        let checked = Access::check(config, topics).await;
+        if let Some(access) = &checked
+            && *access != status.borrow().access
+        {
             match access.problem() {
                 Some(problem) => tracing::warn!("{problem}"),
-                None => tracing::info!("the Kafka consumer can read all of its topics again"),
+                None => tracing::info!("the Kafka consumer can read its topics again"),
             }
         }
-        status.send_modify(|status| status.access = access);
+        status.send_modify(|status| status.record_access(checked));
         pause(RECHECK_INTERVAL).await;
     }
 }

@@ -15,12 +15,13 @@ use rdkafka::consumer::{
 };
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::types::RDKafkaRespErr;
-use rdkafka::{ClientContext, Statistics, TopicPartitionList};
+use rdkafka::{ClientConfig, ClientContext, Statistics, TopicPartitionList};
 use relaybus::clock::{Clock, SystemClock};
 use tokio::sync::watch;
 
 use super::health::Health;
 use super::permissions::Access;
+use super::settings::has_new_protocol;
 use super::topic_ids::TopicIds;
 use crate::shared::background::lock;
 
@@ -36,9 +37,9 @@ pub(super) struct Status {
     /// What the broker has forbidden since the consumer last joined.
     pub(super) forbidden: Option<String>,
     pub(super) access: Access,
-    /// Whether a fetch was rejected or the last partition was revoked since the last check of `access`.
+    /// Whether `access` must be checked again.
     pub(super) doubts_access: bool,
-    /// Whether the group's offsets for `from_beginning(false)` or a seek are outstanding.
+    /// Whether an assigned partition awaits its seek.
     pub(super) is_seeking: bool,
     /// The monotonic time at which the outstanding seek first failed, and its error once it has failed for too long.
     seek_failure: Option<(Duration, Option<String>)>,
@@ -47,6 +48,14 @@ pub(super) struct Status {
 }
 
 impl Status {
+    /// A check without an answer keeps the previous result, and is repeated.
+    pub(super) fn record_access(&mut self, checked: Option<Access>) {
+        match checked {
+            Some(access) => self.access = access,
+            None => self.doubts_access = true,
+        }
+    }
+
     /// What keeps all records or a whole partition from reaching the inbox.
     pub(super) fn stoppage(&self) -> Option<String> {
         let now: Duration = SystemClock::default().monotonic();
@@ -115,6 +124,7 @@ impl Partition {
 
 pub(super) struct Member {
     health: Health,
+    has_new_protocol: bool,
     pub(super) topic_ids: TopicIds,
     /// `None` once it is leaving: a successor may be there before it has left.
     status: Mutex<Option<watch::Sender<Status>>>,
@@ -127,9 +137,15 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn new(health: Health, status: watch::Sender<Status>, topic_ids: TopicIds) -> Self {
+    pub(super) fn new(
+        health: Health,
+        status: watch::Sender<Status>,
+        topic_ids: TopicIds,
+        config: &ClientConfig,
+    ) -> Self {
         Self {
             health,
+            has_new_protocol: has_new_protocol(config),
             topic_ids,
             status: Mutex::new(Some(status)),
             put_off: Mutex::default(),
@@ -261,7 +277,7 @@ impl Member {
         };
         log("released", partitions, given);
         // With `group.protocol=consumer`, this is the only sign that the topics were deleted.
-        if is_cooperative && consumer.assignment().is_ok_and(|left| left.count() == 0) {
+        if self.has_new_protocol && consumer.assignment().is_ok_and(|left| left.count() == 0) {
             self.report(|status| status.doubts_access = true);
         }
     }
@@ -386,6 +402,7 @@ mod tests {
             Health::new("kafka"),
             watch::Sender::default(),
             TopicIds::default(),
+            &ClientConfig::new(),
         );
         let consumer: StreamConsumer<Member> = config.create_with_context(member).unwrap();
         let partitions = || consumer.assignment().unwrap().count();

@@ -238,8 +238,10 @@ async fn a_member_of_the_new_protocol_is_not_ready_without_its_topic() {
         .group(unique("g"))
         .consumer_set("group.protocol", "consumer");
     let (member, heard) = listening(options, &topic).await;
-    assert!(!member.is_ready());
-    assert!(member.problem().unwrap().contains(&topic));
+    let missing = format!("has no topic `{topic}`");
+    let is_reported =
+        || !member.is_ready() && member.problem().is_some_and(|text| text.contains(&missing));
+    until("it reports the topic", is_reported).await;
 
     cluster.create(&[new_topic(&topic, 1)]).await;
     route(&member, &topic, &runs(1, 0..1)).await;
@@ -247,6 +249,6 @@ async fn a_member_of_the_new_protocol_is_not_ready_without_its_topic() {
     until("it is ready", || member.is_ready()).await;
 
     cluster.delete(&topic).await;
-    until("it notices the deletion", || !member.is_ready()).await;
+    until("it notices the deletion", is_reported).await;
     member.close().await.unwrap();
 }

@@ -95,7 +95,7 @@ impl Inner {
         let found = commands.ask(vec![sample]).await.unwrap_or_default();
         if !found.is_empty() {
             tracing::warn!(
-                "`{name}` has deliveries from the TypeScript package but not its index, so they are not migrated: \
+                "`{name}` has deliveries from the TypeScript package but not its index, so they are not migrated and newer events overtake them: \
                  run `db.getCollection('{name}').createIndex({{ eventId: 1, handler: 1 }})` and restart"
             );
         }
