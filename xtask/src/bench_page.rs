@@ -137,7 +137,7 @@ fn circumstances(saved: &Value) -> [String; 3] {
         format!("on {}", text(&saved["date"])),
         format!("at commit `{}`", text(&saved["commit"])),
         format!(
-            "on {} × {} ({})",
+            "on {} {} cores ({})",
             machine["cores"],
             text(&machine["processor"]),
             text(&machine["system"]).replace(" version", "")
