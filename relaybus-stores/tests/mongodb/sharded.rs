@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use mongodb::Client;
 use mongodb::bson::doc;
 use relaybus::store::EventStore;
 use relaybus_servers::mongodb::Sharded;
@@ -93,5 +94,31 @@ async fn a_run_has_no_gap_although_one_shard_answers_late() {
         let expected = Vec::from_iter((0..run.len()).map(|number| format!("{key}{number}")));
         assert_eq!(run, expected);
         assert!(run.len() > 4, "no transaction committed during the claim");
+    }
+}
+
+#[tokio::test]
+async fn a_batch_reaches_a_shard_in_few_commands() {
+    let mut cluster = Sharded::start().unwrap();
+    let place = Place::at(&cluster.url());
+    let store = place.store().await;
+    cluster.shard_store(&place.name).unwrap();
+    let port = cluster.shard(0).port(0);
+    let shard = Client::with_uri_str(format!("mongodb://127.0.0.1:{port}/?directConnection=true"));
+    let admin = shard.await.unwrap().database("admin");
+    let writes = async || {
+        let status = admin.run_command(doc! { "serverStatus": 1 }).await.unwrap();
+        let metrics = status.get_document("metrics").unwrap();
+        let commands = metrics.get_document("commands").unwrap();
+        let total = |name: &str| commands.get_document(name).unwrap().get_i64("total");
+        ["insert", "update"].map(|name| total(name).unwrap())
+    };
+    let draft = |number: usize| event(&format!("e{number}")).key(&format!("k{number}"));
+    let before = writes().await;
+    append(&*store, (0..400).map(draft), at(1)).await;
+    let after = writes().await;
+    // Ordered writes would take about 100 commands of each kind. The shard's own bookkeeping takes a few.
+    for (before, after) in before.into_iter().zip(after) {
+        assert!((1..25).contains(&(after - before)), "{before}, {after}");
     }
 }

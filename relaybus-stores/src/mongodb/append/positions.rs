@@ -114,8 +114,7 @@ impl Inner {
             statements.push(doc! { "q": { "_id": key.as_str() }, "u": change, "upsert": true });
         }
         commands
-            .each("update", &self.server.keys, statements)
+            .update_in_any_order(&self.server.keys, statements)
             .await
-            .map(drop)
     }
 }

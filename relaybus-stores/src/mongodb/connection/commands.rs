@@ -142,8 +142,9 @@ impl<'a> Commands<'a> {
             return Ok(());
         }
         let (insert, patience) = (self.server.outbox.insert_many(documents), self.patience());
+        let is_ordered = self.can_afford_order();
         let insert = match self.transaction.as_deref_mut() {
-            Some(session) => insert.session(session),
+            Some(session) => insert.ordered(is_ordered).session(session),
             None => insert
                 .ordered(false)
                 .write_concern(WriteConcern::majority()),
@@ -152,6 +153,25 @@ impl<'a> Commands<'a> {
             .call(self.what, patience, insert.into_future())
             .await
             .map(drop)
+    }
+
+    /// Sends updates that do not depend on each other. A replica set still applies them in their order.
+    pub(crate) async fn update_in_any_order(
+        &mut self,
+        collection: &str,
+        statements: Vec<Document>,
+    ) -> Result<()> {
+        for part in parts(statements, PART_LENGTH, size_of_document) {
+            let ordered = self.can_afford_order();
+            self.write(doc! { "update": collection, "updates": part, "ordered": ordered })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// `mongos` splits an ordered write wherever the shard changes, which costs a round trip for every second document.
+    fn can_afford_order(&self) -> bool {
+        !self.server.is_sharded()
     }
 
     /// Changes all that each filter matches in the outbox, in their order. How many matched.
