@@ -50,9 +50,7 @@ const PARTS: [Part; 24] = [
     ("catalog", |tally| {
         Servers::start(&[])?.run(gated("catalog"), tally)
     }),
-    ("brokers", |tally| {
-        Servers::start(&["kafka", "rabbitmq"])?.run(gated("brokers"), tally)
-    }),
+    ("brokers", on_each_broker),
     ("drills", |tally| {
         Servers::start(&["mongodb"])?.run(gated("drills"), tally)
     }),
@@ -205,6 +203,13 @@ fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
     ];
     suites.extend(gated("mongodb-sharded"));
     Servers::start(&[])?.run(suites, tally)
+}
+
+/// RabbitMQ runs at a higher priority. Beside it, a Kafka broker restarts so slowly that the tests time out.
+fn on_each_broker(tally: &mut Tally) -> Outcome {
+    let kafka = Servers::start(&["kafka"])?.run(gated("brokers: Kafka"), tally);
+    let rabbitmq = Servers::start(&["rabbitmq"])?.run(gated("brokers: RabbitMQ"), tally);
+    kafka.and(rabbitmq)
 }
 
 /// The suites run one after another, because each of them keeps both cores busy.
