@@ -122,7 +122,7 @@ pub(super) async fn subscribe(
 
     let answered = status.wait_for(|status| {
         if status.has_joined {
-            !status.is_seeking || connection.options.from_beginning
+            status.has_sought || connection.options.from_beginning
         } else {
             status.forbidden.is_some()
         }

@@ -41,6 +41,8 @@ pub(super) struct Status {
     pub(super) doubts_access: bool,
     /// Whether an assigned partition awaits its seek.
     pub(super) is_seeking: bool,
+    /// Whether a seek has succeeded. The first one commits the end offsets for `from_beginning(false)`.
+    pub(super) has_sought: bool,
     /// The monotonic time at which the outstanding seek first failed, and its error once it has failed for too long.
     seek_failure: Option<(Duration, Option<String>)>,
     /// Why the client could not unpack a batch, and the monotonic time of that.
@@ -205,7 +207,9 @@ impl Member {
 
     pub(super) fn sought_all(&self) {
         lock(&self.unsought).clear();
-        self.report(|status| (status.is_seeking, status.seek_failure) = (false, None));
+        self.report(|status| {
+            (status.has_sought, status.is_seeking, status.seek_failure) = (true, false, None)
+        });
     }
 
     /// Reports a seek that has kept failing for `patience`. The first attempts usually fail.

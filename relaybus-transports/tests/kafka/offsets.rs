@@ -314,20 +314,26 @@ async fn an_undecodable_record_is_a_dead_letter_only_if_its_type_is_handled() {
     assert_eq!(cluster.ids(&format!("{topic}.dead")).await, ["handled"]);
 }
 
-/// End offsets that a member kept until its first assignment could be committed to a recreated topic.
+/// End offsets that a member kept for later would be lost in a crash, or could be committed to a recreated topic.
 #[tokio::test]
-async fn a_member_without_a_partition_commits_its_end_offsets_when_it_joins() {
+async fn a_member_without_a_partition_has_committed_its_end_offsets_when_it_has_started() {
     let cluster = Cluster::shared();
-    let topic = cluster.topic(1, &[]).await;
-    // The owner keeps the only partition, and commits nothing while the partition is empty.
-    let (owner, _) = listening(cluster.member(&topic), &topic).await;
-    assert_eq!(cluster.committed(&topic, &topic), Offset::Invalid);
-    let (standby, _) = listening(cluster.member(&topic).from_beginning(false), &topic).await;
-    until("the end is committed", || {
-        cluster.committed(&topic, &topic) == Offset::Offset(0)
-    })
-    .await;
-    tokio::try_join!(owner.close(), standby.close()).unwrap();
+    for protocol in ["classic", "consumer"] {
+        let topic = cluster.topic(1, &[]).await;
+        let member = || {
+            cluster
+                .options()
+                .group(&topic)
+                .consumer_set("group.protocol", protocol)
+        };
+        // The owner keeps the only partition, and commits nothing while the partition is empty.
+        let (owner, _) = listening(member(), &topic).await;
+        assert_eq!(cluster.committed(&topic, &topic), Offset::Invalid);
+        let (standby, _) = listening(member().from_beginning(false), &topic).await;
+        let committed = cluster.committed(&topic, &topic);
+        assert_eq!(committed, Offset::Offset(0), "{protocol}");
+        tokio::try_join!(owner.close(), standby.close()).unwrap();
+    }
 }
 
 #[derive(Clone, Default)]
