@@ -122,3 +122,39 @@ async fn a_batch_reaches_a_shard_in_few_commands() {
         assert!((1..25).contains(&(after - before)), "{before}, {after}");
     }
 }
+
+/// The shards write the counters of a batch at the same time, so two batches can each win one shard and both conflict.
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_that_compete_for_the_same_keys_are_all_stored_in_one_order() {
+    let cluster = Sharded::start().unwrap();
+    let place = Place::at(&cluster.url());
+    let (first, second, third) = (
+        place.store().await,
+        place.store().await,
+        place.store().await,
+    );
+    cluster.shard_store(&place.name).unwrap();
+    let publish = async |store, name: &str| {
+        for round in 0..10 {
+            let draft = |key: usize| {
+                event(&format!("{name}{round}-{key}"))
+                    .key(&format!("k{key}"))
+                    .to(&["handler"])
+            };
+            append(store, (0..20).map(draft), at(1)).await;
+        }
+    };
+    tokio::join!(
+        publish(&*first, "a"),
+        publish(&*second, "b"),
+        publish(&*third, "c")
+    );
+    let mut worker = Worker::open(&first, &["handler"], at(2)).await;
+    let turn = worker.turn(&[], 20, 1_000, at(2)).await.unwrap();
+    let orders = Vec::from_iter(turn.runs.iter().map(|run| {
+        let batch = |id: &str| id.split_once('-').unwrap().0.to_owned();
+        Vec::from_iter(ids(&run.deliveries).iter().map(|id| batch(id)))
+    }));
+    assert_eq!(orders[0].len(), 30);
+    assert_eq!(orders, vec![orders[0].clone(); 20]);
+}

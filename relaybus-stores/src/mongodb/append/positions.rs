@@ -31,7 +31,8 @@ impl Inner {
         plan: &mut Plan<'_>,
         now: Timestamp,
     ) -> Result<()> {
-        // Sorted: of two batches with the same keys, one gets them all.
+        // Sorted, so that one of two batches with the same keys gets them all. Each can still win one shard of a
+        // cluster: then both conflict, and random pauses separate their retries.
         let mut spans = BTreeMap::new();
         let first = self.reserve(plan.events.len(), now);
         for (position, event) in (first..)
