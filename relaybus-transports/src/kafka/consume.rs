@@ -195,19 +195,25 @@ impl Subscription {
         Ok(())
     }
 
+    /// Whether the ends of the topics must be committed now. Even a member without partitions must not keep them for later,
+    /// because it may crash or the topics may be recreated.
+    fn owes_ends(&self, status: &Status) -> bool {
+        status.has_joined && !status.has_sought && !self.connection.options.from_beginning
+    }
+
     /// One attempt to move newly assigned partitions to their start. Nothing is polled meanwhile, so the assignment
     /// stays as it is. Returns whether none is left.
     async fn seek(&self, consumer: &Consumer) -> bool {
         let (partitions, ends) = (consumer.context().unsought(), lock(&self.ends).clone());
-        // A member without partitions must not keep the ends for later, when their topics may have been recreated.
-        let must_commit = ends.is_some() && self.status.borrow().has_joined;
-        if partitions.is_none() && !must_commit {
+        if partitions.is_none() && !self.owes_ends(&self.status.borrow()) {
             return true;
         }
-        let client = consumer.clone();
+        let (client, access) = (consumer.clone(), self.status.borrow().access.clone());
         let config: ClientConfig = self.config.clone();
         let sought = on_a_thread(move || {
-            ends.map_or(Ok(()), |ends| offsets::skip_history(&client, &ends))?;
+            ends.map_or(Ok(()), |ends| {
+                offsets::skip_history(&client, &ends, &access)
+            })?;
             partitions.map_or(Ok(()), |own| offsets::seek_committed(&client, config, own))
         });
         match sought.await {
@@ -284,7 +290,7 @@ impl Subscription {
                 error = &mut lost => return Some(error),
                 Some(()) = paused.next() => Vec::new(),
                 polled = gather(&mut noted, options.batch_size, bytes_of) => polled,
-                _ = changes.wait_for(|status| status.is_seeking), if is_sought => Vec::new(),
+                _ = changes.wait_for(|status| status.is_seeking || self.owes_ends(status)), if is_sought => Vec::new(),
                 () = pause(if is_sought { MARK_INTERVAL } else { RETRY_INTERVAL }) => Vec::new(),
             };
             let (mut records, failure) = up_to_a_failure(polled);

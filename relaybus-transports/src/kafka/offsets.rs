@@ -19,6 +19,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
+use super::permissions::Access;
 use super::producer::ANSWER_TIME;
 use super::rebalance::Member;
 
@@ -44,10 +45,11 @@ pub(super) fn ends(
     checked(consumer.offsets_for_times(partitions, ANSWER_TIME)?)
 }
 
-/// Commits `ends` for each topic in which the group has no offset at all. It blocks.
+/// Commits `ends` for each readable topic in which the group has no offset at all. It blocks.
 pub(super) fn skip_history(
     consumer: &StreamConsumer<Member>,
     ends: &TopicPartitionList,
+    access: &Access,
 ) -> KafkaResult<()> {
     if ends.count() == 0 {
         return Ok(());
@@ -57,7 +59,8 @@ pub(super) fn skip_history(
     let mut starts = TopicPartitionList::new();
     for end in ends.elements() {
         let of_topic = committed.elements_for_topic(end.topic());
-        if of_topic.iter().all(|one| one.offset() == Offset::Invalid) {
+        let is_new: bool = of_topic.iter().all(|one| one.offset() == Offset::Invalid);
+        if is_new && !access.forbids(end.topic()) {
             starts.add_partition_offset(end.topic(), end.partition(), end.offset())?;
         }
     }

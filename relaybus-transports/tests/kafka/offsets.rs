@@ -320,11 +320,12 @@ async fn a_member_without_a_partition_has_committed_its_end_offsets_when_it_has_
     let cluster = Cluster::shared();
     for protocol in ["classic", "consumer"] {
         let topic = cluster.topic(1, &[]).await;
-        let member = || {
-            cluster
+        let member = || match protocol {
+            "classic" => cluster.member(&topic),
+            _ => cluster
                 .options()
                 .group(&topic)
-                .consumer_set("group.protocol", protocol)
+                .consumer_set("group.protocol", protocol),
         };
         // The owner keeps the only partition, and commits nothing while the partition is empty.
         let (owner, _) = listening(member(), &topic).await;
