@@ -134,20 +134,22 @@ async fn batches_that_compete_for_the_same_keys_are_all_stored_in_one_order() {
         place.store().await,
     );
     cluster.shard_store(&place.name).unwrap();
-    let publish = async |store, name: &str| {
+    let publish = async |store, name: &str, step: usize| {
         for round in 0..10 {
             let draft = |key: usize| {
                 event(&format!("{name}{round}-{key}"))
                     .key(&format!("k{key}"))
                     .to(&["handler"])
             };
-            append(store, (0..20).map(draft), at(1)).await;
+            // Each publisher has its own order of keys, so only the counters can make the keys agree.
+            let keys = (0..20).map(|index| index * step % 20);
+            append(store, keys.map(draft), at(1)).await;
         }
     };
     tokio::join!(
-        publish(&*first, "a"),
-        publish(&*second, "b"),
-        publish(&*third, "c")
+        publish(&*first, "a", 1),
+        publish(&*second, "b", 19),
+        publish(&*third, "c", 7)
     );
     let mut worker = Worker::open(&first, &["handler"], at(2)).await;
     let turn = worker.turn(&[], 20, 1_000, at(2)).await.unwrap();

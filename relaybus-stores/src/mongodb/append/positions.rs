@@ -31,8 +31,8 @@ impl Inner {
         plan: &mut Plan<'_>,
         now: Timestamp,
     ) -> Result<()> {
-        // Sorted, so that one of two batches with the same keys gets them all. Each can still win one shard of a
-        // cluster: then both conflict, and random pauses separate their retries.
+        // Sorted, so that one of two batches with the same keys gets them all. On a sharded cluster, each batch can
+        // lock its keys on a different shard. Both then conflict, and random pauses separate their retries.
         let mut spans = BTreeMap::new();
         let first = self.reserve(plan.events.len(), now);
         for (position, event) in (first..)
