@@ -105,6 +105,8 @@ pub(crate) async fn a_rolling_deployment_adds_changes_and_removes_a_limit(place:
     let gate: Arc<Gate> = Gate::new();
     let (mut old, mut in_force): (RelayBus, usize) = (gate.worker(place, 0, None).await, 10);
     start(&old).await.unwrap();
+    // A worker opens its session after `start` has returned. Until then, the next worker could become the owner.
+    assert_eq!(gate.round(&old, in_force).await, [0]);
     for (worker, limit) in [(1, Some(3)), (2, Some(5)), (3, None)] {
         let new: RelayBus = gate.worker(place, worker, limit).await;
         start(&new).await.unwrap();
