@@ -9,8 +9,8 @@ use relaybus::store::EventStore;
 use relaybus::store::{HandleOf, WakeUp};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
-use sqlx::Connection;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use sqlx::{AssertSqlSafe, Connection, Executor, SqlSafeStr};
 use tokio::sync::Notify;
 
 use crate::kit::{self, LEASE, Schema, SchemaFactory, Worker, at, completions, fresh, ids, named};
@@ -92,6 +92,49 @@ async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
     let stored = tokio::time::timeout(Duration::from_secs(60), store.append(tx.handle(), &second));
     stored.await.expect("a deadlock").unwrap();
     tx.commit().await.unwrap();
+}
+
+/// After the early end, each message of the publish reaches another server connection.
+#[tokio::test]
+async fn a_publish_after_an_early_end_runs_no_statement_of_another_client() {
+    let (schema, pooler) = (Schema::new(), start("server_round_robin = 1"));
+    let direct = schema.builder().build().unwrap();
+    direct.setup().await.unwrap();
+    works(&direct, "first").await;
+    let sql =
+        |text: &str| AssertSqlSafe(text.replace("{calls}", &format!("\"{}\".calls", schema.name)));
+    direct
+        .pool()
+        .execute(sql("CREATE TABLE {calls} ()"))
+        .await
+        .unwrap();
+    let options = kit::options().host("127.0.0.1").port(pooler.port());
+    let store = PostgresStore::with_options(options.clone())
+        .schema(&schema.name)
+        .prepared_statements(false)
+        .build()
+        .unwrap();
+    store.verify().await.unwrap();
+    let mut tx = store.pool().begin().await.unwrap();
+
+    // Without a cache, sqlx prepares unnamed statements. Each idle server connection keeps one.
+    let others = PgPoolOptions::new()
+        .test_before_acquire(false)
+        .connect_lazy_with(options.statement_cache_capacity(0).extra_float_digits(None));
+    let mut open = try_join_all((0..4).map(|_| others.begin())).await.unwrap();
+    for other in &mut open {
+        other.execute("COMMIT").await.unwrap();
+    }
+    for _ in 0..20 {
+        let insert = sql("INSERT INTO {calls} DEFAULT VALUES").into_sql_str();
+        open[0].prepare(insert).await.unwrap();
+    }
+
+    tx.execute("COMMIT").await.unwrap();
+    let late = named(&["late"], None, at(0));
+    store.append(tx.handle(), &late).await.unwrap_err();
+    let calls = direct.pool().fetch_all(sql("TABLE {calls}")).await.unwrap();
+    assert_eq!(calls.len(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

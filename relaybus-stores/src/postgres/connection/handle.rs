@@ -11,7 +11,7 @@ use relaybus::store::{Family, HandleOf, StoreFault};
 use relaybus::{BoxError, Error, Result};
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgRow};
-use sqlx::{AssertSqlSafe, Postgres, Row};
+use sqlx::{AssertSqlSafe, Executor, Postgres, Row};
 
 use super::values::{PgValue, Values};
 use crate::postgres::append::own_locks::{Holder, OwnLocks};
@@ -231,6 +231,17 @@ impl PgHandle<'_> {
                 return running.await.map_err(RunError::Foreign);
             }
         };
+        if !prepared && values.all.is_empty() {
+            // sqlx parses and runs an unnamed statement in two exchanges. If the transaction has ended early, a pooler can send
+            // the second to a session that holds another client's unnamed statement. A simple query is one message.
+            let query = sqlx::raw_sql(AssertSqlSafe(text));
+            if columns.is_empty() {
+                let done = connection.execute(query).await.map_err(RunError::Sqlx)?;
+                return Ok(PgAnswer::affecting(done.rows_affected()));
+            }
+            let rows = connection.fetch_all(query).await.map_err(RunError::Sqlx)?;
+            return PgAnswer::read(&rows, columns, read_column).map_err(RunError::Sqlx);
+        }
         let query = sqlx::query_with(AssertSqlSafe(text), values.encode()).persistent(prepared);
         if columns.is_empty() {
             let done = query.execute(connection).await.map_err(RunError::Sqlx)?;
