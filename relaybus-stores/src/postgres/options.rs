@@ -151,6 +151,8 @@ impl PostgresStoreBuilder {
     /// Set this to `false` behind a transaction-mode pooler that does not support them (PgBouncer before 1.21, or with
     /// `max_prepared_statements = 0`). If you leave the option enabled behind such a pooler, the store detects the
     /// pooler before it sends its first statement. It then disables prepared statements and logs a warning.
+    ///
+    /// Without prepared statements, a publish first checks that its transaction is open, which can take one more round trip.
     #[doc(alias = "pgbouncer")]
     pub fn prepared_statements(mut self, prepare: bool) -> Self {
         self.prepared = prepare;

@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use relaybus::store::EventStore;
-use relaybus::store::{HandleOf, WakeUp};
+use relaybus::store::{CommitError, HandleOf, StoreTransaction, TransactionOptions, WakeUp};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
@@ -74,10 +75,8 @@ async fn chained_and_shared_transactions_work_through_the_pooler() {
     }
 }
 
-/// A process that has not read the handlers' numbers yet publishes through the pooler's only server connection.
-#[tokio::test]
-async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
-    let (schema, pooler) = (Schema::new(), start("default_pool_size = 1"));
+/// A store behind the pooler that has not read the numbers of the existing handlers yet.
+async fn new_process(schema: &Schema, pooler: &Pooler) -> PostgresStore {
     let direct = schema.builder().build().unwrap();
     direct.setup().await.unwrap();
     works(&direct, "first").await;
@@ -87,6 +86,14 @@ async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
         .build()
         .unwrap();
     store.verify().await.unwrap();
+    store
+}
+
+/// The publish holds the pooler's only server connection.
+#[tokio::test]
+async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
+    let (schema, pooler) = (Schema::new(), start("default_pool_size = 1"));
+    let store = new_process(&schema, &pooler).await;
     let mut tx = store.pool().begin().await.unwrap();
     let second = named(&["second"], None, at(0));
     let stored = tokio::time::timeout(Duration::from_secs(60), store.append(tx.handle(), &second));
@@ -97,27 +104,20 @@ async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
 /// After the early end, each message of the publish reaches another server connection.
 #[tokio::test]
 async fn a_publish_after_an_early_end_runs_no_statement_of_another_client() {
-    let (schema, pooler) = (Schema::new(), start("server_round_robin = 1"));
-    let direct = schema.builder().build().unwrap();
-    direct.setup().await.unwrap();
-    works(&direct, "first").await;
+    let (schema, pooler) = (Schema::new(), start(""));
+    let store = new_process(&schema, &pooler).await;
     let sql =
         |text: &str| AssertSqlSafe(text.replace("{calls}", &format!("\"{}\".calls", schema.name)));
-    direct
-        .pool()
-        .execute(sql("CREATE TABLE {calls} ()"))
-        .await
-        .unwrap();
-    let options = kit::options().host("127.0.0.1").port(pooler.port());
-    let store = PostgresStore::with_options(options.clone())
-        .schema(&schema.name)
-        .prepared_statements(false)
-        .build()
-        .unwrap();
-    store.verify().await.unwrap();
-    let mut tx = store.pool().begin().await.unwrap();
+    let mut direct = kit::connect().await;
+    let create = sql("CREATE TABLE {calls} ()");
+    direct.execute(create).await.unwrap();
+    let mut theirs = store.pool().begin().await.unwrap();
+    let mut ours = store.begin(&TransactionOptions::default()).await.unwrap();
+    theirs.execute("COMMIT").await.unwrap();
+    ours.execute("COMMIT").await.unwrap();
 
-    // Without a cache, sqlx prepares unnamed statements. Each idle server connection keeps one.
+    // Without a cache, sqlx prepares unnamed statements.
+    let options = kit::options().host("127.0.0.1").port(pooler.port());
     let others = PgPoolOptions::new()
         .test_before_acquire(false)
         .connect_lazy_with(options.statement_cache_capacity(0).extra_float_digits(None));
@@ -125,16 +125,34 @@ async fn a_publish_after_an_early_end_runs_no_statement_of_another_client() {
     for other in &mut open {
         other.execute("COMMIT").await.unwrap();
     }
-    for _ in 0..20 {
-        let insert = sql("INSERT INTO {calls} DEFAULT VALUES").into_sql_str();
-        open[0].prepare(insert).await.unwrap();
-    }
 
-    tx.execute("COMMIT").await.unwrap();
     let late = named(&["late"], None, at(0));
-    store.append(tx.handle(), &late).await.unwrap_err();
-    let calls = direct.pool().fetch_all(sql("TABLE {calls}")).await.unwrap();
+    for (handle, expected) in [
+        (theirs.handle(), "RELAYBUS_TRANSACTION_REQUIRED"),
+        (ours.handle(), "RELAYBUS_TRANSACTION_ENDED"),
+    ] {
+        // Each idle server connection keeps one of these statements.
+        for _ in 0..20 {
+            let insert = sql("INSERT INTO {calls} DEFAULT VALUES").into_sql_str();
+            open[0].prepare(insert).await.unwrap();
+        }
+        let error = store.append(handle, &late).await.unwrap_err();
+        assert_eq!(error.code(), expected, "{error}");
+    }
+    let calls = direct.fetch_all(sql("TABLE {calls}")).await.unwrap();
     assert_eq!(calls.len(), 0);
+}
+
+#[tokio::test]
+async fn a_publish_that_is_dropped_during_its_check_prevents_the_commit() {
+    let schema = Schema::new();
+    let store = builder(true, &schema.name).build().unwrap();
+    store.setup().await.unwrap();
+    let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
+    let dropped = named(&["dropped"], None, at(0));
+    assert!(store.append(tx.handle(), &dropped).now_or_never().is_none());
+    let refused = tx.commit().await.unwrap_err();
+    assert!(matches!(refused, CommitError::RolledBack(_)), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

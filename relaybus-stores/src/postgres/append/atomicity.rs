@@ -3,17 +3,21 @@
 //! A client can believe in a transaction that has ended: it does not see a `COMMIT` or `ROLLBACK` sent as SQL, and sqlx
 //! rolls back the outer transaction when a nested `begin` is cancelled or fails. So the statement that stores events checks
 //! for itself (`in_transaction` in `sql/append.sql`), and fails before it writes an event.
+//!
+//! Through a pooler, that check comes too late. Some clients parse and run a statement in two exchanges, and outside a
+//! transaction the second exchange can reach a session that holds another client's unnamed statement. A pooler that prepares
+//! statements also begins a transaction in the message before, which hides an end. So a publish through a pooler first sends
+//! a probe in one exchange. If that finds a transaction, the session stays the same for the statements that follow.
 
 use relaybus::store::NewEvent;
 use relaybus::{Error, Result};
-use sqlx::{Connection, PgConnection};
+use sqlx::{AssertSqlSafe, Connection, Executor};
 
 use crate::lent::is_lent;
 use crate::postgres::connection::commit::CHECK;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
 use crate::postgres::connection::read_only::is_refusal;
 use crate::postgres::connection::transaction::MARK;
-use crate::postgres::connection::values::Values;
 use crate::postgres::error::{STORING, store_error};
 use crate::postgres::inner::Inner;
 use crate::rejections::without_transaction;
@@ -33,38 +37,42 @@ pub(crate) enum Required {
 }
 
 impl Inner {
-    /// Decides what the statements of a publish must check. If the client does not know of a transaction, this asks the
-    /// server first.
+    /// Decides what the statements of a publish must check. If the client does not know of a transaction, or a pooler may
+    /// be in use, this asks the server first.
     pub(super) async fn require_open(
         &self,
         handle: &mut PgHandle<'_>,
         first: &NewEvent,
     ) -> Result<Required> {
-        // A pooler that prepares a statement does so in the message before it, which begins a transaction and hides an end.
-        let checks_itself = self.way.reach().listens || !self.prepared();
-        let probed: Result<(), RunError> = match &mut handle.0 {
+        // Without prepared statements, the application's pool may go through a pooler although the store does not.
+        let is_direct = self.way.reach().listens && self.prepared();
+        let (required, probe): (Required, &str) = match &mut handle.0 {
             Kind::Alone(_) => return Ok(Required::Nothing),
-            Kind::Own(connection, _) => return require_mark(connection),
-            Kind::OwnForeign(..) => return Ok(Required::Mark),
-            Kind::Sqlx(connection) if is_lent(&**connection) => return require_mark(connection),
-            Kind::Sqlx(connection) if checks_itself && connection.is_in_transaction() => Ok(()),
-            Kind::Sqlx(connection) => {
-                let probed = sqlx::raw_sql(PROBE).execute(&mut **connection).await;
-                probed.map(drop).map_err(RunError::Sqlx)
-            }
-            Kind::Foreign(client) => {
-                if is_lent(&**client) || client.send_ahead(MARK, self.prepared()) {
-                    return Ok(Required::Mark);
-                }
-                if checks_itself && client.knows_transaction_is_open() {
+            Kind::Sqlx(connection) if !is_lent(&**connection) => {
+                if is_direct && connection.is_in_transaction() {
                     return Ok(Required::Transaction);
                 }
-                let (probe, values) = (&self.sql.require_transaction, Values::default());
-                handle.run(probe, &values, &[], false).await.map(drop)
+                (Required::Transaction, PROBE)
             }
+            Kind::Foreign(client) if !is_lent(&**client) => {
+                if client.send_ahead(MARK, self.prepared()) {
+                    return Ok(Required::Mark);
+                }
+                if is_direct && client.knows_transaction_is_open() {
+                    return Ok(Required::Transaction);
+                }
+                (Required::Transaction, self.sql.require_transaction.text())
+            }
+            Kind::Own(connection, _) | Kind::Sqlx(connection)
+                if !connection.is_in_transaction() =>
+            {
+                return Err(Error::transaction_ended(None));
+            }
+            _ if is_direct => return Ok(Required::Mark),
+            _ => (Required::Mark, CHECK),
         };
-        match probed {
-            Ok(()) => Ok(Required::Transaction),
+        match run_in_one_exchange(handle, probe).await {
+            Ok(()) => Ok(required),
             Err(error) if error.code().as_deref() == Some("25P01") => {
                 Err(without_transaction(first))
             }
@@ -73,11 +81,17 @@ impl Inner {
     }
 }
 
-fn require_mark(connection: &PgConnection) -> Result<Required> {
-    if connection.is_in_transaction() {
-        return Ok(Required::Mark);
+async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<(), RunError> {
+    match &mut handle.0 {
+        Kind::Sqlx(connection) | Kind::Alone(connection) | Kind::Own(connection, _) => {
+            let done = connection.execute(AssertSqlSafe(text)).await;
+            done.map(drop).map_err(RunError::Sqlx)
+        }
+        Kind::Foreign(client) | Kind::OwnForeign(client, _) => {
+            let done = client.query_unprepared(text, &[], &[]).await;
+            done.map(drop).map_err(RunError::Foreign)
+        }
     }
-    Err(Error::transaction_ended(None))
 }
 
 /// After an early end, a guarded session rejects a publish as read-only before the statement can check the marker. This

@@ -61,20 +61,34 @@ impl Inner {
         let Some(first) = batch.events.first() else {
             return Ok(Appended::default());
         };
-        let required: Required = self.require_open(&mut handle, first).await?;
+        if let Some(marks) = handle.marks()
+            && std::mem::replace(&mut marks.running, true)
+        {
+            return Err(unusable());
+        }
+        let stored = self.store_and_notify(&mut handle, batch, first).await;
+        if let Some(marks) = handle.marks() {
+            marks.running = false;
+        }
+        stored
+    }
+
+    async fn store_and_notify(
+        &self,
+        handle: &mut PgHandle<'_>,
+        batch: &AppendBatch,
+        first: &NewEvent,
+    ) -> Result<Appended> {
+        let required: Required = self.require_open(handle, first).await?;
         // A plain connection may be the one that the transaction around the caller lends.
         if let Some(marks) = handle.marks() {
             self.own_locks
                 .refuse_inside(Some(&marks.holder.transaction), batch)?;
         }
         let names = self
-            .names_of(&batch.events.iter().collect::<Vec<_>>(), Some(&mut handle))
+            .names_of(&batch.events.iter().collect::<Vec<_>>(), Some(handle))
             .await?;
         if let Some(marks) = handle.marks() {
-            if marks.running {
-                return Err(unusable());
-            }
-            marks.running = true;
             marks.holder.take(batch);
         }
         let wake = match handle.marks() {
@@ -85,10 +99,8 @@ impl Inner {
         for row in &mut rows {
             (row.required, row.wake) = (required, wake.as_deref());
         }
-        let stored = match self.append_whole(&mut handle, &rows).await {
-            Err(error) if required == Required::Mark => {
-                Err(explain_rejection(&mut handle, error).await)
-            }
+        let stored = match self.append_whole(handle, &rows).await {
+            Err(error) if required == Required::Mark => Err(explain_rejection(handle, error).await),
             stored => stored,
         };
         let due = stored.as_ref().map_or_else(
@@ -96,14 +108,13 @@ impl Inner {
             |all| Targets::of(batch, &all.outcomes),
         );
         if let Some(marks) = handle.marks() {
-            marks.running = false;
             marks.published.add(&due);
             let is_new = |one: &AppendOutcome| matches!(one, AppendOutcome::Stored { .. });
             marks.is_verified = stored
                 .as_ref()
                 .is_ok_and(|all| all.outcomes.iter().any(is_new));
         } else if let Some(payload) = self.wakeups.payload(&due)
-            && !(self.wakeups.may_carry() && self.notify(&mut handle, &payload).await?)
+            && !(self.wakeups.may_carry() && self.notify(handle, &payload).await?)
         {
             self.wakeups.repeat(&due);
         }

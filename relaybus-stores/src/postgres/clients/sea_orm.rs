@@ -33,6 +33,11 @@ async fn run(
     if transaction.get_database_backend() != DbBackend::Postgres {
         return Err(not_postgres());
     }
+    if values.is_empty() && columns.is_empty() {
+        // One simple message. Outside a transaction, a pooler could send the parts of another query to different sessions.
+        let done = transaction.execute_unprepared(statement).await;
+        return Ok(PgAnswer::affecting(done.map_err(failed)?.rows_affected()));
+    }
     let values = values.iter().map(value);
     let statement = Statement::from_sql_and_values(DbBackend::Postgres, statement, values);
     if columns.is_empty() {

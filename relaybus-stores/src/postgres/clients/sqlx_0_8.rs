@@ -57,12 +57,7 @@ async fn run(
         let done = connection.execute(query).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
-    let rows = if values.is_empty() && !prepared {
-        connection.fetch_all(statement)
-    } else {
-        connection.fetch_all(query)
-    };
-    let rows: Vec<PgRow> = rows.await.map_err(failed)?;
+    let rows: Vec<PgRow> = connection.fetch_all(query).await.map_err(failed)?;
     let answer = PgAnswer::read(&rows, columns, |row, index, column| {
         Ok(match column {
             PgColumn::Int8 => PgValue::Int8(row.try_get(index)?),

@@ -15,6 +15,7 @@ use sqlx::Row;
 use super::pool::PgClientPool;
 use super::transaction::ClientTransaction;
 use crate::postgres::complete::complete_and_commit;
+use crate::postgres::connection::commit::{CHECK, check};
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::Shares;
 use crate::postgres::decode::each_row;
@@ -165,6 +166,8 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
+        // After an early end, a pooler could send the parts of the completion to different sessions.
+        check(transaction, CHECK).await?;
         let inner = &self.store.inner;
         inner
             .complete_in(transaction.handle(), completed, now)

@@ -11,7 +11,7 @@ use relaybus::store::{Family, HandleOf, StoreFault};
 use relaybus::{BoxError, Error, Result};
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgRow};
-use sqlx::{AssertSqlSafe, Executor, Postgres, Row};
+use sqlx::{AssertSqlSafe, Postgres, Row};
 
 use super::values::{PgValue, Values};
 use crate::postgres::append::own_locks::{Holder, OwnLocks};
@@ -113,6 +113,9 @@ pub trait PgClient: Send {
     /// Like [`query`](Self::query), but leaves no prepared statement on the server. The store calls this method when
     /// its prepared statements are turned off. The default calls `query`.
     ///
+    /// The store also calls it, without values and columns, to check that a transaction is open. Send such a statement in one
+    /// round trip, so that a pooler cannot split it between sessions. Override this method if `query` takes more.
+    ///
     /// # Errors
     /// The same as for `query`.
     fn query_unprepared<'a>(
@@ -125,7 +128,8 @@ pub trait PgClient: Send {
     }
 
     /// Returns whether the client knows that a transaction is open. The default is `false`, which makes the store ask
-    /// the server before each publish. That costs one round trip.
+    /// the server before each publish. That costs one round trip. Through a pooler, or without prepared statements, the
+    /// store asks in any case.
     fn knows_transaction_is_open(&mut self) -> bool {
         false
     }
@@ -231,17 +235,6 @@ impl PgHandle<'_> {
                 return running.await.map_err(RunError::Foreign);
             }
         };
-        if !prepared && values.all.is_empty() {
-            // sqlx parses and runs an unnamed statement in two exchanges. If the transaction has ended early, a pooler can send
-            // the second to a session that holds another client's unnamed statement. A simple query is one message.
-            let query = sqlx::raw_sql(AssertSqlSafe(text));
-            if columns.is_empty() {
-                let done = connection.execute(query).await.map_err(RunError::Sqlx)?;
-                return Ok(PgAnswer::affecting(done.rows_affected()));
-            }
-            let rows = connection.fetch_all(query).await.map_err(RunError::Sqlx)?;
-            return PgAnswer::read(&rows, columns, read_column).map_err(RunError::Sqlx);
-        }
         let query = sqlx::query_with(AssertSqlSafe(text), values.encode()).persistent(prepared);
         if columns.is_empty() {
             let done = query.execute(connection).await.map_err(RunError::Sqlx)?;

@@ -19,7 +19,7 @@ impl Client for SeaOrm {
     type Handle = DatabaseTransaction;
     /// A nested transaction of SeaORM does not reveal that it belongs to a transaction of the bus.
     const NESTS_AFTER_CANCELLING: bool = false;
-    /// SeaORM always names its statements, so the server must forget them after each transaction.
+    /// SeaORM 1 names its statements even without a cache, so the server must forget them after each transaction.
     const POOLER_SETTINGS: &str =
         "server_reset_query = DEALLOCATE ALL\nserver_reset_query_always = 1";
 

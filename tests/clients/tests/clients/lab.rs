@@ -54,7 +54,7 @@ pub(crate) struct Lab<C: Client> {
     store: PostgresStoreBuilder,
     server_url: String,
     database: String,
-    pub(crate) pooler: Option<(Pooler, Folder)>,
+    _pooler: Option<(Pooler, Folder)>,
 }
 
 pub(crate) fn server_url() -> String {
@@ -150,7 +150,7 @@ impl<C: Client> Lab<C> {
             proxy,
             url,
             database,
-            pooler,
+            _pooler: pooler,
         };
         lab.execute(&format!("{EFFECTS}; {COMPLETIONS}")).await;
         lab

@@ -224,11 +224,7 @@ pub(crate) async fn ended_by_sql<C: Client>(lab: &Lab<C>) {
                 .await;
             let (class, stored): (&str, &str) = observed.split_once("; ").unwrap();
             assert_eq!(stored, format!("rows={rows} events=0"));
-            // Outside a transaction, a pooler may send the parts of a statement to different sessions.
-            assert!(
-                class.starts_with("RELAYBUS_TRANSACTION_") || lab.pooler.is_some() && class != "ok",
-                "{class}"
-            );
+            assert!(class.starts_with("RELAYBUS_TRANSACTION_"), "{class}");
         }
     }
 }
