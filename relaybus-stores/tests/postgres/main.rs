@@ -36,6 +36,7 @@ mod handles;
 mod kit;
 #[path = "../shared/lanes.rs"]
 mod lanes;
+mod lent_settings;
 mod log;
 mod login;
 mod lost;

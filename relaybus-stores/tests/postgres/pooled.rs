@@ -19,10 +19,10 @@ use crate::log::Warnings;
 use relaybus_servers::pgbouncer::{self, Pooler};
 
 /// What an operator sets who knows what clients send.
-const IGNORING: &str = "ignore_startup_parameters = extra_float_digits,options";
+pub const IGNORING: &str = "ignore_startup_parameters = extra_float_digits,options";
 const NOT_KEPT: &str = "does not support prepared statements";
 
-fn start(settings: &str) -> Pooler {
+pub fn start(settings: &str) -> Pooler {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let program =
         pgbouncer::program().expect("no PgBouncer: install `pgbouncer`, or run `cargo xtask test`");
