@@ -26,6 +26,7 @@ mod finalize;
 mod kit;
 #[path = "../shared/lanes.rs"]
 mod lanes;
+mod lent_settings;
 #[path = "../postgres/log.rs"]
 mod log;
 mod many_keys;
