@@ -65,6 +65,14 @@ pub(crate) async fn blocking<T: Send + 'static>(
     }
 }
 
+/// Starts `work` on a thread that may block. Dropping the handle does not stop it.
+#[cfg(feature = "sqlite")]
+pub(crate) fn off_the_runtime<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::task::spawn_blocking(work)
+}
+
 /// A moment of real time, by a clock that is never set.
 pub(crate) fn instant() -> Instant {
     Instant::now()

@@ -155,7 +155,10 @@ async fn open(url: &str, is_handling: bool) -> Result<(RelayBus, Tables)> {
         )
         .into());
     }
-    let store = SqliteStore::from_url(url)?.build().await?;
+    let store = SqliteStore::from_url(url)?
+        .foreign_keys(true)
+        .build()
+        .await?;
     Ok((build(store, &Tables::Sqlite, is_handling)?, Tables::Sqlite))
 }
 

@@ -132,7 +132,8 @@ impl Test {
 
     async fn with(answer: Option<StatusCode>, run: Option<&Run>) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().join("test.db")).await.unwrap();
+        let store = Store::builder(folder.path().join("test.db")).foreign_keys(true);
+        let store = store.build().await.unwrap();
         store.setup().await.unwrap();
         let done = Arc::default();
         let clock = FakeClock::new("2026-01-01T00:00:00Z");

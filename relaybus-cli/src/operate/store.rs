@@ -255,6 +255,8 @@ fn place(options: &Options) -> Result<Place> {
     }
     Ok(Place::Sqlite(
         builder
+            // Commands write only to the store's tables, so the warning about the application's does not apply.
+            .foreign_keys(false)
             .table_prefix(prefix)
             .completion_history(history)
             .scheduling(options.scheduling),

@@ -43,6 +43,45 @@ fn the_transcript_holds() {
     assert!(differs.is_empty(), "{}", differs.join("\n"));
 }
 
+#[test]
+fn commands_that_only_read_work_while_another_transaction_holds_the_write_lock() {
+    use sqlx::{ConnectOptions, Executor};
+    let evening = Evening::on_sqlite();
+    let file =
+        sqlx::sqlite::SqliteConnectOptions::new().filename(evening.folder.path().join("orders.db"));
+    let mut migration = evening.runtime.block_on(file.connect()).unwrap();
+    evening
+        .runtime
+        .block_on(migration.execute("BEGIN IMMEDIATE"))
+        .unwrap();
+    let status = evening.sh(1, "relaybus status");
+    assert_eq!(
+        status.contains("holding the write lock"),
+        cfg!(target_os = "linux"),
+        "{status}"
+    );
+    evening.sh(1, "relaybus explain crm.sync#0193d2b5-1c40");
+    let commands = [
+        "show crm.sync#0193d2b1",
+        "keys",
+        "workers --ended",
+        "list",
+        "find 0193d2b5",
+        "dead",
+        "dead save billing.invoice",
+        "subscriptions",
+        "recurring",
+        "actions",
+        "dead requeue billing.invoice --dry-run",
+        "purge --dead 0s --dry-run",
+        "hand-over search.index crm.sync --dry-run",
+    ];
+    for command in commands {
+        // Exit code 1 reports a problem of the deliveries, and 2 a failure of the command.
+        evening.sh(0, &format!("relaybus {command} || test $? = 1"));
+    }
+}
+
 /// Nothing is typed but what `status` prints, and what that prints.
 fn drill(evening: &Evening) {
     let offered = |text: String| -> Vec<String> {

@@ -23,6 +23,7 @@ use sqlx::sqlite::SqliteConnection;
 
 use super::args::{Binds, encode_id, json_list};
 use super::connection::call::{Call, Outcome, first_row, run};
+use super::connection::fair_lock::Role;
 use super::connection::pool::is_open_on;
 use super::error::extended_code;
 use super::inner::Inner;
@@ -99,6 +100,7 @@ impl Inner {
         };
         let is_open = is_open_on(connection).await;
         if is_open.map_err(|error| self.error(STORING, error))? {
+            self.neighbours.announce();
             return Ok(());
         }
         Err(without_transaction(first))
@@ -162,7 +164,10 @@ impl Inner {
     /// Writes a batch that cannot be refused midway in a transaction of its own. Returns `None` if nothing was
     /// written because the batch needs [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
-        let answers = self.writer.run(calls_alone(&self.sql, batch)).await;
+        let answers = self
+            .writer
+            .run(Role::Other, calls_alone(&self.sql, batch))
+            .await;
         let answers = answers.map_err(|error| self.append_error(error))?;
         let mut appended = Appended::default();
         for (piece, outcomes) in pieces(&batch.events).zip(&answers) {
@@ -239,10 +244,8 @@ fn call_of(sql: &Sql, piece: &Piece<'_>, batch: &AppendBatch, frame: Frame) -> C
                 bind_event(&mut binds, &mut lists, event, now);
             }
             binds.fill((rows - events.len()) * BINDS_AN_EVENT);
-            Call::new(
-                &sql.shaped("append", &[begin, ("rows", rows), commit]),
-                binds,
-            )
+            let name: &str = if rows == 1 { "append_one" } else { "append" };
+            Call::new(&sql.shaped(name, &[begin, ("rows", rows), commit]), binds)
         }
         Piece::Known(event) => known_call(sql, event, event.alias.as_ref(), batch, frame),
     }

@@ -1,7 +1,7 @@
 //! What the clones of a store share, and how its statements reach SQLite.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use relaybus::store::{Database, Share, Watchers};
@@ -11,13 +11,14 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteRow};
 
 use super::args::Binds;
 use super::connection::call::{Call, Outcome, rows, run};
-use super::connection::fair_lock::FairLock;
-use super::connection::hooks::Hooks;
+use super::connection::fair_lock::{FairLock, Role};
+use super::connection::lender::Lender;
 use super::connection::writer::{Counters, Writer};
 use super::error::store_error;
 use super::foreign_commits::Own;
 use super::lease::held::HeldLeases;
 use super::lease::liveness_lock::Signs;
+use super::neighbours::Neighbours;
 use super::options::SqliteStoreBuilder;
 use super::sql::Sql;
 use crate::statements::Statement;
@@ -37,8 +38,8 @@ pub(super) struct Inner {
     pub(super) operators: SqlitePool,
     /// For the reads of the application.
     pub(super) lent_readers: SqlitePool,
-    pub(super) transactions: SqlitePool,
-    pub(super) hooks: Arc<Hooks>,
+    pub(super) lender: Arc<Lender>,
+    pub(super) neighbours: Arc<Neighbours>,
     pub(super) watchers: Watchers,
     pub(super) own: Arc<Own>,
     pub(super) can_watch: bool,
@@ -50,6 +51,8 @@ pub(super) struct Inner {
     pub(super) purge_cursor: AtomicI64,
     /// Which file it was, to notice that another one has its name.
     pub(super) file: Mutex<Option<(u64, u64)>>,
+    /// Whether the warning about foreign keys has been logged.
+    pub(super) has_warned: AtomicBool,
 }
 
 impl Inner {
@@ -85,7 +88,7 @@ impl Inner {
     /// Runs calls on the connection that writes, of which the first begins a transaction and the
     /// last commits it. The answers of each.
     pub(super) async fn write(&self, what: &str, calls: Vec<Call>) -> Result<Vec<Vec<Outcome>>> {
-        let answers = self.writer.run(calls).await;
+        let answers = self.writer.run(Role::Background, calls).await;
         answers.map_err(|error| self.error(what, error))
     }
 

@@ -8,7 +8,7 @@
 //! # async fn example() -> relaybus::Result<()> {
 //! use relaybus_stores::SqliteStore;
 //! use relaybus_stores::sqlite::Durability;
-//! let store = SqliteStore::builder("data/app.db").durability(Durability::Full).build().await?;
+//! let store = SqliteStore::builder("data/app.db").foreign_keys(true).durability(Durability::Full).build().await?;
 //! # Ok(()) }
 //! ```
 //!
@@ -17,7 +17,8 @@
 //! - SQLite has a single write lock, and every open transaction holds it, including that of a transactional
 //!   handler. Keep transactions short.
 //! - The file must be on a local disk, because the write-ahead log needs shared memory.
-//! - Do not copy the database files from within a process that uses them. Back up with `VACUUM INTO`.
+//! - Do not copy the database files from within a process that uses them. Back up with `VACUUM INTO` on a
+//!   [`SqliteStore::reader`].
 //! - An event can be at most 256 MiB.
 //! - The database encoding must be UTF-8, which is SQLite's default.
 //!
@@ -54,7 +55,7 @@
 //! | `turn` | One transaction completes, renews and claims. With nothing to write, a lock-free read first checks for due deliveries |
 //! | `turn` with a sweep | First takes over sessions whose lease has expired or whose process is dead |
 //! | `settle` | One transaction, which matches each delivery by its full key, `session` and `claims` |
-//! | `complete_in` | The same match in the handler's transaction, after checking that the transaction is still open |
+//! | `complete_in` | The same match in the handler's transaction, after checking that the transaction is still open. One completion and the commit are a single call |
 //! | `inspect` | Takes the write lock, which waits for any commit in progress, and then reads |
 //! | `watch` | Watches the directory for changes to the write-ahead log, then checks for events from other processes |
 //! | `operate` | Queries use separate connections and take no lock; each step is one transaction |
@@ -62,8 +63,8 @@
 //!
 //! Each race condition is documented in the private module that handles it: `clock` (clock jumps), `claim` (lost
 //! results and stale completions), `lease` (takeover), `lease/liveness_lock` (detecting dead processes), `settle`,
-//! `purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`, `fair_lock` and
-//! `writer` in `connection`.
+//! `purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`, `lender`, `fair_lock`
+//! and `writer` in `connection`.
 
 mod admin;
 mod append;
@@ -71,11 +72,16 @@ mod args;
 mod claim;
 mod clock;
 mod connection;
+#[cfg(test)]
+mod cost_tests;
 mod erase;
 mod error;
+mod files;
 mod foreign_commits;
+mod foreign_keys;
 mod inner;
 mod lease;
+mod neighbours;
 mod operate;
 mod options;
 mod purge;
@@ -89,13 +95,13 @@ mod upgrade;
 mod wakeups;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use relaybus::store::{
-    self, AppendBatch, Appended, Capabilities, Completed, Database, IsolationLevel, SessionRequest,
-    Settled, StoreFault, StoreTransaction, TransactionOptions, Turn, TurnRequest, TypeRef, WakeUp,
-    WatchGuard, Watchers,
+    self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, Database,
+    IsolationLevel, SessionRequest, Settled, StoreFault, StoreTransaction, TransactionOptions,
+    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard, Watchers,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 use sqlx::Row;
@@ -110,11 +116,13 @@ pub use options::{DEFAULT_TABLE_PREFIX, Durability, SqliteStoreBuilder};
 use args::Binds;
 use connection::call::rows;
 use connection::fair_lock::FairLock;
+use connection::lender::Lender;
 use connection::pool;
 use connection::writer::{Counters, Writer};
 use foreign_commits::Others;
 use inner::Inner;
 use lease::liveness_lock::Signs;
+use neighbours::Neighbours;
 use sql::Sql;
 
 use crate::delegate::delegate;
@@ -239,7 +247,7 @@ impl SqliteStore {
     #[doc(hidden)]
     #[must_use]
     pub fn operators_pools(&self) -> [&sqlx::SqlitePool; 2] {
-        [&self.inner.operators, &self.inner.transactions]
+        [&self.inner.operators, &self.inner.lender.pool]
     }
 
     /// Returns the value of the pragma `name` on the store's write connection. For tests only.
@@ -266,11 +274,11 @@ impl SqliteStore {
         setup::check_file(&path, &sql, tables::Missing::Allowed).await?;
         let options = builder.connection(&path, false);
         let reader_options = builder.reader(&path);
-        let gate = Arc::new(FairLock::new(&path));
+        let neighbours = Arc::new(Neighbours::new(&path));
+        let gate = Arc::new(FairLock::new(&path, Arc::clone(&neighbours)));
         let database = Database::new(path.to_string_lossy());
         let counters = Arc::new(Counters::default());
         let state = &sql.setup.connection_state;
-        let hooks: Arc<connection::hooks::Hooks> = Arc::default();
         let inner = Inner {
             writer: Writer::new(
                 options.clone(),
@@ -280,9 +288,9 @@ impl SqliteStore {
             ),
             readers: pool::readers(reader_options.clone()),
             operators: pool::readers(reader_options.clone()),
-            lent_readers: pool::lent_readers(reader_options.clone(), state),
-            transactions: pool::transactions(options, state, Arc::clone(&hooks)),
-            hooks,
+            lent_readers: pool::lent_readers(builder.lent_reader(&path), state),
+            lender: Arc::new(Lender::new(options, &sql)),
+            neighbours,
             can_watch: wakeups::can_watch(&path),
             signs: Signs::new(&path),
             path,
@@ -298,6 +306,7 @@ impl SqliteStore {
             counters,
             purge_cursor: AtomicI64::new(0),
             file: Mutex::default(),
+            has_warned: AtomicBool::new(false),
         };
         Ok(Self {
             inner: Arc::new(inner),
@@ -450,6 +459,19 @@ impl EventStore for SqliteStore {
             .await
     }
 
+    async fn complete_and_commit(
+        &self,
+        transaction: SqliteTransaction,
+        request: &CommitRequest<'_>,
+    ) -> std::result::Result<Option<SqliteTransaction>, CompletionError> {
+        let [one] = request.completed else {
+            return request.in_two_steps(self, transaction).await;
+        };
+        let call = self.inner.completion_with_commit(one, request.now);
+        let committed = transaction.commit_with(call).await;
+        committed.map(|()| None).map_err(CompletionError::Commit)
+    }
+
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
         let Inner {
             sql,
@@ -474,10 +496,11 @@ impl EventStore for SqliteStore {
     }
 
     async fn close(&self) -> Result<()> {
-        self.inner.writer.close().await;
-        self.inner.transactions.close().await;
-        self.inner.readers.close().await;
+        // The last connection copies the log into the file, which a read-only one cannot do.
         self.inner.lent_readers.close().await;
+        self.inner.writer.close().await;
+        self.inner.lender.close().await;
+        self.inner.readers.close().await;
         self.inner.operators.close().await;
         Ok(())
     }
@@ -485,7 +508,7 @@ impl EventStore for SqliteStore {
     fn force_close(&self) {
         self.inner.writer.force_close();
         // Marks the pools closed at once; what they are doing ends by itself.
-        drop(self.inner.transactions.close());
+        drop(self.inner.lender.close());
         drop(self.inner.readers.close());
         drop(self.inner.lent_readers.close());
         drop(self.inner.operators.close());

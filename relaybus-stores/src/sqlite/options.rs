@@ -6,6 +6,8 @@ use std::time::Duration;
 use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
+use super::files::thread_name;
+
 /// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
 /// Longest table prefix, in bytes.
@@ -42,6 +44,7 @@ pub enum Durability {
 pub struct SqliteStoreBuilder {
     pub(super) path: PathBuf,
     pub(super) durability: Durability,
+    pub(super) foreign_keys: Option<bool>,
     pub(super) prefix: String,
     pub(super) history: bool,
     pub(super) scheduling: bool,
@@ -54,6 +57,7 @@ impl SqliteStoreBuilder {
         Self {
             path,
             durability: Durability::default(),
+            foreign_keys: None,
             prefix: DEFAULT_TABLE_PREFIX.to_owned(),
             history: false,
             scheduling: false,
@@ -65,6 +69,18 @@ impl SqliteStoreBuilder {
     /// Sets which failures a committed transaction survives. Defaults to [`Durability::Normal`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
+        self
+    }
+
+    /// Sets whether the store's connections enforce foreign keys, including actions such as `ON DELETE CASCADE`. This
+    /// applies to your own statements in `bus.transaction` and in transactional handlers.
+    ///
+    /// Pass `true` in new programs, so that these connections behave like sqlx's own. The default is `false`, because
+    /// existing programs may rely on it. If you do not call this method and the file has a foreign key, the store logs a
+    /// warning.
+    #[doc(alias = "cascade")]
+    pub fn foreign_keys(mut self, enforce: bool) -> Self {
+        self.foreign_keys = Some(enforce);
         self
     }
 
@@ -133,39 +149,49 @@ impl SqliteStoreBuilder {
         )))
     }
 
-    /// The options of a connection that reads and writes.
+    /// The options of a connection that reads and writes. It switches the file to WAL mode.
     pub(super) fn connection(&self, path: &Path, create: bool) -> SqliteConnectOptions {
+        let options: SqliteConnectOptions = self.common(path).create_if_missing(create);
+        options.journal_mode(SqliteJournalMode::Wal)
+    }
+
+    /// The options of the store's own readers. Unlike a read-only connection, the last of them to close removes the log.
+    pub(super) fn reader(&self, path: &Path) -> SqliteConnectOptions {
+        self.common(path).pragma("query_only", "ON")
+    }
+
+    /// The options of the readers that the application gets. `query_only` would reject `VACUUM INTO`.
+    pub(super) fn lent_reader(&self, path: &Path) -> SqliteConnectOptions {
+        self.common(path).read_only(true)
+    }
+
+    /// Application code runs on these connections, so the manual lists every difference from sqlx's defaults.
+    fn common(&self, path: &Path) -> SqliteConnectOptions {
         use sqlx::ConnectOptions as _;
         let (synchronous, fullfsync) = match self.durability {
             Durability::Normal => (SqliteSynchronous::Normal, "OFF"),
             Durability::Full => (SqliteSynchronous::Full, "ON"),
         };
+        let name: String = thread_name(path);
         let options = SqliteConnectOptions::new()
             .filename(path)
-            .create_if_missing(create)
-            .journal_mode(SqliteJournalMode::Wal)
+            .thread_name(move |_| name.clone())
             .synchronous(synchronous)
             // On macOS, a plain `fsync` leaves the data in the drive's cache. A power failure could then lose a commit,
             // or corrupt the file during a checkpoint. Other systems ignore both settings.
             .pragma("fullfsync", fullfsync)
             .pragma("checkpoint_fullfsync", "ON")
-            .foreign_keys(false)
+            .foreign_keys(self.foreign_keys.unwrap_or(false))
             .busy_timeout(BUSY_TIMEOUT)
             .row_buffer_size(ROW_BUFFER)
             .statement_cache_capacity(STATEMENTS)
             .pragma("journal_size_limit", self.log_limit.to_string())
-            .pragma("trusted_schema", "OFF")
             .pragma("temp_store", "MEMORY")
             .disable_statement_logging();
         match self.max_page_count {
             Some(pages) => options.pragma("max_page_count", pages.to_string()),
             None => options,
         }
-    }
-
-    /// The options of a connection that refuses to write.
-    pub(super) fn reader(&self, path: &Path) -> SqliteConnectOptions {
-        self.connection(path, false).pragma("query_only", "ON")
     }
 }
 
@@ -272,17 +298,34 @@ fn refuse_hard_link(_path: &Path, _metadata: &std::fs::Metadata) -> Result<()> {
     Ok(())
 }
 
-/// What tells two files of one name apart.
-#[cfg(unix)]
-pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
-    use std::os::unix::fs::MetadataExt as _;
-    std::fs::metadata(path)
-        .ok()
-        .map(|metadata| (metadata.dev(), metadata.ino()))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// What tells two files of one name apart: only whether there is one, on this system.
-#[cfg(not(unix))]
-pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
-    path.exists().then_some((0, 0))
+    /// The test `lent_connections` compares the pragmas.
+    #[test]
+    fn the_client_differs_from_the_default_of_sqlx_only_as_the_manual_says() {
+        let path: &Path = Path::new("app.db");
+        let fields = |options: SqliteConnectOptions| -> Vec<String> {
+            let text: String = format!("{options:#?}")
+                .replace("\n     ", "")
+                .replace("\n    }", "}");
+            text.lines().map(|line| line.trim().to_owned()).collect()
+        };
+        let default: Vec<String> = fields(SqliteConnectOptions::new().filename(path));
+        let differences = |options: SqliteConnectOptions| -> String {
+            let changed = fields(options)
+                .into_iter()
+                .filter(|field| !default.contains(field));
+            let names = changed.filter_map(|field| Some(field.split_once(':')?.0.to_owned()));
+            names.collect::<Vec<String>>().join(" ")
+        };
+        let builder: SqliteStoreBuilder = SqliteStoreBuilder::new(path.to_owned());
+        let intended: &str = "statement_cache_capacity log_settings pragmas row_channel_size";
+        assert_eq!(differences(builder.connection(path, false)), intended);
+        assert_eq!(
+            differences(builder.lent_reader(path)),
+            format!("read_only {intended}")
+        );
+    }
 }

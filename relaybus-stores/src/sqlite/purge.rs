@@ -150,19 +150,13 @@ impl Inner {
     async fn old_events(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
         let after = self.purge_cursor.load(Ordering::Relaxed);
         let binds = Binds::default()
-            .with("slack", integer(SLACK.as_micros()))
             .with("before", before.as_micros())
+            .with("slack", integer(SLACK.as_micros()))
             .with("after", after)
             .with("limit", integer(limit));
-        let read = |row: &SqliteRow| {
-            Ok((
-                row.try_get(0)?,
-                row.try_get(1)?,
-                row.try_get_unchecked(2)?,
-                row.try_get_unchecked(3)?,
-            ))
-        };
-        let range: Vec<(i64, String, bool, bool)> = self
+        let read =
+            |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get_unchecked(2)?));
+        let range: Vec<(i64, Option<String>, bool)> = self
             .read_all(&self.sql.fixed.purge_candidates, binds, read)
             .await?;
         let mut deletes: Deletes = Deletes {
@@ -172,9 +166,9 @@ impl Inner {
             cursor: Some(range.get(limit - 1).map_or(0, |last| last.0)),
             is_recent: true,
         };
-        for (seq, handlers, is_expired, is_recent) in range {
+        for (seq, handlers, is_recent) in range {
             deletes.is_recent &= is_recent;
-            if is_expired {
+            if let Some(handlers) = handlers {
                 let binds = Binds::default().with("seq", seq).with("handlers", handlers);
                 deletes
                     .calls

@@ -5,12 +5,12 @@ use std::sync::PoisonError;
 
 use relaybus::{Error, Result};
 
+use super::files::identity;
 use super::inner::Inner;
-use super::options;
 
 impl Inner {
     pub(super) fn remember_file(&self) {
-        *self.file.lock().unwrap_or_else(PoisonError::into_inner) = options::identity(&self.path);
+        *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
     }
 
     /// As [`Self::check_file`], once it is known which file it was: before a write of the store's
@@ -25,7 +25,7 @@ impl Inner {
         if known {
             return self.check_file();
         }
-        if options::identity(&self.path).is_none() {
+        if identity(&self.path).is_none() {
             return Err(Error::configuration(format!(
                 "`{}` does not exist yet: call `bus.start()` or `store.setup()` first",
                 self.path.display()
@@ -38,7 +38,7 @@ impl Inner {
     /// no name any more.
     pub(super) fn check_file(&self) -> Result<()> {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = options::identity(&self.path);
+        let now = identity(&self.path);
         match (*file, now) {
             (Some(then), Some(now)) if then == now => Ok(()),
             (None, Some(now)) => {

@@ -78,13 +78,10 @@ impl Inner {
             settled.push(if outcome.is_some_and(|outcome| outcome.changes > 0) {
                 Settled::Applied
             } else {
+                session.has_missed = true;
                 self.gone_or_lost(&settlement.lease).await?
             });
-            self.forget(
-                settlement.lease.token.epoch,
-                std::slice::from_ref(&settlement.lease),
-            );
-            self.forget(session.id, &settlement.rest);
+            self.forget(settlement.rest.iter().chain([&settlement.lease]));
         }
         // A failure is due later, and whoever buried a delivery claims what it released. Only a
         // release hands work to others.
@@ -236,10 +233,7 @@ impl Inner {
         while let Some(first) = completed.first() {
             // Powers of two keep the number of prepared statements small.
             let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
-            let mut binds = Binds::default();
-            bind_completions(self, &mut binds, &completed[..count], now);
-            binds.push("session", first.lease.token.epoch);
-            binds.push("now", now.as_micros());
+            let binds = self.completion_binds(first, &completed[..count], now);
             let statement = self.sql.shaped("complete_in", &[("done", count)]);
             if !transaction.complete(Call::new(&statement, binds)).await? {
                 return Ok(false);
@@ -247,5 +241,19 @@ impl Inner {
             completed = &completed[count..];
         }
         Ok(true)
+    }
+
+    /// The call that completes one delivery and commits its handler's transaction.
+    pub(super) fn completion_with_commit(&self, completed: &Completed, now: Timestamp) -> Call {
+        let binds: Binds = self.completion_binds(completed, std::slice::from_ref(completed), now);
+        Call::new(&self.sql.fixed.complete_and_commit, binds)
+    }
+
+    fn completion_binds(&self, first: &Completed, all: &[Completed], now: Timestamp) -> Binds {
+        let mut binds: Binds = Binds::default();
+        bind_completions(self, &mut binds, all, now);
+        binds
+            .with("session", first.lease.token.epoch)
+            .with("now", now.as_micros())
     }
 }

@@ -23,12 +23,15 @@ use sqlx::{ConnectOptions, Connection, Executor, Row};
 
 use super::args::Binds;
 use super::connection::call::{Call, run};
+use super::connection::fair_lock::Role;
 use super::error::{refuse_inside, store_error};
+use super::files::{beside, identity, is_writable};
 use super::inner::Inner;
-use super::options::{self, SqliteStoreBuilder};
+use super::options::SqliteStoreBuilder;
 use super::sql::Sql;
 use super::tables::{Missing, Objects, accept_additions, compare, expected, found};
 use super::upgrade::{alter_tables, marker_of, upgrade_from};
+use crate::background::{instant, passed_since};
 use crate::revision::{MINIMUM_READER, Marker, REVISION};
 
 /// Marks a file that this store created: `RBus`.
@@ -162,7 +165,8 @@ impl Inner {
     }
 
     async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
-        let pass = self.gate.enter().await;
+        let began = instant();
+        let pass = self.gate.enter(Role::Other).await;
         // Set in the same transaction as the tables, and only where nothing else is in the file.
         let mine = {
             let row = connection
@@ -171,7 +175,9 @@ impl Inner {
             row.try_get::<i64, _>(0)? == 0
         };
         // The lock comes first: another process may be upgrading at this moment.
-        connection.execute("BEGIN IMMEDIATE").await?;
+        let locked = connection.execute("BEGIN IMMEDIATE").await;
+        self.counters.write_took(passed_since(began));
+        locked?;
         let setup = &self.sql.setup;
         let mut texts = Vec::new();
         if mine {
@@ -197,18 +203,22 @@ impl Inner {
         created.map(|_| ())
     }
 
+    /// Takes no lock, so that operators can inspect a file whose write lock is held.
     pub(super) async fn verify(&self) -> Result<()> {
-        if options::identity(&self.path).is_none() {
+        if identity(&self.path).is_none() {
             return Err(Error::configuration(format!(
                 "`{}` does not exist: call `setup` first, or start a bus, which calls it",
                 self.path.display()
             )));
         }
         check_file(&self.path, &self.sql, Missing::Refused).await?;
-        // Fails where this process may not write.
-        let lock = &self.sql.fixed.write_lock;
-        self.write_one("write", lock, Binds::default()).await?;
+        if !is_writable(&self.path) {
+            // SQLite rejects this before it takes the lock, with an error that names the cause.
+            let lock = &self.sql.fixed.write_lock;
+            self.write_one("write", lock, Binds::default()).await?;
+        }
         self.remember_file();
+        self.warn_about_foreign_keys().await;
         Ok(())
     }
 }
@@ -216,9 +226,7 @@ impl Inner {
 impl Inner {
     /// The size of the write-ahead log in bytes.
     pub(super) fn log_size(&self) -> u64 {
-        let mut log = self.path.as_os_str().to_owned();
-        log.push("-wal");
-        std::fs::metadata(&log).map_or(0, |metadata| metadata.len())
+        std::fs::metadata(beside(&self.path, "-wal")).map_or(0, |metadata| metadata.len())
     }
 
     /// Shrinks the write-ahead log when a long read has let it grow past its limit and nobody
@@ -242,7 +250,7 @@ impl Inner {
             && let (Ok(in_log), Ok(done)) = (row.try_get::<i64, _>(1), row.try_get::<i64, _>(2))
             && in_log == done
         {
-            let pass = self.gate.enter().await;
+            let pass = self.gate.enter(Role::Other).await;
             let _ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
             drop(pass);
         }

@@ -35,7 +35,9 @@ statements! {
         begin;
         begin_batch;
         bring_forward;
+        checked_commit;
         commit;
+        complete_and_commit = complete_and_commit + done;
         delete_session;
         end_batch;
         erase_event;
@@ -82,6 +84,7 @@ statements! {
         set_error_ids;
         set_moved;
         settings;
+        table_with_foreign_key;
         upgrade_from_1 = upgrade + first;
         upgrade_from_2 = upgrade;
     }
@@ -198,7 +201,8 @@ type Shape = (&'static str, SmallVec<[Part; 10]>);
 type Example = (&'static str, &'static str, &'static [Part]);
 
 /// One of each statement whose text depends on what it is for.
-const EXAMPLES: [Example; 17] = [
+const EXAMPLES: [Example; 18] = [
+    ("append_one", "append_one", &[("rows", 1)]),
     (
         "append",
         "append",

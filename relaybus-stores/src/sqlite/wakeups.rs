@@ -22,7 +22,7 @@ use relaybus::store::{WakeUp, WatchGuard, Watchers};
 use tokio::sync::Notify;
 
 use super::foreign_commits::Others;
-use crate::background::{AbortOnDrop, pause, spawn, within};
+use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
 use crate::machine::IS_LINUX;
 
 /// Change events within this time are one look.
@@ -70,6 +70,7 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
     log.push("-wal");
     let changed = Arc::new(Notify::new());
     let signal = Arc::clone(&changed);
+    let mut rested_at = instant();
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         // An error may mean that events were lost: a wake-up too many costs one empty claim.
         let concerns = event.is_ok_and(|event| {
@@ -85,6 +86,13 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
         });
         if concerns && !DROPS_EVENTS {
             signal.notify_one();
+            // While this thread sleeps, the system merges the events of further writes. It then passes on the queued
+            // events without sleeping again.
+            if passed_since(rested_at) > MERGE / 10 {
+                #[allow(clippy::disallowed_methods, reason = "the watcher's own thread")]
+                std::thread::sleep(MERGE);
+                rested_at = instant();
+            }
         }
     })
     .ok()?;

@@ -31,6 +31,10 @@ mod kit;
 #[allow(dead_code, reason = "some of these cases need a store with lanes")]
 #[path = "../shared/lanes.rs"]
 mod lanes;
+mod lent_connections;
+#[allow(unreachable_pub, reason = "other test programs share this file")]
+#[path = "../postgres/log.rs"]
+mod log;
 mod operators;
 mod parked;
 #[path = "../shared/parked_keys.rs"]
@@ -41,6 +45,7 @@ mod permissions;
 mod plans;
 mod processes;
 mod recipes;
+mod sharing;
 mod steps;
 mod upgrade;
 mod workers;

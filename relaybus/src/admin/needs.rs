@@ -86,8 +86,8 @@ pub enum NeedKind {
     Impaired,
     /// At least 100 deliveries of a handler wait for a retry, and some of those retries are more than a minute away.
     Retrying,
-    /// The database cannot reclaim space: something holds back PostgreSQL's vacuum, or a reader keeps SQLite's
-    /// write-ahead log above its limit.
+    /// The database needs attention. For example, something holds back PostgreSQL's vacuum, a transaction holds SQLite's
+    /// write lock, or a reader keeps its write-ahead log above the limit.
     Database,
 }
 

@@ -17,6 +17,7 @@ pub(crate) struct SqliteTables(SqliteStore);
 
 pub(crate) async fn open(url: &str) -> Result<(SqliteStore, SqliteTables)> {
     let store: SqliteStore = SqliteStore::from_url(url)?
+        .foreign_keys(true)
         .scheduling(true)
         .completion_history(true)
         // If a power failure undid a reservation, its mail would be sent again.

@@ -93,7 +93,10 @@ impl Service {
     /// # Cancel safety
     /// Dropping the future stops what was started.
     pub async fn start(directory: &Path, wire: Arc<dyn Transport>) -> Result<Self> {
-        let store = SqliteStore::open(directory.join("shipping.db")).await?;
+        let store = SqliteStore::builder(directory.join("shipping.db"))
+            .foreign_keys(true)
+            .build()
+            .await?;
         let bus = builder(store, wire).build()?;
         // The service's own table, in the store's file and before a handler needs it.
         bus.store().setup().await?;

@@ -37,9 +37,9 @@ use sqlx::Row;
 
 use super::args::Binds;
 use super::connection::call::{rows, run};
+use super::connection::fair_lock::Role;
 use super::error::is_missed;
 use super::inner::Inner;
-use super::lease::held::held_key;
 use super::lease::session::SqliteSession;
 use crate::background::instant;
 use statement::Wanted;
@@ -56,7 +56,10 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         let began = instant();
-        self.forget(session.id, request.finished);
+        self.forget(request.finished);
+        session
+            .grace
+            .note_blocked_time(self.counters.blocked_time(), request.steady);
         if session.unanswered {
             self.free_unknown(session, request.now).await?;
         }
@@ -163,10 +166,10 @@ impl Inner {
     ) -> Result<()> {
         let call = statement::turn(self, session.id, request, completed, wanted);
         session.unanswered = true;
-        let outcomes = match self.writer.run(vec![call]).await {
+        let outcomes = match self.writer.run(Role::Background, vec![call]).await {
             Ok(answers) => answers.into_iter().next().unwrap_or_default(),
             Err(error) if is_missed(&error) => {
-                session.unanswered = false;
+                (session.unanswered, session.has_missed) = (false, true);
                 turn.completed
                     .extend(self.complete_singly(session, request, completed).await?);
                 turn.more = wanted.is_some();
@@ -175,7 +178,7 @@ impl Inner {
             Err(error) => return Err(self.error("complete and claim deliveries", error)),
         };
         let claim = self.read_claim(&outcomes, wanted)?;
-        self.forget_completed(completed);
+        self.forget(completed.iter().map(|done| &done.lease));
         let Some(claim) = claim else {
             session.unanswered = false;
             return Err(self.lost(session));
@@ -212,12 +215,12 @@ impl Inner {
             let one = std::slice::from_ref(done);
             let alone = TurnRequest::new(request.now);
             let call = statement::turn(self, session.id, &alone, one, None);
-            settled.push(match self.writer.run(vec![call]).await {
+            settled.push(match self.writer.run(Role::Background, vec![call]).await {
                 Ok(_) => Settled::Applied,
                 Err(error) if is_missed(&error) => self.gone_or_lost(&done.lease).await?,
                 Err(error) => return Err(self.error("record the outcome of deliveries", error)),
             });
-            self.forget_completed(one);
+            self.forget([&done.lease]);
         }
         // Renews, and tells whether the session lives.
         let call = statement::turn(self, session.id, request, &[], None);
@@ -226,16 +229,6 @@ impl Inner {
         match self.read_claim(answer, None)? {
             Some(_) => Ok(settled),
             None => Err(self.lost(session)),
-        }
-    }
-
-    fn forget_completed(&self, completed: &[Completed]) {
-        if completed.is_empty() {
-            return;
-        }
-        let mut held = self.held();
-        for done in completed {
-            held.remove(&held_key(&done.lease));
         }
     }
 }

@@ -59,6 +59,14 @@ pub(crate) fn first_row(outcomes: &[Outcome]) -> Option<&SqliteRow> {
 /// A connection's thread sends each row and each statement's end by itself, about one a
 /// microsecond. Woken for each, the two threads would spend most of their time waking one another.
 const LOOKS: u32 = 24;
+/// The number of results after which the reader does so. Each try costs a system call, which a short response does not repay.
+const LONG_RESPONSE: usize = 8;
+
+#[cfg(test)]
+thread_local! {
+    /// The number of calls that this thread has sent, and of their statements.
+    pub(crate) static SENT: std::cell::Cell<(usize, usize)> = const { std::cell::Cell::new((0, 0)) };
+}
 
 /// Runs a call and collects what each of its statements answered.
 pub(crate) async fn run(
@@ -73,7 +81,7 @@ pub(crate) async fn run(
     loop {
         let step = match stream.try_next().now_or_never() {
             Some(step) => step?,
-            None if looks < LOOKS => {
+            None if looks < LOOKS && rows.len() + outcomes.len() >= LONG_RESPONSE => {
                 looks += 1;
                 tokio::task::yield_now().await;
                 continue;
@@ -89,7 +97,11 @@ pub(crate) async fn run(
                     rows: std::mem::take(&mut rows),
                 });
             }
-            None => return Ok(outcomes),
+            None => {
+                #[cfg(test)]
+                SENT.set((SENT.get().0 + 1, SENT.get().1 + outcomes.len()));
+                return Ok(outcomes);
+            }
         }
     }
 }

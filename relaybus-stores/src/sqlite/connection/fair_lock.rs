@@ -14,6 +14,9 @@
 //! transactions only one is in that row, so however many there are, whoever else writes (the
 //! application, a renewal) waits for one of them.
 //!
+//! A worker also takes breaks for connections that do not use the gate: see `breaks`. If other processes are waiting at
+//! the gate, it holds the gate during its break, and their handlers wait longer than usual, so that none fills the break.
+//!
 //! Invariant: the gate is fairness, never correctness. Whoever does not get it within
 //! [`PATIENCE`], or the process's own turn within [`OWN_PATIENCE`], goes on without it and meets SQLite's own lock, so that a stopped process that
 //! holds the gate stops nobody.
@@ -26,12 +29,16 @@
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::background::within;
+use super::breaks::Breaks;
+use crate::background::{instant, passed_since, within};
+use crate::sqlite::files::beside;
+use crate::sqlite::neighbours::Neighbours;
 use crate::sqlite::options::BUSY_TIMEOUT;
 
 /// How long a writer waits for the gate before it goes on without it.
@@ -46,6 +53,17 @@ const GATE_SUFFIX: &str = ".relaybus-gate";
 /// The file whose lock is the right to wait.
 const QUEUE_SUFFIX: &str = ".relaybus-queue";
 
+/// Who wants to write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// A handler's transaction.
+    Handler,
+    /// The store's own work, such as a dispatch cycle or a purge.
+    Background,
+    /// A caller that is waiting, such as a publisher. It takes no breaks.
+    Other,
+}
+
 /// The gate of one store.
 #[derive(Debug)]
 pub(crate) struct FairLock {
@@ -55,6 +73,9 @@ pub(crate) struct FairLock {
     handlers: Arc<Semaphore>,
     opened: Mutex<Option<Opened>>,
     paths: [PathBuf; 2],
+    /// Whether the last writer found another process at the gate.
+    is_contended: AtomicBool,
+    breaks: Arc<Breaks>,
 }
 
 /// The files, and the thread that waits for their locks: it ends when the gate is dropped.
@@ -74,8 +95,8 @@ struct Files {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// The thread waits for a lock.
-    running: bool,
+    /// Since when the thread has been waiting for a lock, if it is.
+    since: Option<Instant>,
     /// Who gets it.
     wanted: Option<oneshot::Sender<Locked>>,
 }
@@ -97,6 +118,26 @@ pub(crate) struct Pass {
     _locked: Option<Locked>,
     _turn: Option<OwnedSemaphorePermit>,
     _handler: Option<OwnedSemaphorePermit>,
+    role: Role,
+    since: Instant,
+    breaks: Arc<Breaks>,
+}
+
+impl Pass {
+    /// Records that SQLite has granted the write lock. Until now, other connections could take it.
+    pub(crate) fn has_begun(&mut self) {
+        self.breaks.wanted();
+        self.since = instant();
+    }
+}
+
+impl Drop for Pass {
+    fn drop(&mut self) {
+        self.breaks.released(match self.role {
+            Role::Handler | Role::Background => passed_since(self.since),
+            Role::Other => Duration::ZERO,
+        });
+    }
 }
 
 async fn acquire(turn: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
@@ -109,48 +150,54 @@ async fn acquire(turn: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
 }
 
 impl FairLock {
-    pub(crate) fn new(database: &Path) -> Self {
-        let beside = |suffix: &str| {
-            let mut name = database.as_os_str().to_owned();
-            name.push(suffix);
-            PathBuf::from(name)
-        };
+    pub(crate) fn new(database: &Path, neighbours: Arc<Neighbours>) -> Self {
         Self {
             turn: Arc::new(Semaphore::new(1)),
             handlers: Arc::new(Semaphore::new(1)),
             opened: Mutex::new(None),
-            paths: [beside(GATE_SUFFIX), beside(QUEUE_SUFFIX)],
+            paths: [GATE_SUFFIX, QUEUE_SUFFIX].map(|suffix| beside(database, suffix)),
+            is_contended: AtomicBool::new(false),
+            breaks: Arc::new(Breaks::new(neighbours)),
         }
     }
 
-    /// Waits for the turn to write in a handler's transaction, for as long as the handlers before it
-    /// take: they are not to fill the queue of everybody else.
-    pub(crate) async fn enter_for_handler(&self) -> Pass {
-        let handler = Arc::clone(&self.handlers).acquire_owned().await.ok();
-        Pass {
-            _handler: handler,
-            ..self.enter().await
+    /// Waits for the turn to write, at most about as long as [`OWN_PATIENCE`]. A handler first waits for the handlers
+    /// before it, without a timeout.
+    pub(crate) async fn enter(&self, role: Role) -> Pass {
+        let handler = match role {
+            Role::Handler => Arc::clone(&self.handlers).acquire_owned().await.ok(),
+            Role::Background | Role::Other => None,
+        };
+        let takes_breaks: bool = role != Role::Other;
+        if takes_breaks && !self.is_contended.load(Ordering::Relaxed) {
+            // Outside the gate, a break does not delay publishers.
+            self.breaks.take().await;
         }
-    }
-
-    /// Waits for the turn to write, at most about as long as [`OWN_PATIENCE`].
-    pub(crate) async fn enter(&self) -> Pass {
         let turn = acquire(&self.turn).await;
+        self.breaks.wanted();
         // Without the process's own turn the file is locked by this very process: waiting for
         // it adds nothing.
         let locked = if turn.is_some() {
-            self.lock_file().await
+            self.lock_file(role).await
         } else {
             None
         };
+        if takes_breaks && self.is_contended.load(Ordering::Relaxed) {
+            self.breaks.take().await;
+        }
+        // Waiting for another process was no free time.
+        self.breaks.released(Duration::ZERO);
         Pass {
             _locked: locked,
             _turn: turn,
-            _handler: None,
+            _handler: handler,
+            role,
+            since: instant(),
+            breaks: Arc::clone(&self.breaks),
         }
     }
 
-    async fn lock_file(&self) -> Option<Locked> {
+    async fn lock_file(&self, role: Role) -> Option<Locked> {
         let (wanted, mut granted) = oneshot::channel();
         let patience = {
             let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
@@ -159,22 +206,23 @@ impl FairLock {
             }
             let Opened { files, thread } = opened.as_ref()?;
             let mut waiting = files.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            if waiting.running {
-                waiting.wanted = Some(wanted);
-                SHORT_PATIENCE
-            } else {
+            if waiting.since.is_none() {
                 let is_queued = files.queue.try_lock().is_ok();
-                if is_queued && files.gate.try_lock().is_ok() {
+                let is_free = is_queued && files.gate.try_lock().is_ok();
+                self.is_contended.store(!is_free, Ordering::Relaxed);
+                if is_free {
                     let _ = files.queue.unlock();
                     return Some(Locked(Arc::clone(files)));
                 }
                 thread.send((Arc::clone(files), is_queued)).ok()?;
-                *waiting = Waiting {
-                    running: true,
-                    wanted: Some(wanted),
-                };
-                PATIENCE
             }
+            waiting.wanted = Some(wanted);
+            let waited: Duration = passed_since(*waiting.since.get_or_insert_with(instant));
+            let limit: Duration = match role {
+                Role::Handler if self.breaks.are_needed() => OWN_PATIENCE,
+                _ => PATIENCE,
+            };
+            limit.saturating_sub(waited).max(SHORT_PATIENCE)
         };
         match within(patience, &mut granted).await {
             Some(locked) => locked.ok(),
@@ -222,7 +270,7 @@ fn wait_for_lock(files: &Arc<Files>, is_queued: bool) {
         let _ = files.queue.unlock();
     }
     let mut waiting = files.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-    waiting.running = false;
+    waiting.since = None;
     let wanted = waiting.wanted.take();
     drop(waiting);
     if let (Some(wanted), Some(locked)) = (wanted, locked) {

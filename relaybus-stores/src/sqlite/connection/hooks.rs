@@ -12,7 +12,7 @@
 //! | --- | --- |
 //! | Application code rolls back and begins again | The connection remembers the number, and never commits under it. |
 //! | A rollback hook runs after the next transaction has begun on another connection | It records that number on its own connection, where it has no effect. It also raises a false suspicion, so callers confirm one with a statement. |
-//! | sqlx has lost track of the transaction, so its `commit` does nothing | The permit stays unused, and the store reports no commit. |
+//! | Application code has replaced the commit hook | The permit stays unused, and the store reports a commit unless it saw a rollback. |
 //! | A transaction is dropped inside a long statement | The statement is interrupted, which frees the write lock. |
 
 use std::sync::Arc;
@@ -90,24 +90,23 @@ impl Watch {
         self.hooks.rolled_back.load(SeqCst) >= self.number
     }
 
-    /// Permits one commit while `commit` runs. Returns whether SQLite committed.
-    pub(crate) async fn commit(
+    /// Permits one commit while `commit` runs. Returns its result if SQLite committed.
+    pub(crate) async fn commit<T>(
         mut self,
-        commit: impl Future<Output = sqlx::Result<()>>,
-    ) -> sqlx::Result<bool> {
+        commit: impl Future<Output = sqlx::Result<T>>,
+    ) -> sqlx::Result<Option<T>> {
         self.is_running = false;
         if self.hooks.latest.load(SeqCst) != self.number {
-            return Ok(false);
+            return Ok(None);
         }
         self.hooks.permitted.store(self.number, SeqCst);
-        let ended: sqlx::Result<()> = commit.await;
+        let ended: sqlx::Result<T> = commit.await;
         let is_unused: bool = self
             .hooks
             .permitted
             .compare_exchange(self.number, 0, SeqCst, SeqCst)
             .is_ok();
-        // If application code has replaced the commit hook, even a real commit leaves the permit unused.
-        ended.map(|()| !is_unused || !self.is_suspect())
+        ended.map(|result| (!is_unused || !self.is_suspect()).then_some(result))
     }
 }
 

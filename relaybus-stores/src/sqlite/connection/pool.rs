@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqlitePoolOptions};
 use sqlx::{Connection, Row, SqlitePool};
 
-use super::call::{Call, run};
+use super::call::{Call, Outcome, first_row, run};
 use super::hooks::Hooks;
 use crate::sqlite::args::Binds;
 use crate::sqlite::error::is_plain;
@@ -21,19 +21,18 @@ use crate::statements::Statement;
 const READERS: u32 = 4;
 /// Connections for transactions. Only one can write; the others wait for it.
 const TRANSACTIONS: u32 = 8;
-/// The state of one connection, to compare.
-type State = Vec<String>;
 
 async fn state_of(
     connection: &mut SqliteConnection,
     statement: &Statement,
-) -> Result<State, sqlx::Error> {
+) -> Result<String, sqlx::Error> {
     let outcomes = run(connection, Call::new(statement, Binds::default())).await?;
-    outcomes
-        .iter()
-        .flat_map(|outcome| &outcome.rows)
-        .map(|row| row.try_get_unchecked(0))
-        .collect()
+    state_in(&outcomes).ok_or(sqlx::Error::RowNotFound)
+}
+
+/// The result of `connection_state`, from a call in which no other statement returns a row.
+pub(super) fn state_in(outcomes: &[Outcome]) -> Option<String> {
+    first_row(outcomes)?.try_get_unchecked(0).ok()
 }
 
 /// Connections for the store's own reads.
@@ -43,16 +42,17 @@ pub(crate) fn readers(options: SqliteConnectOptions) -> SqlitePool {
 
 /// Connections for the application's reads; `state` reads what it must not leave on them.
 pub(crate) fn lent_readers(options: SqliteConnectOptions, state: &Statement) -> SqlitePool {
-    watched(READERS, None, state).connect_lazy_with(options)
+    watched(READERS, None, state, Arc::default()).connect_lazy_with(options)
 }
 
 /// Connections for transactions.
-pub(crate) fn transactions(
+pub(super) fn transactions(
     options: SqliteConnectOptions,
     state: &Statement,
+    first_state: Arc<OnceLock<String>>,
     hooks: Arc<Hooks>,
 ) -> SqlitePool {
-    watched(TRANSACTIONS, Some(hooks), state).connect_lazy_with(options)
+    watched(TRANSACTIONS, Some(hooks), state, first_state).connect_lazy_with(options)
 }
 
 fn pool(size: u32) -> SqlitePoolOptions {
@@ -63,11 +63,15 @@ fn pool(size: u32) -> SqlitePoolOptions {
 }
 
 /// Connections that are compared with their first state when they come back. Those for transactions have `hooks`.
-fn watched(size: u32, hooks: Option<Arc<Hooks>>, state: &Statement) -> SqlitePoolOptions {
+/// All have the same options, so `made` receives the state of the first one.
+fn watched(
+    size: u32,
+    hooks: Option<Arc<Hooks>>,
+    state: &Statement,
+    made: Arc<OnceLock<String>>,
+) -> SqlitePoolOptions {
     // The store ends the transactions on its connections, including any that application code began.
     let is_ended_by_store: bool = hooks.is_some();
-    // All are made with the same options, so the first tells for all.
-    let made: Arc<OnceLock<State>> = Arc::default();
     let first = Arc::clone(&made);
     let (read_first, read_again) = (state.clone(), state.clone());
     pool(size)

@@ -26,15 +26,14 @@ use sqlx::pool::PoolConnection;
 use sqlx::sqlite::SqliteConnection;
 
 use super::call::{Call, run};
-use super::fair_lock::Pass;
+use super::fair_lock::{Pass, Role};
 use super::hooks::Watch;
+use super::lender::{Lender, LentConnection};
 use super::pool::is_open_on;
-use crate::lent::Lent;
+use crate::sqlite::args::Binds;
 use crate::sqlite::error::{ends_transaction, in_doubt, is_missed, refuse_inside, store_error};
 use crate::sqlite::foreign_commits::Own;
 use crate::sqlite::inner::Inner;
-
-const BEGIN: &str = "BEGIN IMMEDIATE";
 
 /// A marker type for the SQLite store. It tells the compiler which sqlx connection and transaction types you can use to
 /// publish events.
@@ -95,13 +94,14 @@ enum State {
 pub struct SqliteTransaction {
     /// Rolls back when dropped. A connection whose rollback fails is closed when it comes
     /// back to the pool.
-    transaction: Lent<sqlx::Transaction<'static, sqlx::Sqlite>>,
+    transaction: LentConnection,
     state: State,
     watch: Watch,
     path: Arc<PathBuf>,
     database: Database,
     watchers: Watchers,
     own: Arc<Own>,
+    lender: Arc<Lender>,
     pass: Pass,
 }
 
@@ -130,18 +130,21 @@ impl DerefMut for SqliteTransaction {
 impl Inner {
     pub(crate) async fn begin(&self, options: &TransactionOptions) -> Result<SqliteTransaction> {
         refuse_inside(&self.database).map_err(|error| self.error("open a transaction", error))?;
-        let pass = if options.completes {
-            self.gate.enter_for_handler().await
+        let role: Role = if options.completes {
+            Role::Handler
         } else {
-            self.gate.enter().await
+            Role::Other
         };
-        let transaction = self.transactions.begin_with(BEGIN).await;
+        let mut pass: Pass = self.gate.enter(role).await;
+        let transaction = self.lender.begin().await;
         let transaction = transaction.map_err(|error| self.error("open a transaction", error))?;
+        pass.has_begun();
         self.own.began();
         Ok(SqliteTransaction {
-            transaction: Lent::new(transaction, Deref::deref),
+            transaction,
             state: State::Open,
-            watch: self.hooks.began(),
+            watch: self.lender.hooks.began(),
+            lender: Arc::clone(&self.lender),
             path: Arc::clone(&self.path),
             database: self.database.clone(),
             watchers: self.watchers.clone(),
@@ -187,6 +190,34 @@ impl SqliteTransaction {
         }
     }
 
+    /// Commits with a call that ends with `checked_commit`, and that may first complete a delivery.
+    pub(crate) async fn commit_with(mut self, call: Call) -> std::result::Result<(), CommitError> {
+        if let Err(error) = self.check_open().await {
+            self.rollback().await.map_err(CommitError::RolledBack)?;
+            return Err(CommitError::RolledBack(error));
+        }
+        let (commit, is_due) = self.own.committing();
+        let failed = |error| store_error(&self.path, "commit a transaction", error);
+        let error = match self.watch.commit(run(&mut self.transaction, call)).await {
+            Ok(Some(outcomes)) => {
+                commit.done();
+                self.lender.committed(self.transaction, &outcomes);
+                drop(self.pass);
+                if is_due {
+                    self.watchers.wake();
+                }
+                return Ok(());
+            }
+            Ok(None) => CommitError::RolledBack(Error::transaction_ended(None)),
+            Err(error) if is_missed(&error) => CommitError::RolledBack(Error::LeaseLost),
+            Err(error) if in_doubt(&error) => CommitError::InDoubt(failed(error)),
+            Err(error) => CommitError::RolledBack(failed(error)),
+        };
+        // A deferred foreign key, for example, fails the commit and leaves the transaction open.
+        roll_back(self.transaction).await;
+        Err(error)
+    }
+
     fn unusable(&self) -> Error {
         Error::store(
             match self.state {
@@ -203,59 +234,14 @@ impl SqliteTransaction {
 }
 
 impl StoreTransaction for SqliteTransaction {
-    async fn commit(mut self) -> std::result::Result<(), CommitError> {
-        if let Err(error) = self.check_open().await {
-            self.rollback().await.map_err(CommitError::RolledBack)?;
-            return Err(CommitError::RolledBack(error));
-        }
-        let Self {
-            transaction,
-            watch,
-            path,
-            watchers,
-            own,
-            pass,
-            ..
-        } = self;
-        let (commit, is_due) = own.committing();
-        match watch.commit(transaction.into_inner().commit()).await {
-            Ok(true) => {
-                commit.done();
-                drop(pass);
-                if is_due {
-                    watchers.wake();
-                }
-                Ok(())
-            }
-            Ok(false) => Err(CommitError::RolledBack(Error::transaction_ended(None))),
-            Err(error) => {
-                let doubt = in_doubt(&error);
-                let error = store_error(&path, "commit a transaction", error);
-                Err(if doubt {
-                    CommitError::InDoubt(error)
-                } else {
-                    CommitError::RolledBack(error)
-                })
-            }
-        }
+    async fn commit(self) -> std::result::Result<(), CommitError> {
+        let call: Call = Call::new(&self.lender.checked_commit, Binds::default());
+        self.commit_with(call).await
     }
 
     async fn rollback(self) -> Result<()> {
-        let Self {
-            mut transaction,
-            watch,
-            pass,
-            ..
-        } = self;
-        drop(watch);
-        // Both fail if the transaction has already ended, and then nothing is left to undo.
-        if transaction.is_in_transaction() {
-            drop(transaction.into_inner().rollback().await);
-        } else {
-            // Application code may have begun another transaction, which sqlx does not know.
-            drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
-        }
-        drop(pass);
+        drop(self.watch);
+        roll_back(self.transaction).await;
         Ok(())
     }
 
@@ -285,5 +271,15 @@ impl StoreTransaction for SqliteTransaction {
 
     fn database(&self) -> Option<&Database> {
         Some(&self.database)
+    }
+}
+
+/// Both statements fail if the transaction has already ended, and then nothing is left to undo.
+async fn roll_back(mut transaction: LentConnection) {
+    if transaction.is_in_transaction() {
+        drop(transaction.into_inner().rollback().await);
+    } else {
+        // Application code may have begun another transaction, which sqlx does not know.
+        drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
     }
 }

@@ -20,6 +20,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use relaybus::store::Database;
@@ -28,8 +29,12 @@ use sqlx::{ConnectOptions, Connection, Executor};
 use tokio::sync::Mutex;
 
 use super::call::{Call, Outcome, run};
-use super::fair_lock::FairLock;
+use super::fair_lock::{FairLock, Role};
+use crate::background::{instant, passed_since};
 use crate::sqlite::error;
+
+/// A write that takes longer has probably waited for another transaction's lock.
+const SLOW_WRITE: Duration = Duration::from_millis(100);
 
 /// The answers of all calls of a job, each with one outcome a statement.
 type Answers = Vec<Vec<Outcome>>;
@@ -42,11 +47,27 @@ pub(crate) struct Writer {
     database: Database,
 }
 
-/// How many calls went to a connection, for the tests of the budgets.
+/// What the store has sent to SQLite so far.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    /// The number of calls, for the tests of the budgets.
     pub(crate) writes: AtomicU64,
     pub(crate) reads: AtomicU64,
+    slow_millis: AtomicU64,
+}
+
+impl Counters {
+    pub(crate) fn write_took(&self, time: Duration) {
+        if time > SLOW_WRITE {
+            let millis: u64 = time.as_millis().try_into().unwrap_or_default();
+            self.slow_millis.fetch_add(millis, Ordering::Relaxed);
+        }
+    }
+
+    /// The total duration of all slow writes, whether they succeeded or not.
+    pub(crate) fn blocked_time(&self) -> Duration {
+        Duration::from_millis(self.slow_millis.load(Ordering::Relaxed))
+    }
 }
 
 impl Writer {
@@ -71,13 +92,24 @@ impl Writer {
 
     /// Runs calls one after another on the writer's connection. The first begins a transaction and
     /// the last commits it.
-    pub(crate) async fn run(&self, calls: Vec<Call>) -> Result<Answers, sqlx::Error> {
+    pub(crate) async fn run(&self, role: Role, calls: Vec<Call>) -> Result<Answers, sqlx::Error> {
         error::refuse_inside(&self.database)?;
         let mut state = Arc::clone(&self.state).lock_owned().await;
         if self.closed.load(Ordering::Acquire) {
             return Err(sqlx::Error::PoolClosed);
         }
-        Carried::new(async move { state.transact(calls).await }).await
+        Carried::new(async move {
+            let began = instant();
+            let answers = state.transact(role, calls).await;
+            state.counters.write_took(passed_since(began));
+            answers
+        })
+        .await
+    }
+
+    /// Opens the connection if it is not open yet.
+    pub(crate) async fn open(&self) -> Result<(), sqlx::Error> {
+        self.run(Role::Other, Vec::new()).await.map(drop)
     }
 
     /// Lets what was begun end, then closes the connection.
@@ -138,12 +170,12 @@ struct State {
 }
 
 impl State {
-    async fn transact(&mut self, calls: Vec<Call>) -> Result<Answers, sqlx::Error> {
+    async fn transact(&mut self, role: Role, calls: Vec<Call>) -> Result<Answers, sqlx::Error> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.options.connect().await?,
         };
-        let pass = self.gate.enter().await;
+        let pass = self.gate.enter(role).await;
         let mut answers = Vec::with_capacity(calls.len());
         for call in calls {
             self.counters.writes.fetch_add(1, Ordering::Relaxed);

@@ -111,6 +111,11 @@ impl Signs {
         matches!(self.look(owner), Some(Err(TryLockError::WouldBlock)))
     }
 
+    /// Whether it lives, or has no file that could show it.
+    pub(crate) fn may_be_alive(&self, owner: &str) -> bool {
+        self.path_of(owner).is_none() || self.is_alive(owner)
+    }
+
     /// Whether it certainly lives, in another process.
     pub(crate) fn is_alive_elsewhere(&self, owner: &str) -> bool {
         let is_here = |path: PathBuf| locked_here().contains(&path);

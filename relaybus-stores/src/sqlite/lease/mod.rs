@@ -44,10 +44,20 @@
 //! A session that expired but was not taken over goes on: renewal asks only whether
 //! its row is there.
 //!
+//! No worker can renew while another transaction holds the write lock, and a restore brings back old expiries. After a
+//! long wait for the lock or a change of the schema, a session therefore gives living processes time to renew (`grace`).
+//!
+//! # Restores
+//!
+//! A restore can bring back rows that name a living session, which has finished them since. It also raises SQLite's schema
+//! version, so the session's next sweep frees the rows that it does not know. A row that it is still running under another
+//! token stays until the write about it misses, and the sweep after that frees it.
+//!
 //! A session whose process is dead for certain (`liveness_lock`) has no lease to wait for: the same steps
 //! begin at the next sweep of anybody.
 
 pub(super) mod free;
+mod grace;
 pub(super) mod held;
 pub(super) mod liveness_lock;
 mod locate;
@@ -55,6 +65,7 @@ mod overdue;
 pub(super) mod session;
 mod takeover;
 
+use std::collections::hash_map::Entry;
 use std::sync::{MutexGuard, PoisonError};
 
 use relaybus::store::{Lease, SessionRequest};
@@ -63,10 +74,10 @@ use sqlx::Row;
 
 use super::args::{Binds, json_list};
 use super::clock::Seen;
-use super::connection::call::first_row;
 use super::inner::Inner;
 use free::Freeing;
-use held::HeldLeases;
+use grace::Grace;
+use held::{HeldLeases, held_key};
 use overdue::Overdue;
 use session::SqliteSession;
 
@@ -87,17 +98,18 @@ impl Inner {
             .with("ended", ended)
             .with("owner", owner.as_str())
             .with("revision", crate::revision::REVISION)
+            .with("millis", request.now.as_micros() / 1_000)
             .with("expires_at", expires_at)
             .with(
                 "handlers",
                 json_list(request.handlers.iter().map(|id| id.as_str())),
             );
-        let id = match (self.insert_session(binds).await, sign) {
-            (Ok(id), Some(sign)) => {
-                self.signs.keep(id, sign);
-                id
+        let (id, schema_version) = match (self.insert_session(binds).await, sign) {
+            (Ok(opened), Some(sign)) => {
+                self.signs.keep(opened.0, sign);
+                opened
             }
-            (Ok(id), None) => id,
+            (Ok(opened), None) => opened,
             (Err(error), sign) => {
                 if let Some(sign) = sign {
                     sign.end();
@@ -110,6 +122,9 @@ impl Inner {
             id,
             connection: None,
             unanswered: false,
+            has_missed: false,
+            schema_version,
+            grace: Grace::new(request.lease),
             turns: 0,
             keyed: true,
             found: 0,
@@ -133,18 +148,16 @@ impl Inner {
         Ok(json_list(owners.iter().map(String::as_str)))
     }
 
-    async fn insert_session(&self, binds: Binds) -> Result<i64> {
+    /// Returns the session's id and SQLite's schema version.
+    async fn insert_session(&self, binds: Binds) -> Result<(i64, i64)> {
         let doing = "open a session";
         let outcomes = self
             .write_one(doing, &self.sql.fixed.open_session, binds)
             .await?;
-        let Some(row) = first_row(&outcomes) else {
-            return Err(Error::store(
-                "could not open a worker session, because the database returned no id for it: run `setup` again",
-                None,
-            ));
-        };
-        row.try_get(0).map_err(|error| self.error(doing, error))
+        let mut rows = outcomes.iter().flat_map(|outcome| &outcome.rows);
+        let mut number = || rows.next().ok_or(sqlx::Error::RowNotFound)?.try_get(0);
+        let numbers = number().and_then(|id| Ok((id, number()?)));
+        numbers.map_err(|error| self.error(doing, error))
     }
 
     pub(crate) async fn close_session(&self, session: SqliteSession, now: Timestamp) -> Result<()> {
@@ -181,13 +194,15 @@ impl Inner {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn forget(&self, session: i64, leases: &[Lease]) {
-        if leases.is_empty() {
-            return;
-        }
+    /// Forgets leases that have ended, but not a later lease of the same delivery.
+    pub(crate) fn forget<'a>(&self, leases: impl IntoIterator<Item = &'a Lease>) {
         let mut held = self.held();
         for lease in leases {
-            held.remove(&(session, lease.position, lease.handler.clone()));
+            if let Entry::Occupied(known) = held.entry(held_key(lease))
+                && known.get().claims == lease.token.claims
+            {
+                known.remove();
+            }
         }
     }
 }

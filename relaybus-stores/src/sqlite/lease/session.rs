@@ -5,6 +5,7 @@ use relaybus::{Error, Result, registry::HandlerId};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
+use super::grace::Grace;
 use super::overdue::Overdue;
 use crate::sqlite::clock::Seen;
 use crate::sqlite::inner::Inner;
@@ -18,6 +19,11 @@ pub struct SqliteSession {
     pub(crate) connection: Option<SqliteConnection>,
     /// A write was sent and its answer has not come: marks may be in the file that nobody knows.
     pub(crate) unanswered: bool,
+    /// A write about a lease has matched no row since the last sweep.
+    pub(crate) has_missed: bool,
+    /// SQLite's schema version at the last sweep. Migrations and restores raise it.
+    pub(super) schema_version: i64,
+    pub(crate) grace: Grace,
     /// Which group of handlers was read first.
     pub(crate) turns: usize,
     /// The last candidates had keys: their followers are read along.

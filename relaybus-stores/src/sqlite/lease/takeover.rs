@@ -8,7 +8,6 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::free::{Freeing, HeldRow};
-use super::overdue::Overdue;
 use super::session::SqliteSession;
 use crate::machine::IS_LINUX;
 use crate::sqlite::args::Binds;
@@ -58,10 +57,14 @@ impl Inner {
             let seen = self.read(&self.sql.fixed.look_around, binds).await?;
             if look == 0 {
                 session.paused = Some(self.column(paused::read(&seen))?);
-                if let Some(limits) = seen.get(2).filter(|_| self.builder.scheduling) {
+                if let Some(limits) = seen.get(3).filter(|_| self.builder.scheduling) {
                     turn.rate_limits =
                         Some(self.column(limits.rows.iter().map(rate_limit).collect())?);
                 }
+                let version = seen.get(2).and_then(|outcome| outcome.rows.first());
+                let version = self.column(version.map(|row| row.try_get(0)).transpose())?;
+                self.follow_the_schema(session, request, version.unwrap_or(0))
+                    .await?;
                 let newest = seen.get(1).and_then(|outcome| outcome.rows.first());
                 let newest = newest.map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
                 let newest: Option<(i64, i64)> = self.column(newest.transpose())?;
@@ -70,8 +73,7 @@ impl Inner {
                     .await?;
             }
             let others = rows(&seen);
-            let Some(dead) = self.column(self.first_dead(others, request, &mut session.overdue))?
-            else {
+            let Some(dead) = self.column(self.first_dead(others, request, session))? else {
                 break;
             };
             match self
@@ -83,6 +85,25 @@ impl Inner {
                 Ended::TakenOver => turn.taken_over += 1,
             }
         }
+        Ok(())
+    }
+
+    /// Repairs what a restore may have changed: see the module above.
+    async fn follow_the_schema(
+        &self,
+        session: &mut SqliteSession,
+        request: &TurnRequest<'_>,
+        version: i64,
+    ) -> Result<()> {
+        let has_changed: bool = version != session.schema_version;
+        if has_changed {
+            session.grace.start(request.steady);
+            self.warn_about_foreign_keys().await;
+        }
+        if has_changed || session.has_missed {
+            self.free_unknown(session, request.now).await?;
+        }
+        (session.schema_version, session.has_missed) = (version, false);
         Ok(())
     }
 
@@ -129,8 +150,9 @@ impl Inner {
         &self,
         others: &[SqliteRow],
         request: &TurnRequest<'_>,
-        overdue: &mut Overdue,
+        session: &mut SqliteSession,
     ) -> Result<Option<Dead>, sqlx::Error> {
+        let SqliteSession { overdue, grace, .. } = session;
         let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
         overdue.retain(|id| others.iter().any(|row| row.try_get(0).ok() == Some(id)));
         for row in others {
@@ -139,6 +161,7 @@ impl Inner {
             let expires_at: i64 = row.try_get(2)?;
             let is_fenced = expires_at < 0;
             let has_expired = expires_at < limit
+                && !(grace.covers(request.steady) && self.signs.may_be_alive(&owner))
                 && (IS_LINUX
                     || !self.signs.is_alive_elsewhere(&owner)
                     || overdue.is_frozen(id, expires_at, request.steady));

@@ -1,16 +1,63 @@
-//! Reports a reader that keeps the write-ahead log above its limit.
+//! Reports a transaction that holds the write lock, and a reader that keeps the write-ahead log above its limit.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use relaybus::store::operate::DatabaseProblem;
 use relaybus::{Result, clock::Timestamp};
 
+use crate::background::{instant, off_the_runtime, passed_since, pause};
 use crate::sqlite::inner::Inner;
+use crate::sqlite::neighbours;
 
 const MIB: u64 = 1024 * 1024;
+/// How long a transaction must hold the write lock to be reported. A batch of handlers takes about one second at most.
+const LONG_LOCK: Duration = Duration::from_secs(2);
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
+    let held = held_lock(store).await;
+    let held = held.map_err(|error| store.error("check the write lock", error))?;
+    Ok(held.into_iter().chain(large_log(store).await?).collect())
+}
+
+/// Watches the lock's holder until the lock is free, a transaction commits, or [`LONG_LOCK`] has passed.
+async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
+    let writer = async || {
+        let path = Arc::clone(&store.path);
+        off_the_runtime(move || neighbours::writer(&path))
+            .await
+            .ok()?
+    };
+    // The version changes when another connection commits, and only one connection's values are comparable.
+    let mut connection = store.operators.acquire().await?;
+    let version = || sqlx::query_scalar::<_, i64>("PRAGMA data_version");
+    let first: i64 = version().fetch_one(&mut *connection).await?;
+    let began = instant();
+    while let Some((id, name)) = writer().await
+        && version().fetch_one(&mut *connection).await? == first
+    {
+        if passed_since(began) >= LONG_LOCK {
+            let detail: String = format!(
+                "Process {id} ({name:?}) has held it for at least {} seconds without a commit. Publishers and workers wait for it, \
+                 and their writes fail after five seconds. No stored event is lost. \
+                 Look for a migration, a slow transactional handler or a `sqlite3` shell, and let its transaction end.",
+                LONG_LOCK.as_secs()
+            );
+            return Ok(Some(DatabaseProblem::new(
+                "A transaction is holding the write lock",
+                detail,
+            )));
+        }
+        pause(LOCK_CHECK_INTERVAL).await;
+    }
+    Ok(None)
+}
+
+async fn large_log(store: &Inner) -> Result<Option<DatabaseProblem>> {
     let (size, limit): (u64, u64) = (store.log_size(), store.builder.log_limit);
     if size <= limit {
-        return Ok(Vec::new());
+        return Ok(None);
     }
     // The file also stays large after its reader has gone. Only a checkpoint shows the difference, and a passive one
     // changes no data and does not block readers or writers.
@@ -19,7 +66,7 @@ pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseP
         .await
         .map_err(|error| store.error("check the write-ahead log", error))?;
     if copied == frames {
-        return Ok(Vec::new());
+        return Ok(None);
     }
     let detail: String = format!(
         "The log has {} MiB, and its limit is {} MiB. It grows with every write until the oldest read transaction ends. \
@@ -27,8 +74,8 @@ pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseP
         size.div_ceil(MIB),
         limit / MIB
     );
-    Ok(vec![DatabaseProblem::new(
+    Ok(Some(DatabaseProblem::new(
         "A reader keeps the write-ahead log above its limit",
         detail,
-    )])
+    )))
 }

@@ -63,6 +63,14 @@ impl SubscriptionStore for Inner {
         })
     }
 
+    /// `verify` changes nothing, so this is where `start` switches a file that a migration tool created to WAL mode.
+    fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
+        Box::pin(async {
+            let opened = self.writer.open().await;
+            opened.map_err(|error| self.error("open a connection", error))
+        })
+    }
+
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
         Box::pin(async { Ok(Vec::new()) })
     }

@@ -10,6 +10,15 @@ SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, colu
   :rows.causation, :rows.payload, :rows.headers, :rows.handlers, :rows.due_at, :rows.unordered){/rows}) WHERE column1 IS NOT NULL;
 {#commit}COMMIT;{/commit}
 
+-- name: append_one
+-- The same for one event. `SELECT` would make SQLite fill a temporary table.
+-- binds: version rows
+{#begin}BEGIN IMMEDIATE;
+{/begin}INSERT INTO {new_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
+{#rows}VALUES (:rows.id, CASE WHEN {>is_current} THEN :rows.created_at END, :rows.occurred_at, :rows.type, :rows.source, :rows.key,
+  :rows.correlation, :rows.causation, :rows.payload, :rows.headers, :rows.handlers, :rows.due_at, :rows.unordered);
+{/rows}{#commit}COMMIT;{/commit}
+
 -- name: is_current
 -- Whether the publisher's subscriptions are current, or need no check. If not, `created_at` becomes null. That fails the
 -- statement, which reports it without an extra result row, and leaves the transaction usable.

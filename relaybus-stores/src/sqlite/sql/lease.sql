@@ -16,20 +16,24 @@ SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name =
 -- name: open_session
 -- `clock` names the clock that leases are measured by. Sessions of another one have ended, if their processes do not
 -- show that they live: `ended` has those; see `clock.rs`. A row in `meta` records the schema revision of the session's code.
+-- The id is at least the time in milliseconds, because a restore resets the sequence while later sessions may still be running.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock)
   AND owner IN (SELECT value FROM json_each(:ended));
 INSERT INTO {meta} (name, value) VALUES ('clock', :clock) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE value <> excluded.value;
 DELETE FROM {meta} WHERE name GLOB 'session:*' AND substr(name, 9) NOT IN (SELECT rtrim(owner, ' ') FROM {sessions});
 INSERT OR REPLACE INTO {meta} (name, value) VALUES ('session:' || rtrim(:owner, ' '), CAST(:revision AS TEXT));
-INSERT INTO {sessions} (owner, expires_at, handlers) VALUES (:owner, :expires_at, :handlers) RETURNING id;
+INSERT INTO {sessions} (id, owner, expires_at, handlers)
+SELECT max(:millis, coalesce(max(seq), 0) + 1), :owner, :expires_at, :handlers FROM sqlite_sequence WHERE name = '{sessions}' RETURNING id;
+PRAGMA schema_version;
 COMMIT;
 
 -- name: look_around
--- The other sessions with their expiries; when the newest event was stored;
+-- The other sessions with their expiries; when the newest event was stored; the schema version;
 -- the rate limits; and what is paused.
 SELECT id, owner, expires_at FROM {sessions} WHERE id <> :session ORDER BY expires_at;
 SELECT created_at, seq FROM {events} ORDER BY seq DESC LIMIT 1;
+PRAGMA schema_version;
 {#scheduling}{>all_rate_limits}
 {/scheduling}{>paused}
 

@@ -14,10 +14,11 @@
 EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = e.seq)
 
 -- name: purge_candidates
--- The events of a range, whether each may be deleted, and whether it was stored after the cutoff.
-SELECT e.seq, e.handlers,
-  CASE WHEN coalesce(c.completed_at, CASE WHEN e.handlers = '[]' THEN e.created_at ELSE e.created_at + :slack END) < :before
-    AND NOT {>has_dead_letter} AND NOT {>is_unfinished} THEN 1 ELSE 0 END, e.created_at >= :before
+-- The events of a range, the handlers of each that may be deleted, and whether it was stored after the cutoff. `handlers` is
+-- stored behind the payload, so it is read last. `CASE` fixes the order of the conditions, which `AND` does not.
+SELECT e.seq, CASE WHEN coalesce(c.completed_at, e.created_at) >= :before THEN NULL WHEN {>has_dead_letter} THEN NULL
+    WHEN (c.seq IS NOT NULL OR e.created_at + :slack < :before OR e.handlers = '[]') AND NOT {>is_unfinished} THEN e.handlers END,
+  e.created_at >= :before
 FROM {events} e LEFT JOIN {event_completions} c ON c.seq = e.seq
 WHERE e.seq > :after ORDER BY e.seq LIMIT :limit + 0;
 

@@ -7,6 +7,16 @@
 INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
 SELECT *, :session, :now, {>is_kept} FROM (VALUES {#done ", "}{>completion}{/done});
 
+-- name: complete_and_commit
+-- The same for one delivery, together with the commit. `SELECT` would make SQLite fill a temporary table.
+INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
+VALUES ({#done}:done.handler, :done.due_at, :done.seq, :done.claims, :done.key, :done.next, :done.late{/done}, :session, :now, {>is_kept});
+{>checked_commit}
+
+-- name: checked_commit
+{>connection_state}
+COMMIT;
+
 -- name: reschedule
 -- binds: handler due_at seq session claims free_at charge error failure now keys
 {#begin}BEGIN IMMEDIATE;

@@ -69,6 +69,11 @@ COMMIT;
 
 -- name: connection_state
 -- What a statement can change on a connection and a rollback does not undo.
-SELECT count(*) FROM sqlite_temp_schema;
-PRAGMA database_list; PRAGMA query_only; PRAGMA locking_mode; PRAGMA busy_timeout; PRAGMA synchronous; PRAGMA foreign_keys;
-PRAGMA recursive_triggers; PRAGMA ignore_check_constraints; PRAGMA writable_schema;
+-- It is one row, because each row and each statement wakes the reader.
+SELECT concat_ws(',', (SELECT count(*) FROM sqlite_temp_schema), (SELECT count(*) FROM pragma_database_list), query_only, locking_mode, timeout,
+  synchronous, foreign_keys, recursive_triggers, ignore_check_constraints, writable_schema, 'a' LIKE 'A')
+FROM pragma_query_only, pragma_locking_mode, pragma_busy_timeout, pragma_synchronous, pragma_foreign_keys, pragma_recursive_triggers,
+  pragma_ignore_check_constraints, pragma_writable_schema;
+
+-- name: table_with_foreign_key
+SELECT s.name FROM sqlite_schema s, pragma_foreign_key_list(s.name) WHERE s.type = 'table' LIMIT 1;

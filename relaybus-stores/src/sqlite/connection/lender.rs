@@ -1,0 +1,98 @@
+//! Provides the connections of the store's transactions, and keeps the last one for the next transaction.
+//!
+//! SQLite empties a connection's page cache when another connection has written, and a pool uses its connections in turn.
+//!
+//! Invariant: a connection is kept only after a successful `COMMIT`, which ends all savepoints, and only if the same call
+//! found its settings unchanged. Every other connection returns to the pool, which checks it too. The store begins and
+//! commits with its own statements on a kept connection, so sqlx believes that one transaction stays open. Nested
+//! transactions therefore still become savepoints, and dropping the connection still rolls back.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{Connection, SqlitePool};
+use tokio::runtime::Handle;
+
+use super::call::{Call, Outcome, run};
+use super::hooks::Hooks;
+use super::pool::{self, state_in};
+use crate::lent::Lent;
+use crate::sqlite::args::Binds;
+use crate::sqlite::sql::Sql;
+use crate::statements::Statement;
+
+pub(super) type LentConnection = Lent<sqlx::Transaction<'static, sqlx::Sqlite>>;
+
+#[derive(Debug)]
+pub(crate) struct Lender {
+    pub(crate) pool: SqlitePool,
+    pub(super) hooks: Arc<Hooks>,
+    pub(super) checked_commit: Statement,
+    begin: Statement,
+    first_state: Arc<OnceLock<String>>,
+    kept: Mutex<Option<(LentConnection, Handle)>>,
+}
+
+impl Lender {
+    pub(crate) fn new(options: SqliteConnectOptions, sql: &Sql) -> Self {
+        let (hooks, first_state): (Arc<Hooks>, Arc<OnceLock<String>>) = Default::default();
+        let state: &Statement = &sql.setup.connection_state;
+        Self {
+            pool: pool::transactions(options, state, Arc::clone(&first_state), Arc::clone(&hooks)),
+            hooks,
+            checked_commit: sql.fixed.checked_commit.clone(),
+            begin: sql.fixed.begin.clone(),
+            first_state,
+            kept: Mutex::default(),
+        }
+    }
+
+    /// Takes the write lock.
+    pub(super) async fn begin(&self) -> sqlx::Result<LentConnection> {
+        let Some((mut kept, _)) = self.kept().take() else {
+            let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
+            return Ok(Lent::new(begun, Deref::deref));
+        };
+        run(&mut kept, Call::new(&self.begin, Binds::default())).await?;
+        Ok(kept)
+    }
+
+    /// Takes back a connection after a call that ended with `checked_commit` and returned `outcomes`.
+    pub(super) fn committed(&self, connection: LentConnection, outcomes: &[Outcome]) {
+        let is_reusable: bool = connection.is_in_transaction()
+            && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
+        let mut kept = self.kept();
+        if is_reusable && !self.pool.is_closed() {
+            *kept = Handle::try_current()
+                .ok()
+                .map(|runtime| (connection, runtime));
+        }
+    }
+
+    /// Rejects further transactions at once. The future ends when all connections are closed.
+    pub(crate) fn close(&self) -> impl Future<Output = ()> {
+        let closed = self.pool.close();
+        self.return_kept();
+        closed
+    }
+
+    /// sqlx returns a connection in a task, and panics if a connection is dropped outside a runtime.
+    fn return_kept(&self) {
+        if let Some((connection, runtime)) = self.kept().take() {
+            let runtime: Handle = Handle::try_current().unwrap_or(runtime);
+            let _entered = runtime.enter();
+            drop(connection);
+        }
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Option<(LentConnection, Handle)>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Lender {
+    fn drop(&mut self) {
+        self.return_kept();
+    }
+}

@@ -1,0 +1,176 @@
+//! Counts the statements, reads and breaks of the store. Each test runs on one thread, which has its own counter.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    reason = "tests with real files and time"
+)]
+
+use relaybus::store::EventStore;
+use relaybus::{BoxError, DispatcherOptions, Event, RelayBus, consumer, handlers};
+use serde::{Deserialize, Serialize};
+use sqlx::SqliteConnection;
+use tempfile::TempDir;
+
+use super::SqliteStore;
+use super::connection::call::SENT;
+
+const EVENTS: usize = 200;
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("note.written.v1")]
+struct Note {
+    text: String,
+}
+
+#[consumer(Note, id = "notes.read", transactional)]
+async fn read(_: &Note, _: &mut SqliteConnection) -> relaybus::Result {
+    Ok(())
+}
+
+async fn bus() -> (TempDir, RelayBus<SqliteStore>) {
+    let folder: TempDir = tempfile::tempdir().unwrap();
+    let store = SqliteStore::open(folder.path().join("bus.db"))
+        .await
+        .unwrap();
+    store.setup().await.unwrap();
+    let options = DispatcherOptions::default().enabled(false);
+    let builder = RelayBus::builder(store).dispatcher(options);
+    (folder, builder.handlers(handlers![read]).build().unwrap())
+}
+
+async fn publish(bus: &RelayBus<SqliteStore>, events: usize, bytes: usize) {
+    for _ in 0..events {
+        let text: String = "x".repeat(bytes);
+        let published = bus.transaction(async |tx| -> Result<(), BoxError> {
+            bus.publish(tx, Note { text: text.clone() }).await?;
+            Ok(())
+        });
+        published.await.unwrap();
+    }
+}
+
+/// A counter in `/proc`, summed over the threads of the store's connections.
+#[cfg(target_os = "linux")]
+fn io(store: &SqliteStore, counter: &str) -> usize {
+    let name: String = super::files::thread_name(store.path());
+    let of_thread = |thread: std::fs::DirEntry| {
+        let read = |file: &str| std::fs::read_to_string(thread.path().join(file)).ok();
+        read("comm").filter(|found| found.trim() == name)?;
+        read("io")?
+            .lines()
+            .find_map(|line| line.strip_prefix(counter)?.trim().parse::<usize>().ok())
+    };
+    let threads = std::fs::read_dir("/proc/self/task").unwrap();
+    threads.flatten().filter_map(of_thread).sum()
+}
+
+#[tokio::test]
+async fn an_event_costs_four_statements_to_publish_and_to_handle() {
+    let (_folder, bus) = bus().await;
+    publish(&bus, 1, 1).await;
+    bus.drain().await.unwrap();
+    SENT.take();
+    publish(&bus, EVENTS, 1).await;
+    // `BEGIN`; the insert; the check of the connection with `COMMIT`.
+    assert_eq!(SENT.take(), (3 * EVENTS, 4 * EVENTS));
+    bus.drain().await.unwrap();
+    // `BEGIN`; the completion with the check and `COMMIT`. The events share their claims.
+    let (calls, statements): (usize, usize) = SENT.take();
+    assert_eq!(
+        (calls / EVENTS, statements / EVENTS),
+        (2, 4),
+        "{calls}, {statements}"
+    );
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn transactions_keep_their_page_cache() {
+    let (_folder, bus) = bus().await;
+    publish(&bus, 1, 1).await;
+    let before: usize = io(bus.store(), "syscr:");
+    publish(&bus, EVENTS, 1).await;
+    let published: usize = io(bus.store(), "syscr:");
+    bus.drain().await.unwrap();
+    let handled: usize = io(bus.store(), "syscr:");
+    assert!(
+        before > 0 && published - before <= EVENTS,
+        "{before}, {published}"
+    );
+    assert!(handled - published <= 6 * EVENTS, "{published}, {handled}");
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_purge_does_not_read_the_payloads_that_it_keeps() {
+    const BYTES: usize = 500_000;
+    let (_folder, bus) = bus().await;
+    publish(&bus, 10, BYTES).await;
+    let mut request = relaybus::store::PurgeRequest::new(100);
+    request.completed_before = Some(relaybus::clock::Timestamp::EPOCH);
+    let before: usize = io(bus.store(), "rchar:");
+    assert_eq!(bus.store().purge(&request).await.unwrap().events, 0);
+    let read: usize = io(bus.store(), "rchar:") - before;
+    assert!(0 < read && read < BYTES, "it read {read} bytes");
+}
+
+/// Whether a worker that owes a break takes it, according to a new search.
+#[cfg(target_os = "linux")]
+async fn takes_break(store: &SqliteStore) -> bool {
+    use futures_util::FutureExt;
+    use std::time::Duration;
+    let neighbours = std::sync::Arc::new(super::Neighbours::new(store.path()));
+    if let Some(search) = neighbours.search() {
+        search.await.unwrap();
+    }
+    let breaks = super::connection::breaks::Breaks::new(neighbours);
+    breaks.released(Duration::from_millis(500));
+    assert!(breaks.take().now_or_never().is_some(), "it is not due yet");
+    breaks.released(Duration::from_millis(100));
+    breaks.take().now_or_never().is_none()
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_backlog_takes_breaks_only_beside_other_connections() {
+    use sqlx::{ConnectOptions, Connection, Executor};
+    let always: bool = !crate::machine::IS_LINUX;
+    let (_folder, bus) = bus().await;
+    let (store, peer) = (
+        bus.store(),
+        SqliteStore::open(bus.store().path()).await.unwrap(),
+    );
+    publish(&bus, 1, 1).await;
+    bus.drain().await.unwrap();
+    peer.reader()
+        .await
+        .unwrap()
+        .execute("SELECT * FROM relaybus_meta")
+        .await
+        .unwrap();
+    assert_eq!(
+        takes_break(store).await,
+        always,
+        "all connections are the stores'"
+    );
+
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(store.path());
+    for publishes in [false, true] {
+        let mut own: SqliteConnection = options.connect().await.unwrap();
+        own.execute("BEGIN IMMEDIATE").await.unwrap();
+        assert!(takes_break(store).await);
+        if publishes {
+            bus.publish(
+                &mut own,
+                Note {
+                    text: String::new(),
+                },
+            )
+            .await
+            .unwrap();
+        }
+        own.close().await.unwrap();
+        // The marker stays, as a worker in another container would see it.
+        assert_eq!(takes_break(store).await, publishes || always);
+    }
+}

@@ -1,0 +1,235 @@
+//! The application and operators use the file too: with their own pool, long transactions, migrations and restores.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use relaybus::store::{
+    EventStore, SessionRequest, Settled, Settlement, StoreTransaction, TransactionOptions,
+    TurnRequest, Verdict,
+};
+use relaybus::{Error, RelayBus};
+use relaybus_stores::SqliteStore;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use sqlx::{ConnectOptions, Connection, Executor, SqlitePool};
+use tokio::task::JoinSet;
+
+use crate::kit::{Fixture, Worker, at, claimed, completions, execute, fresh, handler, open};
+
+async fn connect(path: &Path) -> SqliteConnection {
+    let options = SqliteConnectOptions::new().filename(path);
+    options.connect().await.unwrap()
+}
+
+/// Returns a function that does what the shell's `.restore` does. sqlx does not offer SQLite's backup API.
+async fn back_up(fixture: &Fixture) -> impl AsyncFnOnce() + use<> {
+    let path = fixture.store.path().to_owned();
+    let backup = format!("'{}'", path.with_file_name("backup.db").display());
+    execute(&path, format!("VACUUM INTO {backup}")).await;
+    let mut restore = format!("ATTACH {backup} AS backup; BEGIN IMMEDIATE;");
+    let tables =
+        ["events", "ready", "waiting", "sessions", "meta"].map(|name| format!("relaybus_{name}"));
+    for table in tables.iter().map(String::as_str).chain(["sqlite_sequence"]) {
+        restore += &format!(
+            "DELETE FROM main.{table}; INSERT INTO main.{table} SELECT * FROM backup.{table};"
+        );
+    }
+    restore += "CREATE TABLE raises_the_version (x); DROP TABLE raises_the_version; COMMIT";
+    async move || execute(&path, restore).await
+}
+
+#[tokio::test]
+async fn checking_the_store_changes_nothing_and_start_switches_to_wal_mode() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("migrated.db");
+    execute(&path, SqliteStore::builder(&path).schema_sql().unwrap()).await;
+    let bus = RelayBus::builder(open(&path).await).setup_store(false);
+    let bus = bus.build().unwrap();
+    let mode = async || -> String {
+        let mode = sqlx::query_scalar("PRAGMA journal_mode");
+        mode.fetch_one(&mut connect(&path).await).await.unwrap()
+    };
+    bus.admin().verify().await.unwrap();
+    bus.admin().overview().await.unwrap();
+    assert_eq!(mode().await, "delete");
+    bus.start().await.unwrap();
+    assert_eq!(mode().await, "wal");
+    bus.stop().await.unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_held_write_lock_is_reported_and_a_busy_one_is_not() {
+    let fixture = Fixture::new().await;
+    let problems = async || {
+        fixture.store.verify().await.unwrap();
+        let problems = fixture.store.operate().unwrap().database_problems(at(0));
+        problems.await.unwrap()
+    };
+    let mut other = connect(fixture.store.path()).await;
+    other
+        .execute("CREATE TABLE notes (x); BEGIN IMMEDIATE")
+        .await
+        .unwrap();
+    let [held] = problems().await.try_into().unwrap();
+    assert!(held.headline.contains("write lock"), "{held:?}");
+    let process = format!("Process {} ", std::process::id());
+    assert!(held.detail.contains(&process), "{held:?}");
+    let busy = async {
+        loop {
+            let next = "INSERT INTO notes VALUES (1); COMMIT; BEGIN IMMEDIATE";
+            other.execute(next).await.unwrap();
+        }
+    };
+    tokio::select! {
+        problems = problems() => assert_eq!(problems, []),
+        () = busy => {}
+    }
+}
+
+/// The pool never publishes, and the workers have their own stores, as if they ran in other processes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_endless_backlog_never_makes_a_request_on_the_applications_pool_fail() {
+    async fn requests_beside(workers: usize, call: Duration) {
+        let fixture = Fixture::new().await;
+        execute(fixture.store.path(), "CREATE TABLE requests (x)".to_owned()).await;
+        let (calls, mut slots) = (Arc::new(AtomicUsize::new(0)), JoinSet::<()>::new());
+        for _ in 0..workers {
+            let store = fixture.peer().await;
+            for (store, calls) in std::iter::repeat_n((store, Arc::clone(&calls)), 3) {
+                slots.spawn(async move {
+                    loop {
+                        let transaction = store.begin(&TransactionOptions::of_handler()).await;
+                        // sleep: a slow handler, because SQLite polls for the lock in real time.
+                        tokio::time::sleep(call).await;
+                        transaction.unwrap().commit().await.unwrap();
+                        calls.fetch_add(1, Ordering::SeqCst);
+                    }
+                });
+            }
+        }
+        let pool = SqlitePool::connect_lazy_with(
+            SqliteConnectOptions::new().filename(fixture.store.path()),
+        );
+        for _ in 0..4 {
+            let before = calls.load(Ordering::SeqCst);
+            relaybus_servers::wait::until("a call", async || calls.load(Ordering::SeqCst) > before)
+                .await;
+            let request = async || {
+                let mut transaction = pool.begin_with("BEGIN IMMEDIATE").await?;
+                transaction
+                    .execute("INSERT INTO requests VALUES (1)")
+                    .await?;
+                transaction.commit().await
+            };
+            tokio::try_join!(request(), request(), request()).unwrap();
+        }
+        assert!(slots.try_join_next().is_none(), "a handler failed");
+    }
+    tokio::join!(
+        requests_beside(1, Duration::from_millis(100)),
+        requests_beside(2, Duration::from_millis(300))
+    );
+}
+
+#[tokio::test]
+async fn a_worker_that_waited_for_the_lock_gives_the_others_time_to_renew() {
+    let lease = Duration::from_millis(1_500);
+    for is_locked in [false, true] {
+        let fixture = Fixture::new().await;
+        let request = |number: u8| {
+            SessionRequest::new(
+                format!("orders-{number:032x}"),
+                vec![handler("h")],
+                lease,
+                at(0),
+            )
+        };
+        let peer = fixture.peer().await;
+        let _living = peer.open_session(&request(1)).await.unwrap();
+        let store = fixture.peer().await;
+        let mut migration = connect(store.path()).await;
+        let lock = migration.begin_with("BEGIN IMMEDIATE").await.unwrap();
+        let lock = is_locked.then_some(lock);
+        let second = request(2);
+        let (session, ()) = tokio::join!(store.open_session(&second), async {
+            if lock.is_some() {
+                // sleep: the store measures how long it waits for the lock in real time.
+                tokio::time::sleep(lease / 2).await;
+            }
+            drop(lock);
+        });
+        let (mut session, mut taken) = (session.unwrap(), Vec::new());
+        for second in [10, 11, 20] {
+            let mut sweep = TurnRequest::new(at(second));
+            sweep.sweep = true;
+            taken.push(store.turn(&mut session, &sweep).await.unwrap().taken_over);
+        }
+        assert_eq!(
+            taken.iter().sum::<usize>(),
+            1,
+            "a worker that never renews is frozen"
+        );
+        assert!(!is_locked || taken[0] == 0, "{taken:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_frees_what_a_living_worker_has_finished_and_not_what_it_runs() {
+    let fixture = Fixture::new().await;
+    let key = |number: u64| Some(format!("key-{}", number % 5));
+    fixture.append(fresh(0, 5, key, at(0))).await;
+    let mut worker = Worker::new(&fixture.store, at(0)).await;
+    let mut done = completions(&worker.sweep(5, at(0)).await.unwrap().runs, &mut Vec::new());
+    let restore = back_up(&fixture).await;
+    let running = done.split_off(4);
+    worker.turn(&done, 0, at(1)).await.unwrap();
+    restore().await;
+    fixture.append(fresh(5, 10, key, at(1))).await;
+    worker.sweep(0, at(2)).await.unwrap();
+    let turn = worker.turn(&running, 0, at(2)).await.unwrap();
+    assert_eq!(turn.completed, [Settled::Applied]);
+    assert_eq!(worker.drain(5, at(2)).await.len(), 14);
+}
+
+#[tokio::test]
+async fn a_restore_during_a_retry_does_not_block_its_key() {
+    let fixture = Fixture::new().await;
+    fixture
+        .append(fresh(0, 1, |_| Some("key".to_owned()), at(0)))
+        .await;
+    let mut worker = Worker::new(&fixture.store, at(0)).await;
+    let first = worker.sweep(1, at(0)).await.unwrap();
+    let restore = back_up(&fixture).await;
+    let release = [Settlement::new(
+        claimed(&first.runs)[0].lease.clone(),
+        Verdict::Release,
+    )];
+    let released = fixture.store.settle(&mut worker.session, &release, at(1));
+    released.await.unwrap();
+    let retry = worker.sweep(1, at(1)).await.unwrap();
+    restore().await;
+    worker.sweep(0, at(2)).await.unwrap();
+    let done = completions(&retry.runs, &mut Vec::new());
+    assert_eq!(
+        worker.turn(&done, 0, at(2)).await.unwrap().completed,
+        [Settled::Lost]
+    );
+    assert_eq!(worker.sweep(1, at(3)).await.unwrap().runs.len(), 1);
+}
+
+#[tokio::test]
+async fn after_a_restore_no_worker_takes_over_or_shares_the_session_of_another() {
+    let fixture = Fixture::new().await;
+    let mut first = Worker::new(&fixture.store, at(0)).await;
+    let _second = Worker::new(&fixture.peer().await, at(0)).await;
+    let restore = back_up(&fixture).await;
+    let mut later = Worker::new(&fixture.peer().await, at(1)).await;
+    restore().await;
+    let taken = first.sweep(1, at(3_600)).await.unwrap().taken_over;
+    assert_eq!(taken, 0, "the restored lease is old, but its worker lives");
+    let _newest = Worker::new(&fixture.peer().await, at(3_600)).await;
+    let lost = later.turn(&[], 1, at(3_600)).await;
+    assert!(matches!(lost, Err(Error::SessionLost)), "{lost:?}");
+}
