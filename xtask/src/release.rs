@@ -64,7 +64,7 @@ const PARTS: [Part; 24] = [
 ];
 
 /// The full suite runs beside the previous release.
-const OLDER_RELEASES: [&str; 2] = ["0.2.0", "0.3.0"];
+const OLDER_RELEASES: [&str; 3] = ["0.2.0", "0.3.0", "0.4.0"];
 
 /// The oldest PostgreSQL that the store supports.
 const OLDEST_POSTGRES: &str = "13";

@@ -13,6 +13,7 @@ mod mongodb;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod recurring;
+mod routes;
 mod scenario;
 mod snapshot;
 mod sqlite;

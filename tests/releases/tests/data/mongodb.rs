@@ -26,6 +26,11 @@ async fn data_of_0_4_0() {
     check("0.4.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_5_0() {
+    check("0.5.0").await;
+}
+
 async fn check(release: &str) {
     let server = SERVICE.given_or_started().unwrap();
     let upgraded = empty(server.address(), release, "upgraded").await;

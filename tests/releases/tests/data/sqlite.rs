@@ -38,6 +38,11 @@ async fn data_of_0_4_0() {
     check("0.4.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_5_0() {
+    check("0.5.0").await;
+}
+
 async fn check(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));
