@@ -24,7 +24,7 @@ fn addresses() -> MutexGuard<'static, BTreeSet<usize>> {
 #[derive(Debug)]
 pub(crate) struct Lent<T> {
     /// Declared first, so that the address is forgotten before its memory can be reused.
-    entry: Entry,
+    _entry: Entry,
     transaction: Box<T>,
 }
 
@@ -34,13 +34,14 @@ impl<T> Lent<T> {
         let address: usize = std::ptr::from_ref(connection(&transaction)).addr();
         addresses().insert(address);
         Self {
-            entry: Entry(address),
+            _entry: Entry(address),
             transaction,
         }
     }
 
+    #[cfg(feature = "postgres")]
     pub(crate) fn into_inner(self) -> T {
-        drop(self.entry);
+        drop(self._entry);
         *self.transaction
     }
 }

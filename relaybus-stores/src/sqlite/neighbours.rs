@@ -115,7 +115,6 @@ fn name_in(folder: &Path) -> Option<String> {
 /// The processes that have locked a byte of the `-shm` file, or `None` if the system does not list locks.
 fn lock_holders(path: &Path, byte: u64) -> Option<Vec<u32>> {
     let (_, inode): (u64, u64) = identity(&beside(path, "-shm"))?;
-    let locks: String = fs::read_to_string("/proc/locks").ok()?;
     // A line reads `1: POSIX ADVISORY WRITE 4711 fe:00:5358201 120 120`. The device is not compared, because some file
     // systems report another one there than in `stat`.
     let holder = |line: &str| {
@@ -127,5 +126,12 @@ fn lock_holders(path: &Path, byte: u64) -> Option<Vec<u32>> {
         let covers: bool = (first.parse().ok()?..=last.parse().ok()?).contains(&byte);
         process.parse().ok().filter(|_| is_that_file && covers)
     };
-    Some(locks.lines().filter_map(holder).collect())
+    let read = |_| -> Option<Vec<u32>> {
+        let locks: String = fs::read_to_string("/proc/locks").ok()?;
+        Some(locks.lines().filter_map(holder).collect())
+    };
+    // The list can skip a line if another lock ends while it is read.
+    let mut reads = (0..3).map(read);
+    let found = reads.find(|holders| holders.as_ref().is_none_or(|found| !found.is_empty()));
+    found.unwrap_or(Some(Vec::new()))
 }

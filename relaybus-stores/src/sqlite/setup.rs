@@ -176,7 +176,7 @@ impl Inner {
         };
         // The lock comes first: another process may be upgrading at this moment.
         let locked = connection.execute("BEGIN IMMEDIATE").await;
-        self.counters.write_took(passed_since(began));
+        self.counters.write_took(passed_since(began), &locked);
         locked?;
         let setup = &self.sql.setup;
         let mut texts = Vec::new();

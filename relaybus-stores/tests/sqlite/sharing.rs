@@ -134,45 +134,94 @@ async fn an_endless_backlog_never_makes_a_request_on_the_applications_pool_fail(
 }
 
 #[tokio::test]
-async fn a_worker_that_waited_for_the_lock_gives_the_others_time_to_renew() {
-    let lease = Duration::from_millis(1_500);
-    for is_locked in [false, true] {
-        let fixture = Fixture::new().await;
-        let request = |number: u8| {
-            SessionRequest::new(
-                format!("orders-{number:032x}"),
-                vec![handler("h")],
-                lease,
-                at(0),
-            )
-        };
-        let peer = fixture.peer().await;
-        let _living = peer.open_session(&request(1)).await.unwrap();
-        let store = fixture.peer().await;
-        let mut migration = connect(store.path()).await;
-        let lock = migration.begin_with("BEGIN IMMEDIATE").await.unwrap();
-        let lock = is_locked.then_some(lock);
-        let second = request(2);
-        let (session, ()) = tokio::join!(store.open_session(&second), async {
-            if lock.is_some() {
-                // sleep: the store measures how long it waits for the lock in real time.
-                tokio::time::sleep(lease / 2).await;
-            }
-            drop(lock);
-        });
-        let (mut session, mut taken) = (session.unwrap(), Vec::new());
-        for second in [10, 11, 20] {
-            let mut sweep = TurnRequest::new(at(second));
-            sweep.sweep = true;
-            taken.push(store.turn(&mut session, &sweep).await.unwrap().taken_over);
-        }
-        assert_eq!(
-            taken.iter().sum::<usize>(),
-            1,
-            "a worker that never renews is frozen"
-        );
-        assert!(!is_locked || taken[0] == 0, "{taken:?}");
+async fn calls_that_finish_during_a_migration_are_not_repeated() {
+    let fixture = Fixture::new().await;
+    fixture.append(fresh(0, 20, |_| None, at(0))).await;
+    let mut workers = Vec::new();
+    for _ in 0..2 {
+        let mut worker = Worker::new(&fixture.peer().await, at(0)).await;
+        let runs = worker.sweep(10, at(0)).await.unwrap().runs;
+        workers.push((worker, completions(&runs, &mut Vec::new())));
     }
+    let mut migration = connect(fixture.store.path()).await;
+    migration.execute("BEGIN IMMEDIATE").await.unwrap();
+    let blocked = workers
+        .iter_mut()
+        .map(|(worker, done)| worker.turn(done, 0, at(35)));
+    let blocked = futures_util::future::join_all(blocked).await;
+    assert!(blocked.iter().all(Result::is_err));
+    migration.execute("COMMIT").await.unwrap();
+    for (worker, done) in &mut workers {
+        assert_eq!(worker.sweep(10, at(40)).await.unwrap().taken_over, 0);
+        let turn = worker.turn(done, 10, at(40)).await.unwrap();
+        assert_eq!(
+            (turn.completed, turn.runs.len()),
+            (vec![Settled::Applied; 10], 0)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_new_worker_that_waited_for_the_lock_gives_the_others_time_to_renew() {
+    let (fixture, lease) = (Fixture::new().await, Duration::from_millis(1_500));
+    let request = |number: u8| {
+        SessionRequest::new(
+            format!("orders-{number:032x}"),
+            vec![handler("h")],
+            lease,
+            at(0),
+        )
+    };
+    let (first, second, store) = (request(1), request(2), fixture.peer().await);
+    let _living = fixture.store.open_session(&first).await.unwrap();
+    let mut migration = connect(store.path()).await;
+    let lock = migration.begin_with("BEGIN IMMEDIATE").await.unwrap();
+    let (session, ()) = tokio::join!(store.open_session(&second), async {
+        // sleep: the store measures how long it waits for the lock in real time.
+        tokio::time::sleep(lease).await;
+        drop(lock);
+    });
+    let mut session = session.unwrap();
+    for (second, taken) in [(10, 0), (20, 1)] {
+        let mut sweep = TurnRequest::new(at(second));
+        sweep.sweep = true;
+        assert_eq!(
+            store.turn(&mut session, &sweep).await.unwrap().taken_over,
+            taken
+        );
+    }
+}
+
+#[tokio::test]
+async fn constant_changes_of_the_schema_delay_a_takeover_by_one_lease() {
+    let fixture = Fixture::new().await;
+    let _frozen = Worker::new(&fixture.peer().await, at(0)).await;
+    let mut worker = Worker::new(&fixture.store, at(0)).await;
+    for (second, taken) in [(40, 0), (50, 0), (60, 0), (70, 1)] {
+        execute(
+            fixture.store.path(),
+            format!("CREATE TABLE job_{second} (x)"),
+        )
+        .await;
+        assert_eq!(worker.sweep(1, at(second)).await.unwrap().taken_over, taken);
+    }
+}
+
+#[tokio::test]
+async fn a_call_from_before_a_restore_does_not_free_the_event_that_reuses_its_position() {
+    let fixture = Fixture::new().await;
+    let mut worker = Worker::new(&fixture.store, at(0)).await;
+    let restore = back_up(&fixture).await;
+    fixture.append(fresh(1, 1, |_| None, at(0))).await;
+    let old = completions(&worker.sweep(1, at(0)).await.unwrap().runs, &mut Vec::new());
+    restore().await;
+    fixture.append(fresh(2, 1, |_| None, at(1))).await;
+    assert_eq!(worker.sweep(1, at(1)).await.unwrap().runs.len(), 1);
+    assert_ne!(
+        worker.turn(&old, 0, at(2)).await.unwrap().completed,
+        [Settled::Applied]
+    );
+    assert_eq!(worker.sweep(1, at(3)).await.unwrap().runs.len(), 0);
 }
 
 #[tokio::test]

@@ -57,9 +57,7 @@ impl Inner {
     ) -> Result<Turn> {
         let began = instant();
         self.forget(request.finished);
-        session
-            .grace
-            .note_blocked_time(self.counters.blocked_time(), request.steady);
+        session.note_blocked(self.counters.note_blocked(), request.steady);
         if session.unanswered {
             self.free_unknown(session, request.now).await?;
         }

@@ -64,7 +64,7 @@ impl Inner {
                 held.insert(
                     held_key(&claimed.lease),
                     Held {
-                        claims: claimed.lease.token.claims,
+                        claim: (claimed.lease.due_at, claimed.lease.token.claims),
                         stored_at: claimed.stored_at,
                         next,
                     },

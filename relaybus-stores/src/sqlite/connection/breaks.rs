@@ -15,6 +15,8 @@ use crate::sqlite::neighbours::Neighbours;
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
+/// After a transaction of this length, a request cannot wait for another one, so the worker awaits its search for connections.
+const LONG_HOLD: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug)]
 pub(crate) struct Breaks {
@@ -25,6 +27,7 @@ pub(crate) struct Breaks {
 #[derive(Debug)]
 struct Account {
     owed: Duration,
+    was_long: bool,
     free_since: Instant,
 }
 
@@ -34,6 +37,7 @@ impl Breaks {
             neighbours,
             account: Mutex::new(Account {
                 owed: Duration::ZERO,
+                was_long: false,
                 free_since: instant(),
             }),
         }
@@ -54,6 +58,7 @@ impl Breaks {
     pub(crate) fn released(&self, held: Duration) {
         let mut account = self.account();
         account.owed = MAX_BREAK.min(account.owed + held / 5);
+        account.was_long |= held >= LONG_HOLD;
         account.free_since = instant();
     }
 
@@ -61,7 +66,10 @@ impl Breaks {
     pub(crate) async fn take(&self) {
         let owed: Duration = self.account().owed;
         if owed >= MIN_BREAK {
-            drop(self.neighbours.search());
+            let was_long: bool = std::mem::take(&mut self.account().was_long);
+            if let Some(search) = self.neighbours.search().filter(|_| was_long) {
+                drop(search.await);
+            }
             if self.are_needed() {
                 pause(owed).await;
                 self.account().owed = Duration::ZERO;

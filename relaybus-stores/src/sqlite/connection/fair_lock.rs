@@ -15,7 +15,8 @@
 //! application, a renewal) waits for one of them.
 //!
 //! A worker also takes breaks for connections that do not use the gate: see `breaks`. If other processes are waiting at
-//! the gate, it holds the gate during its break, and their handlers wait longer than usual, so that none fills the break.
+//! the gate, it holds the gate during its break. Their handlers then keep asking for the gate for [`OWN_PATIENCE`], so that
+//! none fills the break, and let the other writers of their process pass meanwhile.
 //!
 //! Invariant: the gate is fairness, never correctness. Whoever does not get it within
 //! [`PATIENCE`], or the process's own turn within [`OWN_PATIENCE`], goes on without it and meets SQLite's own lock, so that a stopped process that
@@ -170,23 +171,28 @@ impl FairLock {
         };
         let takes_breaks: bool = role != Role::Other;
         if takes_breaks && !self.is_contended.load(Ordering::Relaxed) {
-            // Outside the gate, a break does not delay publishers.
+            // Outside the gate, a break does not delay the application's transactions.
             self.breaks.take().await;
         }
-        let turn = acquire(&self.turn).await;
-        self.breaks.wanted();
-        // Without the process's own turn the file is locked by this very process: waiting for
-        // it adds nothing.
-        let locked = if turn.is_some() {
-            self.lock_file(role).await
-        } else {
-            None
+        let (turn, locked) = loop {
+            let turn = acquire(&self.turn).await;
+            self.breaks.wanted();
+            // Without the process's own turn the file is locked by this very process: waiting for
+            // it adds nothing.
+            let locked = if turn.is_some() {
+                self.lock_file().await
+            } else {
+                None
+            };
+            // Waiting for another process is no free time.
+            self.breaks.released(Duration::ZERO);
+            if locked.is_some() || role != Role::Handler || !self.is_worth_waiting() {
+                break (turn, locked);
+            }
         };
         if takes_breaks && self.is_contended.load(Ordering::Relaxed) {
             self.breaks.take().await;
         }
-        // Waiting for another process was no free time.
-        self.breaks.released(Duration::ZERO);
         Pass {
             _locked: locked,
             _turn: turn,
@@ -197,7 +203,17 @@ impl FairLock {
         }
     }
 
-    async fn lock_file(&self, role: Role) -> Option<Locked> {
+    /// Whether a handler must keep waiting for the gate, because it could otherwise fill another process's break.
+    fn is_worth_waiting(&self) -> bool {
+        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = opened.as_ref().and_then(|opened| {
+            let waiting = opened.files.waiting.lock();
+            waiting.unwrap_or_else(PoisonError::into_inner).since
+        });
+        self.breaks.are_needed() && since.is_some_and(|since| passed_since(since) < OWN_PATIENCE)
+    }
+
+    async fn lock_file(&self) -> Option<Locked> {
         let (wanted, mut granted) = oneshot::channel();
         let patience = {
             let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
@@ -217,12 +233,9 @@ impl FairLock {
                 thread.send((Arc::clone(files), is_queued)).ok()?;
             }
             waiting.wanted = Some(wanted);
-            let waited: Duration = passed_since(*waiting.since.get_or_insert_with(instant));
-            let limit: Duration = match role {
-                Role::Handler if self.breaks.are_needed() => OWN_PATIENCE,
-                _ => PATIENCE,
-            };
-            limit.saturating_sub(waited).max(SHORT_PATIENCE)
+            let is_first: bool = waiting.since.is_none();
+            waiting.since.get_or_insert_with(instant);
+            if is_first { PATIENCE } else { SHORT_PATIENCE }
         };
         match within(patience, &mut granted).await {
             Some(locked) => locked.ok(),

@@ -21,7 +21,6 @@ use relaybus::store::{
     CommitError, Database, Family, HandleOf, Lends, StoreTransaction, TransactionOptions, Watchers,
 };
 use relaybus::{Error, Result};
-use sqlx::Connection;
 use sqlx::pool::PoolConnection;
 use sqlx::sqlite::SqliteConnection;
 
@@ -274,12 +273,8 @@ impl StoreTransaction for SqliteTransaction {
     }
 }
 
-/// Both statements fail if the transaction has already ended, and then nothing is left to undo.
+/// Sends the statement itself, because application code may have left sqlx with a wrong number of open transactions.
 async fn roll_back(mut transaction: LentConnection) {
-    if transaction.is_in_transaction() {
-        drop(transaction.into_inner().rollback().await);
-    } else {
-        // Application code may have begun another transaction, which sqlx does not know.
-        drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
-    }
+    // It fails if the transaction has already ended, and then nothing is left to undo.
+    drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
 }

@@ -53,20 +53,42 @@ pub(crate) struct Counters {
     /// The number of calls, for the tests of the budgets.
     pub(crate) writes: AtomicU64,
     pub(crate) reads: AtomicU64,
-    slow_millis: AtomicU64,
+    /// The totals so far, and as of the last dispatch cycle of any session.
+    blocked: std::sync::Mutex<[Blocked; 2]>,
+}
+
+/// The duration of the store's slow writes, and how many of them failed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Blocked {
+    pub(crate) time: Duration,
+    pub(crate) failures: u64,
 }
 
 impl Counters {
-    pub(crate) fn write_took(&self, time: Duration) {
+    pub(crate) fn write_took<T>(&self, time: Duration, result: &sqlx::Result<T>) {
         if time > SLOW_WRITE {
-            let millis: u64 = time.as_millis().try_into().unwrap_or_default();
-            self.slow_millis.fetch_add(millis, Ordering::Relaxed);
+            let [total, _] = &mut *self.blocked();
+            total.time += time;
+            total.failures += u64::from(result.is_err());
         }
     }
 
-    /// The total duration of all slow writes, whether they succeeded or not.
-    pub(crate) fn blocked_time(&self) -> Duration {
-        Duration::from_millis(self.slow_millis.load(Ordering::Relaxed))
+    /// The totals for a dispatch cycle.
+    pub(crate) fn note_blocked(&self) -> Blocked {
+        let [total, noted] = &mut *self.blocked();
+        *noted = *total;
+        *total
+    }
+
+    /// The baseline of a new session, which thereby learns how long `setup` and its own opening have waited.
+    pub(crate) fn noted(&self) -> Blocked {
+        self.blocked()[1]
+    }
+
+    fn blocked(&self) -> std::sync::MutexGuard<'_, [Blocked; 2]> {
+        self.blocked
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 
@@ -101,7 +123,7 @@ impl Writer {
         Carried::new(async move {
             let began = instant();
             let answers = state.transact(role, calls).await;
-            state.counters.write_took(passed_since(began));
+            state.counters.write_took(passed_since(began), &answers);
             answers
         })
         .await

@@ -96,7 +96,9 @@ impl Inner {
                 !held.contains_key(&(session.id, row.position, handler))
             });
         }
-        self.free(&rows, Freeing::Unstarted, now).await?;
+        if !rows.is_empty() {
+            self.free(&rows, Freeing::Unstarted, now).await?;
+        }
         session.unanswered = false;
         Ok(())
     }

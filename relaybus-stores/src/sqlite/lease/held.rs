@@ -8,8 +8,8 @@ use relaybus::{clock::Timestamp, registry::HandlerId};
 /// What the process remembers of a lease it handed out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
-    /// Distinguishes it from earlier leases of the same delivery.
-    pub(crate) claims: i64,
+    /// Its due time and claim count. They distinguish it from earlier leases with its position, which a restore reuses.
+    pub(crate) claim: (Timestamp, i64),
     /// When its event was stored: tells whether its completion is late.
     pub(crate) stored_at: Timestamp,
     /// The event behind it in its run.

@@ -124,7 +124,7 @@ impl Inner {
             unanswered: false,
             has_missed: false,
             schema_version,
-            grace: Grace::new(request.lease),
+            grace: Grace::new(request.lease, self.counters.noted()),
             turns: 0,
             keyed: true,
             found: 0,
@@ -199,7 +199,7 @@ impl Inner {
         let mut held = self.held();
         for lease in leases {
             if let Entry::Occupied(known) = held.entry(held_key(lease))
-                && known.get().claims == lease.token.claims
+                && known.get().claim == (lease.due_at, lease.token.claims)
             {
                 known.remove();
             }

@@ -1,7 +1,8 @@
 //! Distinguishes a frozen worker from one whose clock lags, on systems where each process has its own clock origin.
 //!
 //! A lagging worker's lease always looks expired, but its expiry changes with every renewal. A living worker in another
-//! process is therefore taken over only after its expiry has stayed the same for the length of a lease.
+//! process is therefore taken over only after its expiry has stayed the same for the length of a lease. The same
+//! rule limits a grace period on every system: see `grace`.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,13 +1,14 @@
 //! A dispatcher's session as its process knows it.
 
 use relaybus::store::{AfterCrash, PauseSet};
-use relaybus::{Error, Result, registry::HandlerId};
+use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
 use super::grace::Grace;
 use super::overdue::Overdue;
 use crate::sqlite::clock::Seen;
+use crate::sqlite::connection::writer::Blocked;
 use crate::sqlite::inner::Inner;
 
 /// A worker's registration with a [`SqliteStore`](crate::SqliteStore), called a session. The store uses it to track
@@ -23,7 +24,7 @@ pub struct SqliteSession {
     pub(crate) has_missed: bool,
     /// SQLite's schema version at the last sweep. Migrations and restores raise it.
     pub(super) schema_version: i64,
-    pub(crate) grace: Grace,
+    pub(super) grace: Grace,
     /// Which group of handlers was read first.
     pub(crate) turns: usize,
     /// The last candidates had keys: their followers are read along.
@@ -46,6 +47,13 @@ pub struct SqliteSession {
 }
 
 impl SqliteSession {
+    /// Takes in how long the store's writes have been blocked.
+    pub(crate) fn note_blocked(&mut self, total: Blocked, now: Timestamp) {
+        if self.grace.note(total, now) {
+            self.overdue.retain(|_| false);
+        }
+    }
+
     pub(crate) fn parks(&self, handler: &str) -> bool {
         self.parking.iter().any(|id| id.as_str() == handler)
     }

@@ -160,11 +160,12 @@ impl Inner {
             let owner: String = row.try_get(1)?;
             let expires_at: i64 = row.try_get(2)?;
             let is_fenced = expires_at < 0;
+            let may_be_late = || {
+                (grace.covers(request.steady) && self.signs.may_be_alive(&owner))
+                    || (!IS_LINUX && self.signs.is_alive_elsewhere(&owner))
+            };
             let has_expired = expires_at < limit
-                && !(grace.covers(request.steady) && self.signs.may_be_alive(&owner))
-                && (IS_LINUX
-                    || !self.signs.is_alive_elsewhere(&owner)
-                    || overdue.is_frozen(id, expires_at, request.steady));
+                && (!may_be_late() || overdue.is_frozen(id, expires_at, request.steady));
             // An operator may have ended one whose dispatcher lives.
             if is_fenced
                 || !request.living.contains(&owner) && (has_expired || self.signs.is_dead(&owner))

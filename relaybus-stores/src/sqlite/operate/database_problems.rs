@@ -13,7 +13,7 @@ use crate::sqlite::neighbours;
 const MIB: u64 = 1024 * 1024;
 /// How long a transaction must hold the write lock to be reported. A batch of handlers takes about one second at most.
 const LONG_LOCK: Duration = Duration::from_secs(2);
-const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const FIRST_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
     let held = held_lock(store).await;
@@ -37,7 +37,8 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
     while let Some((id, name)) = writer().await
         && version().fetch_one(&mut *connection).await? == first
     {
-        if passed_since(began) >= LONG_LOCK {
+        let held: Duration = passed_since(began);
+        if held >= LONG_LOCK {
             let detail: String = format!(
                 "Process {id} ({name:?}) has held it for at least {} seconds without a commit. Publishers and workers wait for it, \
                  and their writes fail after five seconds. No stored event is lost. \
@@ -49,7 +50,8 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
                 detail,
             )));
         }
-        pause(LOCK_CHECK_INTERVAL).await;
+        // The intervals double, because each check briefly blocks the system's other file locks.
+        pause(held.max(FIRST_INTERVAL).min(LONG_LOCK - held)).await;
     }
     Ok(None)
 }
