@@ -10,12 +10,14 @@ pub(crate) const TICK: f64 = 10_000.0;
 const MAX_IDLE_LOAD: f64 = 0.15;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Microseconds.
+/// The cost of some work. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Effort {
     pub(crate) wall: f64,
     /// 0 where the system does not tell.
     pub(crate) cpu: f64,
+    /// The system calls with which this process read from files, or 0 where the system does not count them.
+    pub(crate) reads: f64,
 }
 
 impl Effort {
@@ -24,6 +26,7 @@ impl Effort {
         Self {
             wall: self.wall / count as f64,
             cpu: self.cpu / count as f64,
+            reads: self.reads / count as f64,
         }
     }
 }
@@ -54,6 +57,7 @@ pub(crate) fn speedups(name: &str, contender: &[Effort], baseline: &[Effort]) ->
 pub(crate) struct Watch {
     pub(crate) began: Instant,
     cpu: f64,
+    reads: f64,
     read_cpu: fn() -> f64,
 }
 
@@ -71,6 +75,7 @@ impl Watch {
     fn with(read_cpu: fn() -> f64) -> Self {
         Self {
             cpu: read_cpu(),
+            reads: read_calls(),
             began: Instant::now(),
             read_cpu,
         }
@@ -80,6 +85,7 @@ impl Watch {
         Effort {
             wall: self.began.elapsed().as_secs_f64() * 1e6,
             cpu: (self.read_cpu)() - self.cpu,
+            reads: read_calls() - self.reads,
         }
     }
 }
@@ -105,6 +111,13 @@ fn machine_cpu() -> f64 {
     let ticks = |column: usize| stat.split_whitespace().nth(column)?.parse::<f64>().ok();
     // These columns are user, nice, system, irq and softirq.
     [1, 2, 3, 6, 7].into_iter().filter_map(ticks).sum::<f64>() * TICK
+}
+
+/// The read system calls of this process so far.
+fn read_calls() -> f64 {
+    let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    let count = |line: &str| line.strip_prefix("syscr: ")?.parse().ok();
+    io.lines().find_map(count).unwrap_or_default()
 }
 
 /// Processor time of the living threads so far, in microseconds.

@@ -20,6 +20,7 @@ mod results;
 mod runtime;
 mod scheduling;
 mod sqlite;
+mod wake_up;
 
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
@@ -117,7 +118,10 @@ fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), Box
         }),
         ("sqlite-scheduling", &|| sqlite::scheduling(smoke)),
         ("sqlite-processes", &|| {
-            processes::fairness(Duration::from_millis(if smoke { 200 } else { 5_000 }))
+            let time = Duration::from_millis(if smoke { 200 } else { 5_000 });
+            let mut figures: Vec<Figure> = processes::fairness(time)?;
+            figures.extend(wake_up::measure(time)?);
+            Ok(figures)
         }),
     ];
     for (group, measure) in groups.into_iter().filter(|(group, _)| is_wanted(group)) {

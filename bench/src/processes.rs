@@ -45,13 +45,14 @@ pub(crate) fn process(arguments: &[String]) -> Result<(), BoxError> {
         match role.as_str() {
             "publisher" => write(Path::new(path), time, Duration::ZERO).await,
             "holder" => write(Path::new(path), time, Duration::from_millis(1)).await,
+            "stamper" => crate::wake_up::publish(Path::new(path), time).await,
             other => Err(format!("`{other}` is not a role").into()),
         }
     })
 }
 
 /// Says that it is ready, and waits for the word.
-fn rendezvous() -> Result<(), BoxError> {
+pub(crate) fn rendezvous() -> Result<(), BoxError> {
     println!("ready");
     std::io::stdin().lock().read_line(&mut String::new())?;
     Ok(())
@@ -111,7 +112,6 @@ async fn write(path: &Path, time: Duration, hold: Duration) -> Result<(), BoxErr
     Ok(())
 }
 
-#[cfg(feature = "postgres")]
 pub(crate) fn now_micros() -> u64 {
     let since: Duration = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
@@ -125,7 +125,7 @@ pub(crate) struct Started {
 }
 
 impl Started {
-    fn new(role: &str, path: &Path, time: Duration) -> Result<Self, BoxError> {
+    pub(crate) fn new(role: &str, path: &Path, time: Duration) -> Result<Self, BoxError> {
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args([PROCESS, role])

@@ -29,7 +29,13 @@ use settings::Settings;
 /// The number of events per transaction in the hand-written relays.
 pub(crate) const RELAY_BATCH: usize = 100;
 /// The contenders that the others are compared with.
-const BASELINES: &[&str] = &["riverqueue", "obix", "hand-written", "hand-written-locked"];
+const BASELINES: &[&str] = &[
+    "riverqueue",
+    "obix",
+    "hand-written",
+    "hand-written-locked",
+    "hand-written-single",
+];
 /// The same for the contenders whose names start with `client-`.
 const CLIENT_BASELINES: &[&str] = &["relaybus"];
 /// The names of the scenarios, in the order in which they run.
@@ -206,6 +212,12 @@ impl<K> Series<K> {
         }
         let efforts = self.efforts();
         let mut figures = Vec::from(rate_and_cpu(&name, &efforts));
+        let reads = efforts.iter().map(|round| round.reads);
+        figures.push(Figure::median(
+            &format!("{name}, read calls of this process"),
+            reads,
+            "per event",
+        ));
         let is_client: bool = self.contender.starts_with("client-");
         let baselines: &[&str] = if is_client {
             CLIENT_BASELINES

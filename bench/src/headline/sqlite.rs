@@ -29,21 +29,28 @@ const TABLES: &str = "\
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Relaybus(HandlerForm),
-    HandWritten,
+    /// With the number of events per transaction of its relay.
+    HandWritten(usize),
 }
 
 /// In the order of measurement, which puts a contender next to its main baseline.
 const CONTENDERS: &[&Contender<Kind>] = &[
     &Contender {
+        name: "hand-written-single",
+        kind: Kind::HandWritten(1),
+        publish: &[],
+        handle: &[(Unique, 20_000), (HotKey, 20_000)],
+    },
+    &Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
-        publish: &[(Unique, 5_000)],
-        handle: &[(Unique, 5_000), (HotKey, 4_000)],
+        publish: &[(Unique, 20_000)],
+        handle: &[(Unique, 20_000), (HotKey, 20_000)],
     },
     &Contender {
         name: "hand-written",
-        kind: Kind::HandWritten,
-        publish: &[(Unique, 6_000)],
+        kind: Kind::HandWritten(RELAY_BATCH),
+        publish: &[(Unique, 20_000)],
         handle: &[(Unique, 20_000), (HotKey, 25_000)],
     },
     &Contender {
@@ -71,8 +78,14 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
     let mut reader: SqliteConnection = options(&path).connect().await?;
     reader.execute(TABLES).await?;
     let effort = match kind {
-        Kind::Relaybus(form) => relaybus(&path, form, &mut reader, cell).await?,
-        Kind::HandWritten => hand_written(&path, &mut reader, cell).await?,
+        Kind::Relaybus(form) => {
+            // Beside this connection, the worker would take breaks for it.
+            reader.close().await?;
+            let effort = relaybus(&path, form, cell).await?;
+            reader = options(&path).connect().await?;
+            effort
+        }
+        Kind::HandWritten(batch) => hand_written(&path, batch, &mut reader, cell).await?,
     };
     if cell.phase == Phase::Handle {
         drain::verify(&mut reader, cell).await?;
@@ -93,12 +106,7 @@ fn options(path: &Path) -> SqliteConnectOptions {
         .disable_statement_logging()
 }
 
-async fn relaybus(
-    path: &Path,
-    form: HandlerForm,
-    reader: &mut SqliteConnection,
-    cell: Cell,
-) -> Result<Effort, BoxError> {
+async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Effort, BoxError> {
     let store: SqliteStore = SqliteStore::open(path).await?;
     store.setup().await?;
     let builder = RelayBus::builder(store.clone());
@@ -115,7 +123,7 @@ async fn relaybus(
         return Ok(effort);
     }
     bus::fill(&bus, cell).await?;
-    let effort = bus::drain(&bus, reader, cell).await?;
+    let effort = bus::drain(&bus, &mut *store.reader().await?, cell).await?;
     bus::finish(&bus).await?;
     Ok(effort)
 }
@@ -147,6 +155,7 @@ async fn add_batch(events: &[OrderPlaced], tx: &mut SqliteConnection) -> Result<
 
 async fn hand_written(
     path: &Path,
+    batch: usize,
     reader: &mut SqliteConnection,
     cell: Cell,
 ) -> Result<Effort, BoxError> {
@@ -171,7 +180,7 @@ async fn hand_written(
             .await?;
     }
     let watch = Watch::machine();
-    let relay = async { tokio::spawn(relay(connection)).await? };
+    let relay = async { tokio::spawn(relay(connection, batch)).await? };
     let (effort, ()) = tokio::try_join!(drain::wait(reader, cell, watch), relay)?;
     Ok(effort)
 }
@@ -186,13 +195,14 @@ async fn publish_by_hand(pool: SqlitePool, order: Order) -> Result<(), BoxError>
     Ok(tx.commit().await?)
 }
 
-/// Handles the outbox in transactions of [`RELAY_BATCH`] events until it is empty.
-async fn relay(mut connection: SqliteConnection) -> Result<(), BoxError> {
+/// Handles the outbox in transactions of `batch` events until it is empty.
+async fn relay(mut connection: SqliteConnection, batch: usize) -> Result<(), BoxError> {
     loop {
         let mut tx = connection.begin_with("BEGIN IMMEDIATE").await?;
         let rows: Vec<(i64, String)> =
-            sqlx::query_as("SELECT id, payload FROM outbox ORDER BY id LIMIT $1")
-                .bind(RELAY_BATCH as i64)
+            // Without `+ 0`, SQLite would prepare the statement again for each bound limit.
+            sqlx::query_as("SELECT id, payload FROM outbox ORDER BY id LIMIT $1 + 0")
+                .bind(batch as i64)
                 .fetch_all(&mut *tx)
                 .await?;
         let Some(&(last, _)) = rows.last() else {

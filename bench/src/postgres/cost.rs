@@ -56,7 +56,7 @@ impl Meter {
     }
 
     pub(crate) fn stop(self) -> Cost {
-        let Effort { wall, cpu } = self.watch.stop();
+        let Effort { wall, cpu, .. } = self.watch.stop();
         Cost {
             wall,
             client: cpu,

@@ -212,6 +212,7 @@ fn judge(group: &'static str, efforts: &Efforts) -> Report {
         let bound = Vec::from_iter(store.iter().zip(client).map(|(store, client)| Effort {
             wall: store.wall + client.wall,
             cpu: store.cpu + client.cpu,
+            ..Effort::default()
         }));
         compare(
             &format!("{shape}: route / bound"),
