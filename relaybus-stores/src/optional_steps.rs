@@ -35,7 +35,7 @@ impl OptionalSteps {
         steps: impl Future<Output = Result<()>> + Send + 'static,
     ) {
         let (running, ended) = oneshot::channel::<()>();
-        let missing_indexes = missing.join(", ");
+        let missing_indexes: Option<String> = listed(missing);
         let logged = async move {
             let _running = running;
             if let Err(error) = steps.await {
@@ -49,7 +49,7 @@ impl OptionalSteps {
         self.task().get_or_insert_with(|| spawn(logged));
         if within(GRACE, ended).await.is_none() {
             tracing::warn!(
-                missing_indexes = missing.join(", "),
+                missing_indexes = listed(missing),
                 "the upgrade continues in the background, and is interrupted if the store closes: to wait for it, call `complete_setup` or run `relaybus setup`"
             );
         }
@@ -69,6 +69,11 @@ impl OptionalSteps {
         task.take_if(|task| task.is_finished());
         task
     }
+}
+
+/// The value of the log field `missing_indexes`, which is left out if no index is missing.
+pub(crate) fn listed(missing: &[String]) -> Option<String> {
+    (!missing.is_empty()).then(|| missing.join(", "))
 }
 
 /// The problem that `status` shows for these indexes, if there are any.

@@ -10,6 +10,7 @@ use sqlx::{AssertSqlSafe, Decode, PgExecutor, Postgres, Row, Type};
 use super::error::store_error;
 use super::inner::Inner;
 use super::schema::{SCHEDULING, Step, initial_indexes};
+use crate::optional_steps::listed;
 
 /// The locks that index builds and `ALTER TABLE` hold or request on the store's tables. Every role can read them.
 const SCHEMA_LOCKS: &str = "(SELECT pid FROM pg_locks WHERE mode IN ('ShareUpdateExclusiveLock', 'AccessExclusiveLock') \
@@ -21,7 +22,7 @@ impl Inner {
     pub(super) async fn missing_indexes(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::from_iter(initial_indexes(self.builder.history));
         steps.extend(self.builder.revisions.iter().flatten());
-        if self.look_for_queues().await? {
+        if self.look_for_queues().await? || self.builder.scheduling {
             steps.extend(SCHEDULING);
         }
         let conditions = Vec::from_iter(steps.iter().map(|step| step.lacks_index_sql()));
@@ -66,7 +67,7 @@ impl Inner {
             .await;
         let missing = self.missing_index_names().await.unwrap_or_default();
         tracing::warn!(
-            missing_indexes = missing.join(", "),
+            missing_indexes = listed(&missing),
             blocked_by = blockers.ok().flatten().as_deref().map(printable),
             "the tables are still being upgraded, by this process or another: an index build reads its whole table, and waits for all older transactions in the database"
         );

@@ -182,6 +182,7 @@ statements! {
         rename_session;
         turn_unkeyed;
         turn_queued;
+        turn_unindexed = turn_queued + unindexed;
         oldest_queued;
         first_of_queues;
         all_rate_limits;

@@ -30,6 +30,7 @@ mod lent_settings;
 #[path = "../postgres/log.rs"]
 mod log;
 mod many_keys;
+mod optional_indexes;
 mod parked;
 #[path = "../shared/parked_keys.rs"]
 mod parked_keys;

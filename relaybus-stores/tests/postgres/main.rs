@@ -44,6 +44,7 @@ mod many_keys;
 mod merged;
 mod numbers;
 mod operators;
+mod optional_indexes;
 mod parked;
 #[path = "../shared/parked_keys.rs"]
 mod parked_keys;

@@ -1,10 +1,16 @@
 //! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues and keeps their cursors.
 //!
 //! A queued claim completes, records and fences exactly as any other claim. Only its choice of rows differs.
+//!
+//! While the index of the queues is missing or invalid, all deliveries of a handler count as those of the default queue,
+//! and are claimed in due order. The dispatcher treats them like deliveries whose publisher did not know queues, so rate
+//! limits still apply. Each search that finds a delivery checks the index again.
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
-use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};
+use relaybus::store::queues::{
+    QueueClaim, QueueEntry, QueueId, QueueRead, QueueSearch, SEARCH_STEP,
+};
 use relaybus::store::{ClaimRequest, TurnRequest};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -12,11 +18,12 @@ use sqlx::postgres::PgRow;
 use super::answer::{Answer, Ended};
 use super::statement::{int, long, read_picked};
 use crate::postgres::args::{Binds, Time};
-use crate::postgres::decode::each_row;
+use crate::postgres::decode::{each_row, first_or_default};
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::marks::{Marks, NO_MARK};
+use crate::statements::Statement;
 
 impl Inner {
     pub(super) async fn send_queued(
@@ -34,7 +41,11 @@ impl Inner {
         let Some(place) = place else {
             return self.send_settled(session, request, ended).await;
         };
-        let reads = &queues.reads;
+        let has_index: bool = !session.unindexed.contains(&place);
+        let reads = queues.reads.iter();
+        let reads: Vec<&QueueRead> = reads
+            .filter(|read| has_index || read.queue == QueueId::default())
+            .collect();
         let names: Vec<&str> = reads.iter().map(|read| read.queue.as_str()).collect();
         let limits: Vec<i32> = reads.iter().map(|read| int(read.limit)).collect();
         let start: (Timestamp, i64) = (mark_of(session, place), 0);
@@ -45,7 +56,7 @@ impl Inner {
             cursors.map(|(at, id)| (Time::from(at), id)).unzip();
         let binds = |session: &PostgresSession, binds: Binds| {
             let own = &session.handlers[place];
-            binds
+            let mut binds: Binds = binds
                 .bind("late", ended.late.as_slice())
                 .bind("limit", int(claim.limit))
                 .bind("handler", own.id)
@@ -53,11 +64,17 @@ impl Inner {
                 .bind("queues", names.as_slice())
                 .bind("queue_rows", limits.as_slice())
                 .bind("queue_at", times.as_slice())
-                .bind("queue_id", ids.as_slice())
-                .bind("skipped", queues.skipped_tenants.as_slice())
-                .bind("bytes", long(claim.bytes))
+                .bind("queue_id", ids.as_slice());
+            if has_index {
+                binds = binds.bind("skipped", queues.skipped_tenants.as_slice());
+            }
+            binds.bind("bytes", long(claim.bytes))
         };
-        let sent = self.send_turn(session, request, ended, &self.sql.turn_queued, binds);
+        let statement: &Statement = match has_index {
+            true => &self.sql.turn_queued,
+            false => &self.sql.turn_unindexed,
+        };
+        let sent = self.send_turn(session, request, ended, statement, binds);
         let (summary, rows) = sent.await?;
         let (mut picked, broken) = read_picked(session, rows)?;
         for one in &mut picked {
@@ -93,20 +110,14 @@ impl Inner {
                 .bind("limit", int(SEARCH_STEP))
                 .bind("mark", Time::from(mark))
         };
-        let mut oldest = async || {
-            let binds: Binds = binds().bind("now", Time::from(now));
-            each_row(
-                TURN,
-                &session.ask(TURN, &self.sql.oldest_queued, binds).await?,
-                entry,
-            )
-        };
-        let Some(after) = &search.after else {
-            return oldest().await;
-        };
         // A visit to each queue steps over all dead index entries. A short backlog shows the due queues without that.
-        if mark != NO_MARK {
-            let mut entries: Vec<QueueEntry> = oldest().await?;
+        if search.after.is_none() || mark != NO_MARK {
+            let binds: Binds = binds().bind("now", Time::from(now));
+            let rows: Vec<PgRow> = session.ask(TURN, &self.sql.oldest_queued, binds).await?;
+            let mut entries: Vec<QueueEntry> = entries(session, place, &rows, now)?;
+            let Some(after) = &search.after else {
+                return Ok(entries);
+            };
             if entries.len() < SEARCH_STEP {
                 entries.retain(|entry| entry.queue > *after);
                 entries.sort_by(|one, other| one.queue.cmp(&other.queue));
@@ -114,13 +125,33 @@ impl Inner {
                 return Ok(entries);
             }
         }
-        let binds: Binds = binds().bind("after", after.as_str());
-        each_row(
-            TURN,
-            &session.ask(TURN, &self.sql.first_of_queues, binds).await?,
-            entry,
-        )
+        let binds: Binds = binds().bind("after", search.after.as_ref().map(QueueId::as_str));
+        let rows: Vec<PgRow> = session.ask(TURN, &self.sql.first_of_queues, binds).await?;
+        entries(session, place, &rows, now)
     }
+}
+
+/// Reads the result of a search for the handler at `place`, and records whether the queues have their index.
+fn entries(
+    session: &mut PostgresSession,
+    place: usize,
+    rows: &[PgRow],
+    now: Timestamp,
+) -> Result<Vec<QueueEntry>> {
+    if rows.is_empty() {
+        return Ok(Vec::new());
+    }
+    if first_or_default::<bool>(TURN, rows, 2)? {
+        session.unindexed.remove(&place);
+        return each_row(TURN, rows, entry);
+    }
+    if session.unindexed.insert(place) {
+        tracing::warn!(
+            handler = %session.handlers[place].name,
+            "the index for scheduling is missing or invalid, so this worker ignores priorities and tenants until it is built: run `relaybus setup` as the owner of the tables"
+        );
+    }
+    Ok(vec![QueueEntry::new(QueueId::default(), now)])
 }
 
 /// No delivery in the queues of this handler is due before the returned time.

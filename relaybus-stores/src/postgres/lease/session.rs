@@ -79,6 +79,8 @@ pub struct PostgresSession {
     pub(crate) unswept: HashSet<(i16, i64)>,
     /// Where it looks for deliveries.
     pub(crate) search: Search,
+    /// The places of the scheduled handlers whose last search found the index of the queues missing or invalid.
+    pub(crate) unindexed: HashSet<usize>,
     pub(crate) listener: Option<Arc<Listener>>,
     pub(crate) horizon: Horizon,
     /// Present only while vacuum is held back.
@@ -139,6 +141,7 @@ impl PostgresSession {
             after_crash: AfterCrash::default(),
             siblings: 0,
             search: Search::new(handlers.len()),
+            unindexed: HashSet::new(),
             listener: None,
             horizon: Horizon::default(),
             marks: None,

@@ -13,9 +13,14 @@ p.parked AND p.dead::int = 1
 -- name: unparks
 {#revised}, parked = NULL{/revised}
 
+-- name: first_parked
+-- For a session, which avoids sorts: only the index of parked dead letters has this order. While that index is still being
+-- built, the planner reads an index of all dead letters. With the cast of `is_parked`, each claim would scan the table.
+p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
+
 -- name: parked_at
 -- The sequence number of the first parked dead letter of the handler and key of `u`.
-(SELECT p.sequence FROM {deliveries} p WHERE p.handler = u.handler AND p.key = u.key AND {>is_parked} ORDER BY p.sequence LIMIT 1)
+(SELECT p.sequence FROM {deliveries} p WHERE p.handler = u.handler AND p.key = u.key AND {>first_parked})
 
 -- name: parked_of_the_key
 FROM {deliveries} p WHERE p.handler = {>handler_number} AND p.key = :key::bigint AND {>is_parked}

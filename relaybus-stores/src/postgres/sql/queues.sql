@@ -1,5 +1,8 @@
 -- Queues and rate limits. `dead < true` means `NOT dead`. Only the index of queues has this predicate together with
 -- `key IS NULL`, so the planner takes that index for these statements, and never takes it for another.
+--
+-- That index is built in the background, and a statement that needs it would meanwhile scan the table for each queue. So
+-- both searches report in their third column whether it is valid, and the part `unindexed` reads in due order instead.
 
 -- name: turn_queued
 -- A dispatch cycle that claims from the queues of one handler. In a delivery's row, `rn` is the place of its queue in
@@ -15,7 +18,8 @@
       FROM unnest(:queues::text[], :queue_rows::int[], :queue_at::timestamptz[], :queue_id::bigint[]) WITH ORDINALITY AS q(queue, cap, cat, cid, rn)) h
     CROSS JOIN LATERAL (
       SELECT d.id, d.event_id, d.handler, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid FROM {deliveries} d
-      WHERE {>is_queued} AND d.queue = h.queue AND (d.tenant IS NULL OR d.tenant <> ALL(:skipped::text[])) AND {>due_after_cursor}) x
+      WHERE {^unindexed}{>is_queued} AND d.queue = h.queue AND (d.tenant IS NULL OR d.tenant <> ALL(:skipped::text[])){/unindexed}
+        {#unindexed}d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL{/unindexed} AND {>due_after_cursor}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
@@ -31,9 +35,12 @@ SELECT {>no_summary},
 -- name: is_queued
 d.handler = :handler::smallint AND d.dead < true AND d.key IS NULL
 
+-- name: has_queue_index
+EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{schema}.{queued}') AND indisvalid)
+
 -- name: oldest_queued
 -- binds: handler limit mark now
-SELECT d.queue, d.available_at FROM {deliveries} d
+SELECT d.queue, d.available_at, {>has_queue_index} FROM {deliveries} d
 WHERE d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL AND d.available_at BETWEEN :mark::timestamptz AND :now::timestamptz
 ORDER BY d.available_at, d.id LIMIT :limit::int
 
@@ -41,14 +48,14 @@ ORDER BY d.available_at, d.id LIMIT :limit::int
 -- One index lookup for each queue.
 -- binds: handler limit mark after
 WITH RECURSIVE q AS (
-  SELECT :after::text COLLATE "C" AS queue, NULL::timestamptz AS available_at, 0 AS n
+  SELECT :after::text COLLATE "C" AS queue, NULL::timestamptz AS available_at, 0 AS n, {>has_queue_index} AS has_index
   UNION ALL
-  SELECT x.queue, x.available_at, q.n + 1 FROM q CROSS JOIN LATERAL (
+  SELECT x.queue, x.available_at, q.n + 1, true FROM q CROSS JOIN LATERAL (
     SELECT d.queue, d.available_at FROM {deliveries} d WHERE {>is_queued} AND d.queue > q.queue AND d.available_at >= :mark::timestamptz
     ORDER BY d.queue, d.available_at, d.id LIMIT 1) x
-  WHERE q.n < :limit::int
+  WHERE q.n < :limit::int AND q.has_index
 )
-SELECT queue, available_at FROM q WHERE n > 0 ORDER BY n
+SELECT queue, available_at, has_index FROM q WHERE n > 0 OR NOT has_index ORDER BY n
 
 -- name: queue_columns
 {#queues}, queue, tenant{/queues}

@@ -124,7 +124,7 @@ LIMIT :keyed_limit::int
 ), heads AS MATERIALIZED (
   SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, CASE WHEN max(u.after) < 0 THEN {>key_mark} ELSE -1 END AS mark{/marks}{#revised},
     -- Where a parked dead letter ends the run. While these handlers have none, one lookup serves all keys.
-    coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>is_parked} LIMIT 1)
+    coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>first_parked})
       THEN {>parked_at} END, 9223372036854775807) AS parked_at{/revised} FROM (
     SELECT handler, key, -1::bigint AS after, available_at AS at FROM scanned WHERE ours
     UNION ALL SELECT c.h, c.k, c.a, NULL FROM unnest(:on_handlers::smallint[], :on_keys::bigint[], :on_after::bigint[]) AS c(h, k, a)) u
@@ -243,5 +243,5 @@ WITH RECURSIVE k AS (
     WHERE d.handler = :handler AND d.key > k.key AND d.key IS NOT NULL AND NOT d.dead ORDER BY d.handler, d.key, d.sequence LIMIT 1) x
   WHERE k.n < :keys
 )
-SELECT key, {#revised}CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = :handler AND {>is_parked} LIMIT 1) IS TRUE
+SELECT key, {#revised}CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = :handler AND {>first_parked}) IS TRUE
   AND {>parked_at} < u.sequence THEN 'infinity' ELSE u.available_at END AS {/revised}available_at, lane FROM k u
