@@ -72,6 +72,7 @@ mod options;
 mod purge;
 mod purge_candidates;
 mod rate_limits;
+mod repeats;
 mod row_security;
 mod schema;
 mod schema_name;

@@ -12,9 +12,7 @@
 //! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` is part of
 //! the transaction, but a process lets only one transaction per [`PACE`] try to include it, and the server lets only a few
 //! do so at a time (`notify` in `sql/append.sql`). The others can therefore share a flush. A transaction without
-//! one may commit long after the store's next notification, so the store repeats its targets at increasing intervals. The
-//! delay between such a commit and a notification is at most the transaction's own duration plus [`PACE`]. Events from a
-//! transaction that takes longer than a few seconds are found by polling.
+//! one may commit long after the store's next notification, so the store repeats its targets for a minute (`repeats`).
 //!
 //! Each commit wakes a process only once. The store's own commits wake this process directly, so their
 //! notifications carry the store's tag, and the store ignores notifications with its own tag. Notifications that
@@ -30,7 +28,7 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use relaybus::store::{WakeUp, WatchGuard};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
@@ -44,16 +42,13 @@ use super::connection::pooler::reached;
 use super::error::sqlstate;
 use super::lease::liveness_lock::{Mark, Signs, lock_key};
 use super::options::WakeUpMode;
+use super::repeats::Repeats;
 use crate::background::instant;
 use crate::statements::Statement;
 use crate::waking::{Listeners, Targets};
 
 /// At most one notification in this time.
 const PACE: Duration = Duration::from_millis(10);
-/// The longest wait between two repetitions for a transaction of the application: with it they end.
-const LAST_REPEAT: Duration = Duration::from_millis(2_560);
-/// While notifications are frequent, a target is repeated after its age divided by this number.
-const REPEATS_PER_AGE: u32 = 8;
 /// How long the listening connection may be silent before it is tested.
 const QUIET: Duration = Duration::from_secs(30);
 /// Wait between two tries to replace a lost listening connection. The first ones come soon: whether
@@ -227,13 +222,6 @@ struct Sending {
     inside: Arc<AtomicBool>,
 }
 
-/// Targets whose transactions may still be open.
-struct Repeated {
-    targets: Targets,
-    since: Instant,
-    sent: Instant,
-}
-
 fn payload(tag: &str, targets: &Targets) -> String {
     format!("{tag} {}", targets.to_text())
 }
@@ -264,9 +252,10 @@ impl Sending {
                 .and_then(Result::ok);
         }
         let Some(open) = connection else { return };
-        // Neither the name nor the payload can contain a quote.
+        // Neither the name nor the payload can contain a quote. `pg_stat_statements` would keep an entry for each payload of
+        // a `NOTIFY`, but it ignores the arguments of a function.
         let notify = sqlx::raw_sql(AssertSqlSafe(format!(
-            "NOTIFY \"{}\", '{payload}'",
+            "SELECT pg_notify('{}', '{payload}')",
             self.channel
         )));
         if !matches!(
@@ -282,10 +271,9 @@ impl Sending {
     /// announce or to repeat.
     async fn run(self) {
         let mut connection: Option<PgConnection> = None;
-        let mut repeat: Option<Duration> = None;
-        let mut repeated: Vec<Repeated> = Vec::new();
+        let mut repeats = Repeats::new(PACE);
         loop {
-            let is_new = match repeat {
+            let is_new = match repeats.wait(instant()) {
                 None => {
                     self.wanted.notified().await;
                     true
@@ -296,28 +284,9 @@ impl Sending {
                 committed: mut targets,
                 uncommitted,
             } = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
-            let now = instant();
-            if !uncommitted.is_empty() {
-                repeat = Some(PACE);
-                repeated.push(Repeated {
-                    targets: uncommitted,
-                    since: now,
-                    sent: now,
-                });
-            } else if !is_new {
-                repeat = repeat
-                    .map(|wait| wait * 2)
-                    .filter(|wait| *wait <= LAST_REPEAT);
-            }
-            let mut tag: &str = &self.tag;
-            for one in &mut repeated {
-                // Frequent notifications take older targets along less and less often.
-                if !is_new || (now - one.sent) * REPEATS_PER_AGE >= now - one.since {
-                    targets.add(&one.targets);
-                    (one.sent, tag) = (now, "");
-                }
-            }
-            repeated.retain(|one| repeat.is_some() && one.sent - one.since < 2 * LAST_REPEAT);
+            let repeated: Targets = repeats.take(uncommitted, is_new, instant());
+            let tag: &str = if repeated.is_empty() { &self.tag } else { "" };
+            targets.add(&repeated);
             if !targets.is_empty() {
                 self.send(&mut connection, &payload(tag, &targets)).await;
             }

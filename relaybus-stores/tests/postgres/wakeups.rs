@@ -242,3 +242,28 @@ async fn a_bus_that_stops_leaves_those_on_clones_of_its_store() {
     let schema = Schema::new();
     crate::clones::a_bus_that_stops_leaves_the_others(schema.builder().build().unwrap()).await;
 }
+
+#[tokio::test]
+async fn a_publisher_that_does_not_notify_can_prepare_its_transaction() {
+    let settings: String = format!(
+        "{}max_prepared_transactions = 1\n",
+        relaybus_servers::postgres::SETTINGS
+    );
+    let server = relaybus_servers::postgres::with_settings(&settings).unwrap();
+    for (mode, can_prepare) in [(WakeUpMode::Notify, false), (WakeUpMode::Poll, true)] {
+        let store = relaybus_stores::PostgresStore::builder(server.address())
+            .wake_up(mode)
+            .build()
+            .unwrap();
+        store.setup().await.unwrap();
+        let mut connection = sqlx::PgConnection::connect(server.address()).await.unwrap();
+        connection.execute("BEGIN").await.unwrap();
+        store
+            .append(connection.handle(), &named(&["e"], Some("k"), at(0)))
+            .await
+            .unwrap();
+        let prepared = connection.execute("PREPARE TRANSACTION 'one'").await;
+        assert_eq!(prepared.is_ok(), can_prepare, "{prepared:?}");
+        store.close().await.unwrap();
+    }
+}

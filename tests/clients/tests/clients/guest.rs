@@ -27,6 +27,34 @@ async fn the_stores_own_pool_leaves_no_trace_in_the_statistics() {
     successful_work(lab.await, Pool::Usual).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wake_ups_share_one_entry_in_the_statistics() {
+    let server = start_server();
+    let lab = Lab::<Sqlx09>::open_on(server.address().to_owned(), Route::Direct, Pool::Usual).await;
+    lab.execute("CREATE EXTENSION pg_stat_statements").await;
+    let mut listener = sqlx_0_9::postgres::PgListener::connect(&lab.url)
+        .await
+        .unwrap();
+    listener.listen("public.relaybus_deliveries").await.unwrap();
+    let mut entries: Vec<usize> = Vec::new();
+    for number in 0..EVENTS {
+        let event = Single {
+            key: number.to_string(),
+            task: task(0, Act::Succeed),
+        };
+        let published = lab
+            .bus
+            .transaction(async |tx| lab.bus.publish(tx, event).await);
+        published.await.unwrap();
+        // Each event has a notification of its own, which names its lane.
+        let heard = tokio::time::timeout(Duration::from_secs(60), listener.recv());
+        heard.await.unwrap().unwrap();
+        entries.push(lab.ask(ENTRIES).await.parse().unwrap());
+    }
+    assert!(entries[EVENTS - 1] < entries[1] + EVENTS / 4, "{entries:?}");
+    lab.close().await;
+}
+
 fn start_server() -> Started {
     let settings = "shared_preload_libraries = pg_stat_statements\nautovacuum = off\n";
     postgres::with_settings(&[postgres::SETTINGS, settings].concat()).unwrap()

@@ -1,0 +1,149 @@
+//! Decides when a wake-up is repeated for transactions whose commit the store cannot observe. This is pure state without I/O.
+//!
+//! Invariant: if a transaction commits within [`MAX_AGE`] of its publish, a notification for it follows within about the
+//! transaction's own duration. Polling finds the events of longer transactions.
+
+use std::time::{Duration, Instant};
+
+use crate::waking::Targets;
+
+/// The longest wait between two repetitions of recent targets. Targets of twice this age are merged into one set.
+const MAX_RECENT_WAIT: Duration = Duration::from_millis(2_560);
+/// While notifications are frequent, a recent target is repeated after its age divided by this number.
+const REPEATS_PER_AGE: u32 = 8;
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// The targets whose transactions may still be open.
+pub(super) struct Repeats {
+    first_wait: Duration,
+    /// The wait for the next repetition of the recent targets. It doubles while nothing new is published.
+    wait: Option<Duration>,
+    recent: Vec<Recent>,
+    old: Option<Old>,
+}
+
+struct Recent {
+    targets: Targets,
+    since: Instant,
+    sent: Instant,
+}
+
+struct Old {
+    targets: Targets,
+    /// When the newest of the targets was published.
+    since: Instant,
+    due: Instant,
+}
+
+impl Repeats {
+    pub(super) fn new(first_wait: Duration) -> Self {
+        Self {
+            first_wait,
+            wait: None,
+            recent: Vec::new(),
+            old: None,
+        }
+    }
+
+    /// How long to wait for the next repetition, if there is one.
+    pub(super) fn wait(&self, now: Instant) -> Option<Duration> {
+        let until_due = |old: &Old| old.due.saturating_duration_since(now);
+        self.wait.or(self.old.as_ref().map(until_due))
+    }
+
+    /// Adds the `uncommitted` targets, and returns those to announce now. `is_new` is false if the wait has ended.
+    pub(super) fn take(&mut self, uncommitted: Targets, is_new: bool, now: Instant) -> Targets {
+        if !uncommitted.is_empty() {
+            self.wait = Some(self.first_wait);
+            self.recent.push(Recent {
+                targets: uncommitted,
+                since: now,
+                sent: now,
+            });
+        } else if !is_new {
+            let doubled: Option<Duration> = self.wait.map(|wait| wait * 2);
+            self.wait = doubled.filter(|wait| *wait <= MAX_RECENT_WAIT);
+        }
+        let mut targets = Targets::default();
+        for one in &mut self.recent {
+            if !is_new || (now - one.sent) * REPEATS_PER_AGE >= now - one.since {
+                targets.add(&one.targets);
+                one.sent = now;
+            }
+        }
+        if let Some(old) = self.old.take_if(|old| old.due <= now) {
+            targets.add(&old.targets);
+            let age: Duration = now - old.since;
+            self.old = (age < MAX_AGE).then_some(Old {
+                due: now + age,
+                ..old
+            });
+        }
+        let has_ended: bool = self.wait.is_none();
+        let is_old = |one: &mut Recent| has_ended || one.sent - one.since >= 2 * MAX_RECENT_WAIT;
+        for one in self.recent.extract_if(.., is_old) {
+            let (since, due) = (one.since, one.sent + (one.sent - one.since));
+            let old: &mut Old = self.old.get_or_insert(Old {
+                targets: Targets::default(),
+                since,
+                due,
+            });
+            old.targets.add(&one.targets);
+            (old.since, old.due) = (old.since.max(since), old.due.min(due));
+        }
+        targets
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::background::instant;
+
+    const PACE: Duration = Duration::from_millis(10);
+
+    /// Publishes for handler 1 at the start, and then `later` times for handler 2, one `gap` apart. Returns when handler 1
+    /// was announced.
+    fn announcements(mut later: u32, gap: Duration) -> Vec<Duration> {
+        let (start, mut repeats) = (instant(), Repeats::new(PACE));
+        repeats.take(Targets::from_text("00000001:00"), true, start);
+        let (mut now, mut next, mut times) = (start, start + gap, vec![Duration::ZERO]);
+        loop {
+            let due: Option<Instant> = repeats.wait(now).map(|wait| now + wait);
+            let is_new: bool = later > 0 && due.is_none_or(|due| next <= due);
+            let mut uncommitted = Targets::default();
+            match (is_new, due) {
+                (true, _) => {
+                    uncommitted = Targets::from_text("00000002:00");
+                    (now, next, later) = (next, next + gap, later - 1);
+                }
+                (false, Some(due)) => now = due,
+                (false, None) => return times,
+            }
+            if repeats
+                .take(uncommitted, is_new, now)
+                .to_text()
+                .starts_with("00000001")
+            {
+                times.push(now - start);
+            }
+            assert!(repeats.recent.len() < 600, "old targets are not merged");
+        }
+    }
+
+    #[test]
+    fn a_commit_within_a_minute_waits_no_longer_than_its_transaction_took() {
+        for (later, gap) in [(0, PACE), (2_000, PACE), (20, PACE * 700)] {
+            let times: Vec<Duration> = announcements(later, gap);
+            assert!(times.last() >= Some(&MAX_AGE), "{times:?}");
+            for pair in times.windows(2) {
+                assert!(pair[1] <= 2 * pair[0] + PACE, "{pair:?} of {times:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn one_publish_is_repeated_only_a_few_times() {
+        assert_eq!(announcements(0, PACE).len(), 14);
+    }
+}
