@@ -132,6 +132,36 @@ async fn takes_break(store: &SqliteStore) -> bool {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
+async fn a_break_that_was_used_brings_the_next_one_forward() {
+    use futures_util::FutureExt;
+    use sqlx::{ConnectOptions, Executor};
+    use std::time::Duration;
+    let (_folder, bus) = bus().await;
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(bus.store().path());
+    let mut own: SqliteConnection = options.connect().await.unwrap();
+    own.execute("CREATE TABLE requests (id)").await.unwrap();
+    for writes in [false, true] {
+        let neighbours = std::sync::Arc::new(super::Neighbours::new(bus.store().path()));
+        if let Some(search) = neighbours.search() {
+            search.await.unwrap();
+        }
+        let breaks = super::connection::breaks::Breaks::new(neighbours);
+        breaks.released(Duration::from_millis(600));
+        let mut first = Box::pin(breaks.take());
+        assert!((&mut first).now_or_never().is_none());
+        if writes {
+            own.execute("INSERT INTO requests VALUES (1)")
+                .await
+                .unwrap();
+        }
+        first.await;
+        breaks.released(Duration::from_millis(250));
+        assert_eq!(breaks.take().now_or_never().is_none(), writes);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
 async fn a_backlog_takes_breaks_only_beside_other_connections() {
     use sqlx::{ConnectOptions, Connection, Executor};
     let always: bool = !crate::machine::IS_LINUX;

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tokio::task::JoinHandle;
 
@@ -46,6 +46,12 @@ impl Neighbours {
     /// The result of the last search.
     pub(super) fn has_others(&self) -> bool {
         self.has_others.load(Ordering::Relaxed)
+    }
+
+    /// When any connection last wrote to the write-ahead log.
+    pub(super) fn written_at(&self) -> Option<SystemTime> {
+        let log = fs::metadata(beside(&self.path, "-wal")).ok()?;
+        log.modified().ok()
     }
 
     /// Starts a search in the background, unless the last one is recent.

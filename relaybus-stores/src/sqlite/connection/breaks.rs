@@ -3,6 +3,7 @@
 //! Such a connection polls for the write lock every 100 ms, and fails after five seconds. A worker passes the lock from
 //! one transaction to the next within microseconds, so every poll could miss. A worker therefore owes a break of a fifth
 //! of the time for which it held the lock, and takes it once that is longer than the interval of the polls.
+//! Connections that share a break can still miss it, so the worker owes a half after a break in which somebody wrote.
 //!
 //! Half of the time in which the lock was free anyway counts as a break, so a worker that leaves it free for 30% of the
 //! time takes none. Neither does a worker on a file without other connections.
@@ -28,6 +29,10 @@ pub(crate) struct Breaks {
 struct Account {
     owed: Duration,
     was_long: bool,
+    /// The number of breaks so far.
+    taken: u64,
+    /// Whether somebody wrote during the last break.
+    was_used: bool,
     free_since: Instant,
 }
 
@@ -38,6 +43,8 @@ impl Breaks {
             account: Mutex::new(Account {
                 owed: Duration::ZERO,
                 was_long: false,
+                taken: 0,
+                was_used: false,
                 free_since: instant(),
             }),
         }
@@ -57,7 +64,8 @@ impl Breaks {
     /// Records that the lock is free, after a worker held it for `held`.
     pub(crate) fn released(&self, held: Duration) {
         let mut account = self.account();
-        account.owed = MAX_BREAK.min(account.owed + held / 5);
+        let share: Duration = held / if account.was_used { 2 } else { 5 };
+        account.owed = MAX_BREAK.min(account.owed + share);
         account.was_long |= held >= LONG_HOLD;
         account.free_since = instant();
     }
@@ -71,8 +79,15 @@ impl Breaks {
                 drop(search.await);
             }
             if self.are_needed() {
+                let (number, written_at) = (self.account().taken, self.neighbours.written_at());
                 pause(owed).await;
-                self.account().owed = Duration::ZERO;
+                let mut account = self.account();
+                // Several writers can join one break, and the first to return ends it.
+                if account.taken == number {
+                    account.taken += 1;
+                    account.owed = Duration::ZERO;
+                    account.was_used = self.neighbours.written_at() != written_at;
+                }
             }
         }
     }

@@ -42,6 +42,7 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
             let detail: String = format!(
                 "Process {id} ({name:?}) has held it for at least {} seconds without a commit. Publishers and workers wait for it, \
                  and their writes fail after five seconds. No stored event is lost. \
+                 Fix this first: workers cannot renew their leases or their reports, so they can appear to be gone. \
                  Look for a migration, a slow transactional handler or a `sqlite3` shell, and let its transaction end.",
                 LONG_LOCK.as_secs()
             );
