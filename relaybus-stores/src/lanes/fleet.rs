@@ -45,6 +45,7 @@ struct Fleet<const ALL: usize> {
     pending: VecDeque<Event>,
     /// How long each started event has waited.
     waits: Vec<u64>,
+    poll_interval: u64,
     now: u64,
     random: u64,
 }
@@ -58,6 +59,7 @@ impl<const ALL: usize> Fleet<ALL> {
             epoch: 0,
             pending: VecDeque::new(),
             waits: Vec::new(),
+            poll_interval: SWEEP,
             now: 0,
             random: seed,
         };
@@ -177,7 +179,7 @@ impl<const ALL: usize> Fleet<ALL> {
             .reported
             .looks_in
             .map(|wait| u64::try_from(wait.as_millis()).unwrap());
-        worker.sweeps_at = now + wait.unwrap_or(SWEEP).min(SWEEP);
+        worker.sweeps_at = now + wait.unwrap_or(u64::MAX).min(self.poll_interval);
         let take: usize = worker.reported.take;
         self.owners = back.freed_in(&self.owners);
         let free = self.owners.iter_mut().filter(|owner| **owner == 0);
@@ -306,6 +308,27 @@ fn a_worker_gets_its_share_back_after_a_long_call() {
     assert_eq!((fleet.lanes_of(0).count(), fleet.epoch), (1, epoch));
     fleet.run(5_000);
     assert!(fleet.lanes_of(0).count() >= 85);
+}
+
+#[test]
+fn lanes_that_return_after_a_long_call_do_not_stay_free_for_a_long_poll() {
+    for seed in 0..10 {
+        let mut fleet: Fleet<256> = Fleet::of(&releases(2, 0), seed);
+        fleet.poll_interval = 8_000;
+        fleet.run(seed * 700);
+        fleet.occupy_first();
+        fleet.run(60_000);
+        for _ in 0..300 {
+            fleet.publish(0);
+            fleet.run(100);
+        }
+        let longest: Option<&u64> = fleet.waits.iter().max();
+        assert!(
+            fleet.pending.is_empty() && longest <= Some(&1_100),
+            "{longest:?}, seed {seed}"
+        );
+        assert_eq!(fleet.lanes_of(0).count(), 128);
+    }
 }
 
 #[test]

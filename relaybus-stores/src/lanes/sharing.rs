@@ -11,7 +11,7 @@
 //! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two looks.
 //! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for [`YIELD_DELAY`] and
 //!    another worker has a slot to spare. It then gives away every lane without a delivery in flight, and takes none.
-//! 4. A worker passes on the lanes whose deliveries need a newer worker, until the others have twice their shares.
+//! 4. A worker passes on the lanes whose deliveries need a newer or healthier worker, until the others have twice their shares.
 //!
 //! # Why lanes do not bounce under a backlog
 //!
@@ -32,7 +32,7 @@ use super::Mask;
 
 /// A worker that has yielded needs about this long to get its share back, so shorter calls gain nothing from yielding.
 const YIELD_DELAY: Duration = Duration::from_millis(1_500);
-/// How often a worker that has yielded looks, however long its poll interval is.
+/// How often a worker looks that has yielded or is about to get lanes, however long its poll interval is.
 const YIELDED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Slots that were filled more recently than this count as free, unless the previous look found them full too.
 const BRIEF: Duration = Duration::from_millis(250);
@@ -86,7 +86,7 @@ impl Slots {
 pub(crate) struct Load {
     pub(crate) is_draining: bool,
     pub(crate) full_for: Option<Duration>,
-    /// The lanes with deliveries that need a newer worker.
+    /// The lanes with deliveries that need another worker.
     pub(crate) declined: Mask,
 }
 
@@ -118,7 +118,7 @@ pub(crate) struct Decision {
     pub(crate) is_full: bool,
     /// It has lanes that it did not claim from before.
     pub(crate) has_new: bool,
-    /// It must look again after this time: to yield, or to take lanes again when a call has ended.
+    /// It must look again after this time: to yield, or to take the lanes that others hand back.
     pub(crate) looks_in: Option<Duration>,
 }
 
@@ -189,6 +189,9 @@ impl<const ALL: usize> Owned<ALL> {
         };
         let wants: bool = has_slot && claimed + self.leaving.count() + take < fleet.share;
         let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
+        // Wake-ups for free lanes reach no worker, so lanes must not stay free for a long poll interval.
+        let expects_lanes: bool =
+            wants && seen.rivals.iter().any(|rival| rival.lanes > fleet.share);
         Decision {
             take,
             wants,
@@ -196,7 +199,10 @@ impl<const ALL: usize> Owned<ALL> {
             has_new,
             looks_in: match yields {
                 true => (!load.is_draining).then_some(YIELDED_LOOK_INTERVAL),
-                false => left,
+                false => left
+                    .into_iter()
+                    .chain(expects_lanes.then_some(YIELDED_LOOK_INTERVAL))
+                    .min(),
             },
         }
     }

@@ -41,6 +41,8 @@ pub(super) struct Inner {
     /// Time and position of the last event that an unfinished purge has looked at.
     pub(super) purged_to: Mutex<Option<(i64, i64)>>,
     pub(super) sightings: Mutex<Sightings>,
+    /// The last heartbeat of each lost session that has no successor yet.
+    pub(super) lost_after: Mutex<Vec<relaybus::clock::Timestamp>>,
     /// The server has answered a walk over keys out of their order.
     pub(super) sorts_pages: AtomicBool,
     pub(super) together: Arc<Together>,
@@ -67,6 +69,7 @@ impl Inner {
             next_position: Mutex::default(),
             purged_to: Mutex::default(),
             sightings: Mutex::default(),
+            lost_after: Mutex::default(),
             sorts_pages: AtomicBool::new(false),
             together: Arc::default(),
             questions: Semaphore::new(QUESTIONS),

@@ -299,7 +299,8 @@ impl EventStore for MongoStore {
     }
 
     async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        self.inner.turn(session, request).boxed().await
+        let turn = self.inner.turn(session, request).boxed().await;
+        self.inner.noting_loss(session, turn)
     }
 
     async fn complete_in(

@@ -37,8 +37,8 @@ impl Inner {
     /// Notices that the file was deleted or replaced: SQLite would go on with the one that has
     /// no name any more.
     pub(super) fn check_file(&self) -> Result<()> {
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let now = identity(&self.path);
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         match (*file, now) {
             (Some(then), Some(now)) if then == now => Ok(()),
             (None, Some(now)) => {

@@ -29,11 +29,15 @@ struct Sweeper {
 
 impl Sweeper {
     async fn open(store: &Arc<MongoStore>, interval: Option<u64>) -> Self {
+        Self::open_at(store, interval, 0).await
+    }
+
+    async fn open_at(store: &Arc<MongoStore>, interval: Option<u64>, second: i64) -> Self {
         let mut request = SessionRequest::new(
             format!("w{}", fastrand::u64(..)),
             vec![handler("plain"), handler("tx")],
             LEASE,
-            at(0),
+            at(second),
         );
         request.sweep_interval = interval.map(Duration::from_secs);
         request.transactional = vec![handler("tx")];
@@ -170,6 +174,26 @@ async fn a_session_without_heartbeats_is_judged_by_its_lease() {
         let _quiet = Sweeper::open(&Arc::new(store), interval).await;
         assert_eq!(peer.sweep_all(1..=32).await, said(&[(31, "takeover")]));
     }
+}
+
+#[tokio::test]
+async fn a_worker_that_blocks_its_threads_is_taken_over_once_until_it_is_punctual_again() {
+    let (place, warnings) = (Place::new(), crate::log::Warnings::collect());
+    let (store, other) = (place.store().await, place.store().await);
+    let mut blocking = Sweeper::open(&store, Some(1)).await;
+    let mut peer = Sweeper::open(&other, Some(1)).await;
+    assert_eq!(peer.sweep_all(1..=10).await, said(&[(4, "takeover")]));
+    blocking.sweep(10).await.unwrap_err();
+    let mut blocking = Sweeper::open_at(&store, Some(1), 10).await;
+    assert_eq!(warnings.count("`silence_limit`"), 1);
+    assert_eq!(peer.sweep_all(11..=20).await, said(&[]));
+    for second in (20..=620).step_by(2) {
+        let mut request = TurnRequest::new(at(second));
+        (request.sweep, request.renew) = (true, Some(at(second).after(LEASE)));
+        store.turn(&mut blocking.session, &request).await.unwrap();
+    }
+    let mut peer = Sweeper::open_at(&other, Some(1), 620).await;
+    assert_eq!(peer.sweep_all(621..=626).await, said(&[(624, "takeover")]));
 }
 
 #[tokio::test]

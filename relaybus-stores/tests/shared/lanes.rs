@@ -1,6 +1,9 @@
 //! Work reaches the workers that have free slots. `RELAYBUS_FLEET=full` runs more workers at the default poll interval, and
 //! also checks the waits.
 
+#[path = "retries.rs"]
+pub(crate) mod retries;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -22,6 +25,7 @@ macro_rules! tests {
         $crate::lanes::tests!($factory, $together, events_pass_a_full_worker);
         $crate::lanes::tests!($factory, $together, events_pass_a_full_handler);
         $crate::lanes::tests!($factory, $together, events_pass_a_stopping_worker);
+        $crate::lanes::retries::tests!($factory);
     };
     ($factory:expr, $together:expr, $name:ident) => {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

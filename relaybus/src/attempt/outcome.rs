@@ -1,5 +1,7 @@
 //! How an attempt ended.
 
+use std::time::Duration;
+
 use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, Steering, Wait, causes};
@@ -42,8 +44,8 @@ pub(crate) struct Failure {
     /// The handler did not run, because crashes had used up the attempts, it does not accept the event type, or the
     /// payload was erased.
     pub(super) never_ran: bool,
-    /// Another version of the handler takes the event type or may decode the payload, so the delivery waits for a worker with that version.
-    pub(super) awaits_successor: bool,
+    /// Set if the delivery is left to another worker. It is postponed for this long, without an attempt.
+    pub(super) left_for: Option<Duration>,
     /// Set if the database caused the error.
     pub(super) fault: Option<StoreFault>,
     /// Set if the handler asked to wait instead of failing.
@@ -62,15 +64,15 @@ impl Failure {
             info: ErrorInfo::of(error),
             is_retryable: error.is_retryable(),
             never_ran,
-            awaits_successor: false,
+            left_for: None,
             fault: None,
             wait: Wait::of(error),
         }
     }
 
-    pub(super) fn for_successor(message: String) -> Self {
+    pub(super) fn for_another_worker(wait: Duration, message: String) -> Self {
         Self {
-            awaits_successor: true,
+            left_for: Some(wait),
             ..Self::of(&Error::lifecycle(message))
         }
     }

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use smallvec::{SmallVec, smallvec};
@@ -23,6 +24,9 @@ use crate::panics::{dropped, guarded_sync, panicked};
 use crate::store::Claimed;
 use crate::trace;
 
+/// How long a delivery is postponed when only another version of its handler can take its event.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
+
 /// The result of trying a batch.
 #[derive(Debug)]
 #[allow(
@@ -39,6 +43,10 @@ pub(crate) enum Tried {
 impl Runner<'_> {
     /// Tries the first `count` members together. The handler's future has been dropped when this returns.
     pub(crate) async fn run(&self, members: &[Member], count: usize, chain: &mut Chain) -> Tried {
+        // A failing batch is split until its first delivery runs alone, so only that one can lose an attempt.
+        if let Some(failure) = self.left_to_healthy_worker(&members[0].claimed) {
+            return Tried::Ended(smallvec![Ending::Failed(failure)]);
+        }
         let deliveries: Cow<'_, [Claimed]> = match self.admit(&members[..count]) {
             Ok(deliveries) => deliveries,
             Err(error) => {
@@ -65,6 +73,26 @@ impl Runner<'_> {
             deliveries[0].info().span()
         };
         attempt.instrument(span).await
+    }
+
+    fn left_to_healthy_worker(&self, claimed: &Claimed) -> Option<Box<Failure>> {
+        let (engine, spec) = (self.engine, self.spec);
+        if !spec
+            .health
+            .leaves(claimed.attempts, spec.retry.attempts, || {
+                engine.clock.monotonic()
+            })
+        {
+            return None;
+        }
+        // The other workers may have begun to fail too.
+        engine.health_changed.notify_one();
+        let message: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
+        let wait: Duration = engine.options.dispatcher.poll_interval.min(SUCCESSOR_WAIT);
+        Some(Box::new(Failure::for_another_worker(
+            wait,
+            message.to_owned(),
+        )))
     }
 
     /// The deliveries with readable payloads, up to the first that cannot run. Fails if that is the very first.
@@ -101,9 +129,12 @@ impl Runner<'_> {
                 .await
                 .unwrap_or(true)
         {
-            return Failure::for_successor(format!(
-                "this worker's version of the handler does not take `{event_type}`: the delivery waits for a worker that does"
-            ));
+            return Failure::for_another_worker(
+                SUCCESSOR_WAIT,
+                format!(
+                    "this worker's version of the handler does not take `{event_type}`: the delivery waits for a worker that does"
+                ),
+            );
         }
         Failure::kept(error, &self.engine.store)
     }
@@ -117,10 +148,13 @@ impl Runner<'_> {
             .await
             .unwrap_or(true)
         {
-            *failure = Failure::for_successor(format!(
-                "the delivery waits for a newer worker, because this one cannot read it: {}",
-                failure.info.message
-            ));
+            *failure = Failure::for_another_worker(
+                SUCCESSOR_WAIT,
+                format!(
+                    "the delivery waits for a newer worker, because this one cannot read it: {}",
+                    failure.info.message
+                ),
+            );
         }
     }
 

@@ -8,6 +8,7 @@
 //! | Was postponed by the handler | Is retried after the handler's delay, and no attempt is counted |
 //! | Met a rate limit | Waits for the limit to end, and no attempt is counted |
 //! | Has an event type that only another running worker takes, or a payload that a newer one may decode | Is retried later, and no attempt is counted |
+//! | Is a retry on a worker whose calls all fail, while another worker's do not | Is retried later, and no attempt is counted |
 //! | Lost its lease | Is treated like a database failure, because the session may still be alive and must then settle it |
 //! | Was cancelled by a shutdown, or could not be made | Is released unchanged |
 //!
@@ -26,8 +27,6 @@ use crate::store::queues::QueueId;
 use crate::store::{Claimed, Lease, RateLimit, StoreFault, Verdict};
 use crate::task::Chance;
 
-/// How long a delivery is postponed when only another version of its handler can take its event.
-const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
 /// The shortest postponement or rate limit. No attempt limit applies, so a wait of zero would be a busy loop.
 const MIN_WAIT: Duration = Duration::from_millis(100);
 const MAX_RATE_LIMIT: Duration = Duration::from_secs(365 * 86_400);
@@ -74,8 +73,8 @@ pub(crate) enum Trouble {
     LeaseLost,
     /// The handler met a rate limit.
     RateLimited(RateLimit),
-    /// Only a newer worker can run the delivery.
-    Outdated,
+    /// The delivery needs another worker: a newer one, or one on which the handler is not failing.
+    Declined,
 }
 
 /// The inputs to a decision. The clocks are functions, so that they are read only when needed.
@@ -139,7 +138,7 @@ impl Judge<'_> {
             return self.waits(claimed, failure.info, wait);
         }
         let free = match failure.fault {
-            _ if failure.awaits_successor => Some(SUCCESSOR_WAIT),
+            _ if failure.left_for.is_some() => failure.left_for,
             Some(fault) => self.free_wait(&claimed.lease, fault),
             None => None,
         };
@@ -153,7 +152,7 @@ impl Judge<'_> {
             },
             report: Some((failure.info, Some(wait))),
             attempt: claimed.attempts.saturating_add(1),
-            trouble: failure.awaits_successor.then_some(Trouble::Outdated),
+            trouble: failure.left_for.map(|_| Trouble::Declined),
             is_requested: false,
         }
     }
@@ -322,6 +321,7 @@ mod tests {
         let call: DynCall = Arc::new(|_: &mut Parts<'_>| Ok(Box::pin(std::future::ready(Ok(())))));
         HandlerSpec {
             meter: crate::reports::Meter::default(),
+            health: Default::default(),
             id: HandlerId::from_static("h"),
             has_default_prefix: false,
             types: TakenTypes::one(TakenType::new(TYPE, &[])),
@@ -383,7 +383,7 @@ mod tests {
                     Some(Trouble::NoTransaction(_)) => ", claims wait",
                     Some(Trouble::LeaseLost) => ", lease lost",
                     Some(Trouble::RateLimited(_)) => ", rate limited",
-                    Some(Trouble::Outdated) => ", outdated",
+                    Some(Trouble::Declined) => ", declined",
                 };
                 format!("{verdict} {}{trouble}", judgement.attempt)
             }

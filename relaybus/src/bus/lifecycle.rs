@@ -382,6 +382,7 @@ impl Lifecycle {
             .set(capabilities.reports_commits);
         warnings::warn_about_default_prefixes(engine);
         warnings::warn_about_copied_type_names(engine);
+        warnings::warn_about_copied_former_names(engine);
         warnings::warn_about_parking_without_keys(engine);
         warnings::warn_about_connections(engine, capabilities);
         // `setup` logs missing indexes itself. Only `status` then shows the other problems.

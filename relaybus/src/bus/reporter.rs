@@ -28,6 +28,8 @@ const READING_SHARE: u32 = 40;
 /// Minutes that are kept while the store takes none.
 const UNSENT: usize = 3;
 const LONG_RUNS: usize = 10;
+/// The least time between two reactions to a change in a handler's health.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Reporter {
     engine: Arc<Engine>,
@@ -89,11 +91,36 @@ impl Reporter {
             }
             has_failed = result.is_err();
             let now = engine.now();
-            engine
+            let mut next_round = engine
                 .clock
-                .sleep(floor(now, INTERVAL).after(INTERVAL + MARGIN).since(now))
-                .await;
+                .sleep(floor(now, INTERVAL).after(INTERVAL + MARGIN).since(now));
+            loop {
+                tokio::select! {
+                    biased;
+                    () = &mut next_round => break,
+                    () = engine.health_changed.notified() => {}
+                }
+                // The next round repeats this, and logs an error.
+                drop(self.exchange_health(store).await);
+                engine.clock.sleep(HEALTH_INTERVAL).await;
+            }
         }
+    }
+
+    /// Writes a report if a handler has begun or ceased to fail, and then reads those of the other workers.
+    async fn exchange_health(&mut self, store: &dyn AdminStore) -> Result {
+        let reported = |spec: &HandlerSpec| {
+            self.worker
+                .handlers
+                .get(&spec.id)
+                .map(|report| report.is_failing)
+        };
+        let mut specs = self.engine.handlers.by_id.values();
+        if specs.any(|spec| reported(spec) != Some(spec.health.is_failing())) {
+            self.measure();
+            self.write(store).await?;
+        }
+        self.engine.compare_failing_handlers(store).await
     }
 
     /// The last report, once the dispatchers have ended.
@@ -112,6 +139,7 @@ impl Reporter {
         let checked = self.missed_events.run(&self.engine, store).await;
         self.measure();
         self.write(store).await?;
+        let checked = checked.and(self.engine.compare_failing_handlers(store).await);
         if self.has_begun {
             return self.serve_all(store).await.and(checked);
         }
@@ -145,6 +173,7 @@ impl Reporter {
         let handlers = specs.map(|spec| {
             let mut report = handler_report(engine, spec, taken(transport_of(spec)));
             report.missed = self.missed_events.missed.get(&spec.id).cloned();
+            report.is_failing = spec.health.is_failing();
             (spec.id.clone(), report)
         });
         let (now, monotonic) = (engine.now(), engine.clock.monotonic());
@@ -346,6 +375,7 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
         slots,
         running,
         missed: None,
+        is_failing: false,
         free: slots.saturating_sub(running).min(room),
     }
 }

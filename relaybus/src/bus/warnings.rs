@@ -79,6 +79,28 @@ pub(super) fn warn_about_copied_type_names(engine: &Engine) {
     }
 }
 
+/// This is not an error, because one event type can be split into two.
+pub(super) fn warn_about_copied_former_names(engine: &Engine) {
+    let mut successors: BTreeMap<&EventType, BTreeSet<&str>> = BTreeMap::new();
+    let specs = engine.handlers.by_id.values();
+    for taken in specs.flat_map(|spec| spec.types.iter()) {
+        for former in taken.formerly {
+            successors
+                .entry(former)
+                .or_default()
+                .insert(taken.name.as_str());
+        }
+    }
+    for (former_name, event_types) in successors.into_iter().filter(|(_, names)| names.len() > 1) {
+        tracing::warn!(
+            %former_name,
+            ?event_types,
+            "several event types have the same former name, so an event with that name runs the handlers of all: \
+             if the attribute was copied, remove `formerly` from the other types"
+        );
+    }
+}
+
 /// Only a key can be parked. This is not an error, because a publisher can still set a key on each event.
 pub(super) fn warn_about_parking_without_keys(engine: &Engine) {
     for spec in engine.handlers.by_id.values() {

@@ -9,11 +9,11 @@ use crate::store::{HandlerLoad, Lease};
 /// Long enough for a postponed delivery to become due, and for the lane's new owner to claim it.
 const DECLINED_FOR: Duration = Duration::from_secs(10);
 
-/// Until when each lane of each handler is left to newer workers. The key is the handler's index and the lane.
+/// Until when each lane of each handler is left to other workers. The key is the handler's index and the lane.
 pub(super) type Declined = BTreeMap<(usize, u8), Duration>;
 
 impl DispatchLoop {
-    /// Records that this delivery was postponed for a newer worker.
+    /// Records that this delivery was postponed for another worker.
     pub(super) fn decline(&mut self, lease: &Lease) {
         if let Some((handler, _)) = self.in_flight.spec(&lease.handler) {
             let until: Duration = self.engine.clock.monotonic() + DECLINED_FOR;

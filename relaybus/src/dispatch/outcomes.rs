@@ -6,8 +6,9 @@ use super::failures::PendingFailure;
 use super::reports;
 use super::slots::Report;
 use crate::attempt::{Decision, Ending, Judge, Judgement, Outcome, Trouble};
+use crate::engine::{Engine, HandlerSpec};
 use crate::observe::{AttemptInfo, Stage};
-use crate::store::{Claimed, Completed, Lease, RunPart, Settlement};
+use crate::store::{Claimed, Completed, Lease, RunPart, Settlement, Verdict};
 
 impl DispatchLoop {
     /// Processes all reports from the slots.
@@ -75,6 +76,7 @@ impl DispatchLoop {
             monotonic: &|| self.engine.clock.monotonic(),
         };
         let decision = judge.decide(&claimed, ending);
+        note_health(&self.engine, &active.spec, &decision);
         let is_chained = active.spec.is_chained();
         match decision {
             Decision::Complete | Decision::Confirm => {
@@ -132,7 +134,7 @@ impl DispatchLoop {
             }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
             Some(Trouble::NoTransaction(error)) => self.no_transaction(claimed.info(), error),
-            Some(Trouble::Outdated) => self.decline(&claimed.lease),
+            Some(Trouble::Declined) => self.decline(&claimed.lease),
             None => {}
         }
         let mut settlement = Settlement::new(claimed.lease, judgement.verdict);
@@ -163,5 +165,25 @@ impl DispatchLoop {
         if let Some(until) = self.transactions.failed(now, longest) {
             self.timer.hold(until);
         }
+    }
+}
+
+/// Routes have the health of their transport, and a handler with global limits has no other worker that could claim.
+fn note_health(engine: &Engine, spec: &HandlerSpec, decision: &Decision) {
+    let has_changed: bool = match decision {
+        Decision::Complete | Decision::Confirm | Decision::Completed => spec.health.succeeded(),
+        Decision::Settle(judgement) => {
+            matches!(
+                judgement.verdict,
+                Verdict::Reschedule { .. } | Verdict::Bury { charge: true, .. }
+            ) && !spec.kind.is_route()
+                && !spec.global.are_set()
+                && spec
+                    .health
+                    .failed(spec.retry.attempts, engine.clock.monotonic())
+        }
+    };
+    if has_changed {
+        engine.health_changed.notify_one();
     }
 }

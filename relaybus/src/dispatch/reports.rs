@@ -42,7 +42,7 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
         if failure.is_requested {
             log_attempt!(info, attempt, ?delay, reason = %error.message, "the handler asked to wait: the attempt does not count toward the attempt limit");
         } else if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
-            log_attempt!(warn, attempt, ?delay, error = %error.message, "attempt failed because of a database error or waits for a newer worker, and does not count toward the attempt limit: retry scheduled");
+            log_attempt!(warn, attempt, ?delay, error = %error.message, "attempt failed because of a database error or waits for another worker, and does not count toward the attempt limit: retry scheduled");
         } else if never_gives_up(engine, attempt)
             && engine
                 .failure_streaks

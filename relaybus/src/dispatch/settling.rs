@@ -41,12 +41,18 @@ impl DispatchLoop {
     }
 
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
+        let handler = &failure.settlement.lease.handler;
         match failure.settlement.verdict {
             Verdict::Release => {
-                self.planner.rewind(Some(&failure.settlement.lease.handler));
+                self.planner.rewind(Some(handler));
                 self.timer.made_room();
             }
-            _ => self.planner.unblock(&failure.settlement.lease.handler),
+            Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => {
+                self.planner.unblock(handler);
+                self.planner
+                    .expect_retry(handler, due_at, self.engine.now());
+            }
+            Verdict::Bury { .. } => self.planner.unblock(handler),
         }
         match answer {
             Settled::Applied => reports::failed(&self.engine, &failure),

@@ -41,6 +41,7 @@ pub(crate) struct HandlerSpec {
     pub(crate) transactional: bool,
     pub(crate) batch: Option<Batching>,
     pub(crate) meter: Meter,
+    pub(crate) health: super::HandlerHealth,
 }
 
 /// What a handler does with an event.

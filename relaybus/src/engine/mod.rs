@@ -9,6 +9,7 @@ mod batching;
 mod erasing;
 mod failure_streaks;
 mod forgotten;
+mod handler_health;
 mod handlers;
 mod isolated;
 mod middleware;
@@ -23,6 +24,7 @@ mod wake;
 
 pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
+pub(crate) use handler_health::HandlerHealth;
 pub use handlers::HandlerInfo;
 pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};
 pub(crate) use isolated::{Announcement, Isolated, within};
@@ -98,6 +100,8 @@ pub(crate) struct Engine {
     pub(crate) has_published: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
     pub(crate) failure_streaks: FailureStreaks,
+    /// Asks the reporter to state which handlers are failing, and to compare that with the other workers.
+    pub(crate) health_changed: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,

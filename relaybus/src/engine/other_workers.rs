@@ -1,14 +1,16 @@
 //! Finds out whether another running worker takes an event type or a payload that this bus does not take. That happens during
-//! a rolling deployment, and the event must then be kept for the other worker.
+//! a rolling deployment, and the event must then be kept for the other worker. It also finds out whether a handler that
+//! is failing here works elsewhere.
 
 use std::time::Duration;
 
 use super::Engine;
+use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
-use crate::reports::{self, ALWAYS, MINUTE, WorkerReport};
-use crate::store::operate::ReportKind;
+use crate::reports::{self, ALWAYS, MINUTE, WorkerReport, worker_of};
+use crate::store::operate::{AdminStore, ReportKind, Session};
 use crate::store::subscriptions::Subscription;
 use crate::store::{EventStore, MAX_PAGE};
 
@@ -42,7 +44,8 @@ impl Engine {
         Ok(reports.any(|report| report.policy.events.contains(event_type)))
     }
 
-    /// Whether a worker with `handler` has started recently, after this one, and states another version.
+    /// Whether a worker with `handler` states another version, and it or this worker has started recently. The order of their
+    /// starts does not show which is newer, because an old worker can restart during a deployment.
     pub(crate) async fn is_being_replaced(&self, handler: &HandlerId) -> Result<bool> {
         if self.options.version.is_none() {
             return Ok(false);
@@ -55,9 +58,42 @@ impl Engine {
             one.handlers.contains_key(handler)
                 && one.version.is_some()
                 && one.version != own.version
-                && one.started_at > own.started_at
-                && self.now().since(one.started_at) < DEPLOYING
+                && self.now().since(one.started_at.max(own.started_at)) < DEPLOYING
         }))
+    }
+
+    /// Records for each handler that is failing here whether another worker runs it without failing.
+    pub(crate) async fn compare_failing_handlers(&self, store: &dyn AdminStore) -> Result {
+        let specs = self.handlers.by_id.values();
+        let failing: Vec<_> = specs.filter(|spec| spec.health.is_failing()).collect();
+        if failing.is_empty() {
+            return Ok(());
+        }
+        let mut workers: Vec<WorkerReport> = self.running_workers().await?;
+        workers.retain(|worker| worker.id != self.worker_id());
+        let is_healthy = |worker: &WorkerReport, id: &HandlerId| {
+            worker
+                .handlers
+                .get(id)
+                .is_some_and(|report| !report.is_failing)
+        };
+        workers.retain(|worker| failing.iter().any(|spec| is_healthy(worker, &spec.id)));
+        if !workers.is_empty() {
+            // The report of a crashed worker outlasts its session.
+            let (now, steady) = (self.now(), Timestamp::EPOCH.after(self.clock.monotonic()));
+            let mut sessions: Vec<Session> = store.sessions(now, steady).await?;
+            sessions.retain(|session| session.expires_at > now);
+            workers.retain(|worker| {
+                sessions
+                    .iter()
+                    .any(|session| worker_of(&session.owner) == worker.id)
+            });
+        }
+        for spec in failing {
+            spec.health
+                .compared(workers.iter().any(|worker| is_healthy(worker, &spec.id)));
+        }
+        Ok(())
     }
 
     /// The handlers of this service's running workers, with their event types, according to the workers' reports.

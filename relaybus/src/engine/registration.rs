@@ -170,6 +170,7 @@ fn local_spec(
     }
     Ok(HandlerSpec {
         meter: Meter::default(),
+        health: Default::default(),
         id,
         has_default_prefix: handler.has_default_prefix,
         types: handler.types,
@@ -292,6 +293,7 @@ fn add_route(
     retry.validate(&format!("retry of route `{id}`"))?;
     let spec = specs.entry(id.clone()).or_insert_with(|| HandlerSpec {
         meter: Meter::default(),
+        health: Default::default(),
         id: id.clone(),
         has_default_prefix: false,
         types: TakenTypes::default(),

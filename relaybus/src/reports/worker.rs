@@ -81,6 +81,9 @@ pub struct HandlerReport {
     /// Set if the worker has found events of the handler's types that were stored without a delivery for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<MissedEvents>,
+    /// Whether all recent calls of the handler have failed on this worker.
+    #[serde(rename = "failing", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_failing: bool,
 }
 
 /// Evidence that a handler has missed events, because a process without the handler published them.

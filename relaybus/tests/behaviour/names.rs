@@ -86,6 +86,27 @@ async fn differently_named_types_with_one_event_type_are_reported() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn two_event_types_with_one_former_name_are_reported() {
+    #[derive(Event, Serialize, Deserialize)]
+    #[event("order.placed.v2", formerly = "order.placed.v1")]
+    struct Placed {}
+    #[derive(Event, Serialize, Deserialize)]
+    #[event("order.refunded.v2", formerly = "order.placed.v1")]
+    struct Copied {}
+    fn of<E: Event>(id: &'static str) -> Handler {
+        Handler::new(id, |_: Envelope<E>, _| async {})
+    }
+    for (second, warnings) in [(of::<Copied>("b"), 1), (of::<Placed>("b"), 0)] {
+        let log = Logged::capture();
+        let bus = memory().handler(of::<Placed>("a")).handler(second);
+        bus.build().unwrap().start().await.unwrap();
+        let named =
+            r#"former_name=order.placed.v1 event_types={"order.placed.v2", "order.refunded.v2"}"#;
+        assert_eq!(log.with(named).len(), warnings);
+    }
+}
+
 #[derive(Event, Serialize, Deserialize)]
 #[event("names.awkward.v1")]
 #[serde(tag = "kind")]

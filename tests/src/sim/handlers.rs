@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acts::{Act, End};
+use relaybus::event::EventType;
 use relaybus::store::LeaseToken;
 use relaybus::{
     AnyTransaction, Backfill, BoxError, Envelope, Error, Event, Handler, HandlerContext, OnDead,
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::features::request_to_wait;
 use super::model::Name;
-use super::plan::{Batching, HandlerPlan};
+use super::plan::{Batching, HandlerPlan, Sickness};
 use super::process::{Process, millis};
 use super::transaction::SimTransaction;
 
@@ -99,6 +100,8 @@ mod acts {
         Hang,
         /// Postpones the delivery or reports a rate limit.
         Wait,
+        /// Cannot decode a payload of this event type.
+        Misread(&'static str),
     }
 
     #[derive(Clone, Copy, Debug)]
@@ -123,6 +126,26 @@ mod acts {
                         end: End::Succeed,
                         takes: takes.min(most),
                     };
+                }
+                let event_type: &str = if plan.beta {
+                    "sim.beta.v1"
+                } else {
+                    "sim.alpha.v1"
+                };
+                match world.plan.sickness_of(process.slot) {
+                    Some(Sickness::Fails) => {
+                        return Self {
+                            end: End::Fail,
+                            takes,
+                        };
+                    }
+                    Some(Sickness::Outdated) => {
+                        return Self {
+                            end: End::Misread(event_type),
+                            takes,
+                        };
+                    }
+                    Some(Sickness::Blocks) | None => {}
                 }
                 if rng.u32(..40) == 0 {
                     takes = rng.u64(0..lease * 2);
@@ -316,6 +339,11 @@ async fn perform(process: &Process, runs: &mut [Run], act: Act) -> Result<(), Bo
         // Without the panic hook, which would print it.
         End::Panic => std::panic::resume_unwind(Box::new("simulated panic")),
         End::Hang => std::future::pending().await,
+        End::Misread(event_type) => Err(Box::new(Error::EventValidation {
+            event_type: EventType::from_static(event_type),
+            reason: "unknown variant".to_owned(),
+            source: None,
+        })),
         End::Wait => Err(process.world.chance(request_to_wait).into()),
     }
 }

@@ -5,7 +5,8 @@
 //! again. After a while everything heals, and when nothing is left to do the guarantees are
 //! checked. Many are checked while it runs, as soon as they break.
 //!
-//! Each seed enables a random subset of the optional features, and some seeds publish poison messages.
+//! Each seed enables a random subset of the optional features, and some seeds publish poison messages. In others, one
+//! worker is broken: see `sickness`.
 //!
 //! The same seed gives the same story, byte for byte.
 
@@ -22,6 +23,7 @@ mod plan;
 mod process;
 mod publisher;
 mod running;
+mod sickness;
 mod store;
 mod subscriptions;
 mod transaction;
@@ -61,11 +63,13 @@ pub enum Mutation {
     RollbackCommits,
     /// Dead letters do not park their keys.
     ForgetParking,
+    /// Workers write no reports, so a broken one does not learn of the others.
+    HideWorkers,
 }
 
 impl Mutation {
     /// Every planted fault.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::DropCompletions,
         Self::DropSettlements,
         Self::ClaimWithoutOrder,
@@ -76,6 +80,7 @@ impl Mutation {
         Self::DropPublishes,
         Self::RollbackCommits,
         Self::ForgetParking,
+        Self::HideWorkers,
     ];
 }
 
@@ -218,6 +223,9 @@ async fn live(world: Arc<World>, slot: usize) {
     let is_late: bool = slot == world.plan.processes;
     if is_late {
         tokio::time::sleep(millis(world.plan.deploy_at)).await;
+    }
+    if world.plan.sickness_of(slot).is_some() {
+        tokio::time::sleep(millis(sickness::STARTS_AT)).await;
     }
     for life in 0.. {
         let process = Process::new(&world, slot, life);

@@ -113,6 +113,7 @@ pub(crate) struct Model {
     pub(crate) business: BTreeMap<String, u32>,
     /// Most runs of a process.
     pub(crate) concurrency: usize,
+    pub(crate) has_broken_worker: bool,
     pub(super) step: u64,
     pub(crate) violation: Option<Violation>,
 }
@@ -442,6 +443,9 @@ impl Model {
                 name,
                 format!("charged without a run: {error}"),
             );
+        }
+        if matches!(verdict, Verdict::Bury { .. }) {
+            self.check_spared(name, error);
         }
         if error.contains("RELAYBUS_ATTEMPTS_EXHAUSTED") {
             self.check_exhausted(name);

@@ -37,8 +37,31 @@ pub(crate) struct Plan {
     pub(crate) outages: Vec<Outage>,
     pub(crate) handlers: Vec<HandlerPlan>,
     pub(crate) mishaps: Vec<Mishap>,
+    pub(crate) sickness: Option<Sickness>,
     /// When the faults end.
     pub(crate) heal_at: u64,
+}
+
+/// The slot of a broken worker.
+pub(super) const SICK_SLOT: usize = 1;
+
+/// What is wrong with a broken worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sickness {
+    /// Every call fails.
+    Fails,
+    /// It blocks its only thread for up to one and a half leases at a time.
+    Blocks,
+    /// It runs an old version that cannot decode any payload, and restarts.
+    Outdated,
+}
+
+impl Sickness {
+    /// One seed in seven has a broken worker.
+    pub(super) fn of(seed: u64) -> Option<Self> {
+        let kinds: [Self; 3] = [Self::Fails, Self::Blocks, Self::Outdated];
+        (seed % 7 == 6).then(|| kinds[(seed / 7 % 3) as usize])
+    }
 }
 
 /// How often store calls go wrong, in 1000.
@@ -126,7 +149,8 @@ fn pick<T: Copy>(rng: &mut Rng, of: &[T]) -> T {
 impl Plan {
     pub(crate) fn draw(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed ^ 0x5117_ab1e);
-        let processes = rng.usize(1..=4);
+        let sickness: Option<Sickness> = Sickness::of(seed);
+        let processes = rng.usize(1..=4).max(sickness.map_or(1, |_| SICK_SLOT + 1));
         let lease = pick(rng, &[600, 1000, 3000, 10_000]);
         let concurrency = pick(rng, &[1, 2, 4, 10]);
         let heal_at = rng.u64(5_000..25_000);
@@ -153,6 +177,7 @@ impl Plan {
             outages: Vec::new(),
             handlers: Vec::new(),
             mishaps: Vec::new(),
+            sickness,
             heal_at,
         };
         plan.handlers = handlers(rng, &plan);
@@ -174,7 +199,14 @@ impl Plan {
             .map(|_| mishap(rng, plan.slots(), heal_at, lease))
             .collect();
         plan.mishaps.sort_by_key(|mishap| mishap.at);
+        if let Some(sickness) = sickness {
+            sickness.isolate(&mut plan, rng);
+        }
         plan
+    }
+
+    pub(crate) fn sickness_of(&self, slot: usize) -> Option<Sickness> {
+        self.sickness.filter(|_| slot == SICK_SLOT)
     }
 
     /// The number of processes, including the one that brings a backfill.
@@ -315,8 +347,8 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "seed {}: {}, poison messages {:?}",
-            self.seed, self.features, self.poison
+            "seed {}: {}, poison messages {:?}, broken worker {:?}",
+            self.seed, self.features, self.poison, self.sickness
         )?;
         writeln!(
             f,

@@ -16,10 +16,10 @@ use tokio::sync::Notify;
 
 use super::gate::Gate;
 use super::observer::SimObserver;
-use super::plan::{Batching, HandlerPlan};
+use super::plan::{Batching, HandlerPlan, Sickness};
 use super::store::SimStore;
 use super::world::{World, lock};
-use super::{batch_handlers, handlers, publisher};
+use super::{Mutation, batch_handlers, handlers, publisher};
 
 /// A process from its start to its end. A restart is another process in the same slot.
 pub(crate) struct Process {
@@ -138,6 +138,10 @@ impl Process {
             .observer(Arc::new(SimObserver(self.clone())))
             .provide(self.clone())
             .dispatcher(options);
+        if plan.sickness == Some(Sickness::Outdated) {
+            builder = builder.version(plan.sickness_of(self.slot).map_or("2", |_| "1"));
+        }
+        builder = builder.reports(self.world.mutation != Mutation::HideWorkers);
         for handler in self.plans() {
             if handler.batching != Batching::OneCall {
                 builder = builder.handler(handlers::subscribe(self, &handler));

@@ -51,6 +51,7 @@ impl World {
             .collect();
         model.concurrency = plan.concurrency;
         model.features = plan.features;
+        model.has_broken_worker = plan.sickness.is_some();
         Self {
             store: MemoryStore::new()
                 .completion_history(plan.history)

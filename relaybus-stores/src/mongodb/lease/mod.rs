@@ -24,9 +24,11 @@ use relaybus::registry::HandlerId;
 use relaybus::store::{SessionRequest, TurnRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 
+use super::connection::lock;
 use super::inner::Inner;
 use document::Peer;
 use session::{HeldRun, MongoSession};
+use silence::Heartbeat;
 
 impl Inner {
     pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
@@ -34,7 +36,11 @@ impl Inner {
         self.verify().await?;
         let mut session = MongoSession::new(request, self.wakeups.earliest_heard());
         session.listener = self.wakeups.listeners.add(request);
-        session.heartbeat = silence::Heartbeat::of(request, self.options.silence_limit);
+        session.heartbeat = Heartbeat::of(request, self.options.silence_limit);
+        let lost_after: Option<Timestamp> = lock(&self.lost_after).last().copied();
+        if let Some((heartbeat, lost_after)) = session.heartbeat.as_mut().zip(lost_after) {
+            heartbeat.follow(lost_after);
+        }
         let mut commands = self.server.to("open a session").within(session.limit());
         let others = commands.ask(vec![self.all_sessions()]).await?;
         let others: Vec<Peer> = others.iter().map(|other| Peer::read(other)).collect();
@@ -46,7 +52,11 @@ impl Inner {
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
         if let Some(heartbeat) = &session.heartbeat {
-            document.insert("sl", Timestamp::EPOCH.after(heartbeat.limit).as_micros());
+            document.extend(
+                heartbeat
+                    .stated_limit()
+                    .map(|limit| ("sl".to_owned(), limit.into())),
+            );
             document.insert(
                 "tx",
                 request
@@ -64,6 +74,7 @@ impl Inner {
             .write(doc! { "insert": &self.server.sessions, "documents": [document] })
             .await?;
         drop(listed);
+        lock(&self.lost_after).pop();
         // The session exists now, and may own buckets: its first turn goes on from here.
         session.was_cut_off = self
             .share(
@@ -75,6 +86,14 @@ impl Inner {
             .await
             .is_err();
         Ok(session)
+    }
+
+    /// Passes on the result of a dispatch cycle, and remembers the last heartbeat of a session that it reports as lost.
+    pub(super) fn noting_loss<T>(&self, session: &MongoSession, result: Result<T>) -> Result<T> {
+        if let (Err(Error::SessionLost), Some(heartbeat)) = (&result, &session.heartbeat) {
+            lock(&self.lost_after).push(heartbeat.sent_at());
+        }
+        result
     }
 
     /// Writes what the session remembers into its document, with the runs that it is about to hand
@@ -91,6 +110,9 @@ impl Inner {
         let mut fields = doc! { "t": session.number, "f": session.in_flight(runs) };
         // Each write of `own` makes the server compare all its keys in the index.
         if std::mem::replace(&mut session.must_record, true) || !taken.is_empty() {
+            if let Some(limit) = session.heartbeat.as_ref().and_then(Heartbeat::stated_limit) {
+                fields.insert("sl", limit);
+            }
             let wanted = session.handlers.iter().filter(|(_, handler)| handler.wants);
             fields.insert("w", wanted.map(|(id, _)| id.as_str()).collect::<Vec<_>>());
             let full = session

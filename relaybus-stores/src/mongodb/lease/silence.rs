@@ -5,6 +5,9 @@
 //!
 //! **An outage of the server causes no early takeover.** A peer judges others only while its own heartbeats succeed on
 //! time. After a failed or late sweep of its own, it waits until the others' commands have timed out and been repeated.
+//!
+//! **A worker that blocks its threads is taken over early only once.** Its next session states no limit, so peers judge it by
+//! its lease, until it has swept on time for [`PROBATION`].
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,6 +19,7 @@ use super::document::Peer;
 
 /// The number of sweeps that must fit into the silence limit.
 const HEARTBEATS: u32 = 3;
+const PROBATION: Duration = Duration::from_secs(600);
 
 /// The state of a session that sends heartbeats. All times are steady.
 #[derive(Debug)]
@@ -25,6 +29,8 @@ pub(crate) struct Heartbeat {
     /// How long it makes no early takeover after a failed or late sweep of its own.
     patience: Duration,
     judges_from: Timestamp,
+    /// Set while the session's document does not state the limit.
+    probation_ends: Option<Timestamp>,
     swept_at: Timestamp,
     sent_at: Timestamp,
     has_peers: bool,
@@ -42,6 +48,7 @@ impl Heartbeat {
             // Twice the timeout of a command.
             patience: request.lease / 3 * 2,
             judges_from: request.steady,
+            probation_ends: None,
             swept_at: request.steady,
             sent_at: request.steady,
             has_peers: false,
@@ -49,9 +56,39 @@ impl Heartbeat {
         })
     }
 
+    /// Starts a probation if the last session of this process was lost after a heartbeat at `lost_after`, and has been silent since.
+    pub(crate) fn follow(&mut self, lost_after: Timestamp) {
+        if self.sent_at.since(lost_after) >= self.limit {
+            self.probation_ends = Some(self.sent_at.after(PROBATION));
+            tracing::warn!(
+                silence_limit = ?self.limit,
+                "another worker took over this one, which had missed its heartbeats for `silence_limit`, so recovery from its crash now waits for the `lease` \
+                 until it has polled on time for ten minutes: move long computations to `spawn_blocking`, or raise `silence_limit`"
+            );
+        }
+    }
+
+    /// The limit in microseconds, if the session's document may state it.
+    pub(crate) fn stated_limit(&self) -> Option<i64> {
+        let micros: i64 = Timestamp::EPOCH.after(self.limit).as_micros();
+        self.probation_ends.is_none().then_some(micros)
+    }
+
+    /// Ends a probation that has passed. Returns whether it did.
+    pub(crate) fn passes_probation(&mut self) -> bool {
+        self.probation_ends
+            .take_if(|ends| self.swept_at >= *ends)
+            .is_some()
+    }
+
+    pub(crate) fn sent_at(&self) -> Timestamp {
+        self.sent_at
+    }
+
     /// Notes that a turn of this session has failed.
     pub(crate) fn had_trouble(&mut self, now: Timestamp) {
         self.judges_from = now.after(self.patience);
+        self.probation_ends = self.probation_ends.map(|_| now.after(PROBATION));
     }
 
     /// Takes in a sweep that began at `now` and had its answer at `read_at`. `peers` are the sessions of other buses.

@@ -110,6 +110,7 @@ impl Inner {
         peers.sort_by_key(|peer| peer.lease.ends);
         if let Some(heartbeat) = &mut session.heartbeat {
             heartbeat.look(&peers, request.steady, read_at);
+            session.must_record |= heartbeat.passes_probation();
         }
         let dead = |peer: &Peer| {
             let owner: String = peer.lease.owner.clone();

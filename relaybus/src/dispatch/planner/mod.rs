@@ -103,6 +103,11 @@ impl Planner {
         self.mark_queues(handler, Staleness::Woken);
     }
 
+    /// Records that a delivery of this handler becomes due again at `due_at`.
+    pub(super) fn expect_retry(&mut self, handler: &HandlerId, due_at: Timestamp, now: Timestamp) {
+        self.scope.expect(handler, due_at, now);
+    }
+
     /// Records that a run has ended, so its handler may claim what had no slot.
     pub(super) fn reopen(&mut self, handler: &HandlerId) {
         self.scope.reopen(Some(handler));
@@ -139,6 +144,7 @@ impl Planner {
         if capacity.sweeps {
             self.rewind(None);
         }
+        self.scope.wake_for_retries(capacity.now);
         let mut plan = Plan::ordinary(capacity, offers);
         plan.searches = self.searches();
         for one in &self.candidates {

@@ -6,12 +6,17 @@
 //! - *A wake-up arrives during a claim.* The dispatcher takes it after the response, so it reopens the handler.
 //! - *A wake-up arrives, or a key becomes free, between the claims of a series*, each of which says that more may be due. The store may be
 //!   visiting the handlers in turn, and may have passed this one. So the handler gets another claim after the series.
-//! - *A retry or a delayed event becomes due, or a wake-up is lost.* The next sweep reopens all handlers.
+//! - *A retry or a postponement of this dispatcher becomes due.* The first claim after that time includes its handler.
+//! - *A delayed event becomes due, or a wake-up is lost.* The next sweep reopens all handlers.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
+use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
 use crate::store::{HandlerSlots, Turn};
+
+/// The smallest step to which due times are rounded up, in microseconds. It also covers the error of the store's time.
+const MIN_STEP: u64 = 4_096;
 
 #[derive(Debug, Default)]
 pub(super) struct Scope {
@@ -20,6 +25,8 @@ pub(super) struct Scope {
     is_in_series: bool,
     /// The handlers that were woken during that series. `None` stands for all.
     woken: HashSet<Option<HandlerId>>,
+    /// When the retries that this dispatcher has scheduled become due, in microseconds.
+    retries: BTreeSet<(i64, HandlerId)>,
 }
 
 impl Scope {
@@ -39,6 +46,30 @@ impl Scope {
         self.reopen(handler);
         if self.is_in_series {
             self.woken.insert(handler.cloned());
+        }
+    }
+
+    /// Remembers a retry. Its time is rounded up by at most an eighth of the wait, so that many retries share an entry.
+    pub(super) fn expect(&mut self, handler: &HandlerId, due_at: Timestamp, now: Timestamp) {
+        let wait: u64 = u64::try_from(due_at.since(now).as_micros()).unwrap_or(u64::MAX);
+        let step: i64 = (wait / 16).max(MIN_STEP).next_power_of_two().cast_signed();
+        let at: i64 = due_at
+            .as_micros()
+            .saturating_add(step + MIN_STEP.cast_signed())
+            / step
+            * step;
+        self.retries.insert((at, handler.clone()));
+    }
+
+    /// Includes the handlers whose retries have become due in the next claims.
+    pub(super) fn wake_for_retries(&mut self, now: Timestamp) {
+        while self
+            .retries
+            .first()
+            .is_some_and(|(at, _)| *at <= now.as_micros())
+            && let Some((_, handler)) = self.retries.pop_first()
+        {
+            self.wake(Some(&handler));
         }
     }
 
@@ -85,6 +116,20 @@ mod tests {
         scope.wake(Some(&A));
         assert_eq!([A, B].map(|id| scope.is_dry(&id)), [false, true]);
         assert_eq!(claim(&mut scope, false, false), (false, [false, false]));
+    }
+
+    #[test]
+    fn many_retries_share_few_entries_and_reopen_their_handler_when_due() {
+        let (mut scope, at) = (Scope::default(), |millis: i64| {
+            Timestamp::from_micros(millis * 1_000)
+        });
+        (100..600_000).for_each(|millis| scope.expect(&A, at(millis), at(0)));
+        assert!(scope.retries.len() < 200, "{}", scope.retries.len());
+        claim(&mut scope, false, true);
+        for (millis, dry) in [(100, [true, true]), (120, [false, true])] {
+            scope.wake_for_retries(at(millis));
+            assert_eq!([A, B].map(|id| scope.is_dry(&id)), dry);
+        }
     }
 
     #[test]
