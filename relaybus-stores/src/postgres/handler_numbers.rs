@@ -20,7 +20,7 @@
 //!   restored server is never used with numbers from before the restore.
 //!
 //! A publish inside a transaction reads the numbers through that transaction. Waiting for a second connection could deadlock
-//! behind a pooler, so only an unregistered name, or a role that may not read the table, needs one.
+//! behind a pooler, so only an unregistered name, or a role that may not read the table, needs one (`second_connection`).
 //!
 //! # Races
 //!
@@ -38,7 +38,7 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use relaybus::{Error, Result, registry::HandlerId};
 use sqlx::Row;
@@ -46,6 +46,7 @@ use sqlx::Row;
 use super::args::{Binds, key_number, query};
 use super::background::to_its_end;
 use super::connection::handle::{PgColumn, PgHandle, RunError};
+use super::connection::second_connection::unavailable;
 use super::connection::values::{PgValue, Values};
 use super::decode::each_row;
 use super::error::{STORING, store_error};
@@ -92,7 +93,7 @@ impl Inner {
 
     /// Like [`Self::handler_numbers`], for a caller that has a transaction open on `handle`.
     pub(super) async fn handler_numbers_in<'n>(
-        &self,
+        self: &Arc<Self>,
         handle: &mut PgHandle<'_>,
         names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
     ) -> Result<HashMap<HandlerId, i16>> {
@@ -105,7 +106,13 @@ impl Inner {
             names.clone(),
         ) {
             Ok(known) => Ok(known),
-            Err(_) => self.handler_numbers(names).await,
+            Err(_) => {
+                let (inner, names) = (Arc::clone(self), Vec::from_iter(names.cloned()));
+                let read = Box::pin(async move { inner.handler_numbers(names.iter()).await });
+                self.on_second_connection(read)
+                    .await
+                    .ok_or_else(unavailable)?
+            }
         }
     }
 
@@ -191,7 +198,7 @@ impl Inner {
         }
     }
 
-    async fn read_handlers(&self) -> Result<HashMap<HandlerId, i16>> {
+    pub(super) async fn read_handlers(&self) -> Result<HashMap<HandlerId, i16>> {
         const READING: &str = "read the handlers";
         // Before the question: what is opened meanwhile may already lead to another state.
         let opened = self.way.opened();
@@ -235,7 +242,7 @@ impl Inner {
     }
 
     /// Caches numbers that were read after `opened` connections had been opened.
-    fn remember(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
+    pub(super) fn remember(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
         let mut remembered = self
             .handlers
             .write()

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use relaybus::Result;
 use relaybus::store::Share;
+use relaybus::store::subscriptions::Versioned;
 use sqlx::PgPool;
 use tokio::sync::Semaphore;
 
@@ -17,6 +18,7 @@ use super::connection::login::Login;
 use super::connection::own_statements::trim;
 use super::connection::pooler::Way;
 use super::connection::read_only::replace;
+use super::connection::second_connection::WaitingSince;
 use super::connection::shares::Shares;
 use super::connection::spare::Spare;
 use super::error::address_of;
@@ -58,6 +60,9 @@ pub(super) struct Inner {
     pub(super) address: String,
     /// The numbers of handlers that were read.
     pub(super) handlers: RwLock<Remembered>,
+    /// The subscriptions that were last read for a publisher whose transaction could not read them.
+    pub(super) subscriptions: tokio::sync::Mutex<Option<Versioned>>,
+    pub(super) waiting_since: WaitingSince,
     pub(super) wakeups: Arc<Wakeups>,
     /// What this process has seen of the sessions of others.
     pub(super) sightings: Mutex<Sightings>,
@@ -115,6 +120,8 @@ impl Inner {
             owns_pool,
             login,
             handlers: RwLock::default(),
+            subscriptions: tokio::sync::Mutex::default(),
+            waiting_since: WaitingSince::default(),
             sightings: Mutex::default(),
             marks: Mutex::default(),
             share: Share::default(),

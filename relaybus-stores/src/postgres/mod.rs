@@ -85,6 +85,7 @@ mod wakeups;
 
 use std::sync::Arc;
 
+use relaybus::store::subscriptions::Versioned;
 use relaybus::store::{
     self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, HandleOf,
     IsolationLevel, Settled, Settlement, StoreFault, Turn, TurnRequest, TypeRef, WakeUp,
@@ -303,6 +304,14 @@ impl EventStore for PostgresStore {
 
     async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
         self.inner.append(handle, batch).await
+    }
+
+    async fn subscriptions_in<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        batch: &'c AppendBatch,
+    ) -> Result<Option<Versioned>> {
+        self.inner.subscriptions_in(handle, batch).await
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {

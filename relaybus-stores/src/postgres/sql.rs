@@ -293,6 +293,9 @@ statements! {
         subscriptions_version;
         advance_version;
         all_subscriptions;
+        subscriptions_access;
+        snapshot_has_subscriptions;
+        subscriptions_for_client;
         add_subscriptions;
         confirm_subscriptions;
         remove_subscriptions;

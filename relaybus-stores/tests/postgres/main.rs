@@ -16,6 +16,8 @@
 )]
 
 mod backlogs;
+#[cfg(unix)]
+mod busy_pooler;
 mod clocks;
 #[path = "../shared/clones.rs"]
 mod clones;

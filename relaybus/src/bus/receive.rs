@@ -268,7 +268,7 @@ impl Engine {
         let appended = loop {
             match self.store.append_alone(batch).await {
                 Ok(appended) => break appending.finish(batch, appended),
-                Err(error) => appending.correct(batch, error).await?,
+                Err(error) => appending.correct(batch, error, None).await?,
             }
         };
         self.committed();

@@ -12,6 +12,7 @@ use super::subscribers::Origin;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
+use crate::store::subscriptions::Versioned;
 use crate::store::{AppendBatch, AppendOutcome, Appended, EventStore, NewEvent};
 
 /// How often one batch is corrected before its error is returned.
@@ -76,13 +77,32 @@ impl<'e> Appending<'e> {
         }
     }
 
+    /// Updates the cached subscriptions, from the store unless the caller has `read` them, and sets the handlers again.
+    pub(crate) async fn address_again(
+        &self,
+        batch: &mut AppendBatch,
+        read: Option<Versioned>,
+    ) -> Result {
+        match read {
+            Some(read) => self.engine.subscribers.replace(read, &self.engine.handlers),
+            None => drop(self.engine.reload_subscriptions().await?),
+        }
+        self.address(batch);
+        Ok(())
+    }
+
     /// Whether no attempt has stored anything yet.
     pub(crate) fn has_stored_nothing(&self) -> bool {
         self.stored.is_empty()
     }
 
     /// Corrects the batch that the store rejected with `error`. Returns any other error unchanged.
-    pub(crate) async fn correct(&mut self, batch: &mut AppendBatch, error: Error) -> Result {
+    pub(crate) async fn correct(
+        &mut self,
+        batch: &mut AppendBatch,
+        error: Error,
+        read: Option<Versioned>,
+    ) -> Result {
         self.corrections += 1;
         match error {
             error if self.corrections > MAX_CORRECTIONS => Err(error),
@@ -94,9 +114,7 @@ impl<'e> Appending<'e> {
                     }
                 }
                 self.stored.extend(stored);
-                self.engine.reload_subscriptions().await?;
-                self.address(batch);
-                Ok(())
+                self.address_again(batch, read).await
             }
             Error::EventIdTaken { events } => events.into_iter().try_for_each(|index| {
                 let event = batch.events.get_mut(index);

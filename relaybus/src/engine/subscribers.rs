@@ -8,7 +8,7 @@ use super::handlers::Handlers;
 use crate::error::Result;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
-use crate::store::subscriptions::Subscription;
+use crate::store::subscriptions::{Subscription, Versioned};
 use crate::store::{AnyStore, EventStore};
 
 /// Where an event comes from. Routes get published events only, so that no event returns to its broker.
@@ -30,7 +30,7 @@ pub(crate) struct Subscribers {
 /// The subscriptions at one version.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
-    /// The number of the reload that read them.
+    /// The number of the reload that read them, or 0 if a publisher read them.
     reload: u64,
     pub(crate) version: i64,
     pub(crate) subscriptions: Vec<Subscription>,
@@ -59,7 +59,20 @@ impl Subscribers {
         let reload = self.reloads_started.fetch_add(1, Ordering::SeqCst) + 1;
         // The version comes first: a list that is newer than its version is merely reloaded once more.
         let version = store.version().await?;
-        let subscriptions = store.subscriptions().await?;
+        Ok(self.store(reload, (version, store.subscriptions().await?), own))
+    }
+
+    /// Caches subscriptions that a publisher has read. They may be older than the cached ones, which costs another reload.
+    pub(crate) fn replace(&self, read: Versioned, own: &Handlers) {
+        self.store(0, read, own);
+    }
+
+    fn store(
+        &self,
+        reload: u64,
+        (version, subscriptions): Versioned,
+        own: &Handlers,
+    ) -> Arc<Known> {
         let known = Arc::new(Known {
             reload,
             version,
@@ -68,7 +81,7 @@ impl Subscribers {
             subscriptions,
         });
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known.clone();
-        Ok(known)
+        known
     }
 }
 

@@ -18,15 +18,23 @@ pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         let is_unrouted = |event: &NewEvent| is_reported_as_unrouted(engine, event);
         if batch.events.iter().any(is_unrouted) && appending.has_stored_nothing() {
             // An outdated cache may lack the handler.
-            Box::pin(engine.reload_subscriptions()).await?;
-            appending.address(batch);
+            let read = Box::pin(target.subscriptions(batch)).await?;
+            Box::pin(appending.address_again(batch, read)).await?;
             for event in batch.events.iter().filter(|event| is_unrouted(event)) {
                 report_unrouted(engine, &event.envelope.event_type)?;
             }
         }
         match target.append(batch).await {
             Ok(appended) => return Ok(appending.finish(batch, appended)),
-            Err(error) => Box::pin(appending.correct(batch, error)).await?,
+            Err(error) => {
+                let read = match error {
+                    Error::SubscriptionsChanged { .. } => {
+                        Box::pin(target.subscriptions(batch)).await?
+                    }
+                    _ => None,
+                };
+                Box::pin(appending.correct(batch, error, read)).await?;
+            }
         }
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::engine::Isolated;
 use crate::error::{Error, Result};
+use crate::store::subscriptions::Versioned;
 use crate::store::{AppendBatch, Appended, EventStore, HandleOf};
 
 /// Where the events are written.
@@ -36,6 +37,16 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
         match self {
             Self::Handle(_, _, isolated) => isolated.clone(),
             Self::Alone(_) | Self::Elsewhere => None,
+        }
+    }
+
+    /// The current subscriptions, if the store reads them in a special way for a publisher that holds a connection.
+    pub(super) async fn subscriptions(&mut self, batch: &AppendBatch) -> Result<Option<Versioned>> {
+        match self {
+            Self::Handle(store, handle, _) => {
+                store.subscriptions_in(H::handle(handle), batch).await
+            }
+            Self::Alone(_) | Self::Elsewhere => Ok(None),
         }
     }
 

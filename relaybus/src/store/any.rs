@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
+use super::subscriptions::Versioned;
 use super::{
     AppendBatch, Appended, CommitError, CommitRequest, Completed, CompletionError, Database,
     EventStore, Family, HandleOf, Lends, SessionRequest, Settled, Settlement, Share,
@@ -223,6 +224,11 @@ trait DynSessions: Send + Sync {
         transaction: &'a mut AnyTransaction,
         batch: &'a AppendBatch,
     ) -> BoxFuture<'a, Result<Appended>>;
+    fn subscriptions_in<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        batch: &'a AppendBatch,
+    ) -> BoxFuture<'a, Result<Option<Versioned>>>;
     fn open_session<'a>(&'a self, request: &'a SessionRequest)
     -> BoxFuture<'a, Result<AnySession>>;
     fn turn<'a>(
@@ -284,6 +290,18 @@ impl<S: EventStore> DynSessions for Erased<S> {
         Box::pin(async move {
             self.0
                 .append(transaction_of::<S>(transaction)?.handle(), batch)
+                .await
+        })
+    }
+
+    fn subscriptions_in<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        batch: &'a AppendBatch,
+    ) -> BoxFuture<'a, Result<Option<Versioned>>> {
+        Box::pin(async move {
+            self.0
+                .subscriptions_in(transaction_of::<S>(transaction)?.handle(), batch)
                 .await
         })
     }
@@ -400,6 +418,14 @@ impl EventStore for AnyStore {
         request: &'a CommitRequest<'a>,
     ) -> impl Future<Output = Result<Option<AnyTransaction>, CompletionError>> + Send + 'a {
         self.0.complete_and_commit(transaction, request)
+    }
+
+    fn subscriptions_in<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        batch: &'a AppendBatch,
+    ) -> impl Future<Output = Result<Option<Versioned>>> + Send {
+        self.0.subscriptions_in(transaction, batch)
     }
 
     forward_store!(0, except share);

@@ -326,6 +326,18 @@ pub trait EventStore: Send + Sync + 'static {
         batch: &AppendBatch,
     ) -> impl Future<Output = Result<Appended>> + Send;
 
+    /// Reads the subscriptions for a publisher that is about to append `batch` through `handle`, without waiting indefinitely
+    /// for a second connection. With the default, `None`, the bus reads them from [`Self::subscription_store`].
+    /// [`forward_store`] does not forward this method.
+    #[doc(hidden)]
+    fn subscriptions_in<'c>(
+        &'c self,
+        _handle: <Self::Family as Family>::Handle<'c>,
+        _batch: &'c AppendBatch,
+    ) -> impl Future<Output = Result<Option<subscriptions::Versioned>>> + Send {
+        std::future::ready(Ok(None))
+    }
+
     /// Writes events and their deliveries in a transaction of their own, with as few round trips as possible.
     fn append_alone<'a>(
         &'a self,

@@ -90,6 +90,10 @@ pub trait SubscriptionStore: Send + Sync {
     ) -> Answer<'a, Record>;
 }
 
+/// A version of the subscriptions, and a list that was read after it.
+#[doc(hidden)]
+pub type Versioned = (i64, Vec<Subscription>);
+
 /// A durable subscription: the stored record that a handler takes an event type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -12,6 +12,7 @@
 //! treats an existing event as successfully stored. Events are deduplicated by id, so a successful publish is
 //! stored exactly once, and a failed publish can be retried.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::store::{
@@ -55,7 +56,7 @@ enum Sent {
 }
 
 impl Inner {
-    pub(crate) async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
+    pub(crate) async fn append_alone(self: &Arc<Self>, batch: &AppendBatch) -> Result<Appended> {
         check(batch)?;
         if batch.events.is_empty() {
             return Ok(Appended::default());
@@ -91,7 +92,11 @@ impl Inner {
         self.append_in_transaction(batch, new).await
     }
 
-    async fn append_in_transaction(&self, batch: &AppendBatch, new: bool) -> Result<Appended> {
+    async fn append_in_transaction(
+        self: &Arc<Self>,
+        batch: &AppendBatch,
+        new: bool,
+    ) -> Result<Appended> {
         let events: Vec<&NewEvent> = batch.events.iter().collect();
         // An open transaction holds a session of a pooler: if all that are held waited for one to
         // ask for numbers, none would end.
@@ -114,7 +119,7 @@ impl Inner {
     }
 
     /// Stores a batch on one of the connections for publishing, with those of others or by them.
-    async fn publish(&self, batch: &AppendBatch) -> Result<Sent> {
+    async fn publish(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let mut fresh = batch.events.iter().all(|event| event.fresh_id);
         let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;
         // Through a pooler a statement needs a transaction.
@@ -146,7 +151,12 @@ impl Inner {
     }
 
     /// Sends a batch, and with it what waits when all their ids are new.
-    async fn send(&self, mut slot: Slot, batch: &AppendBatch, fresh: bool) -> Result<Sent> {
+    async fn send(
+        self: &Arc<Self>,
+        mut slot: Slot,
+        batch: &AppendBatch,
+        fresh: bool,
+    ) -> Result<Sent> {
         if self.held_keys.meets(batch) {
             return Ok(if fresh { Sent::Unsent } else { Sent::InDoubt });
         }
@@ -208,7 +218,7 @@ impl Inner {
     }
 
     /// Stores a batch by one statement on a connection of the pool.
-    async fn append_by_pool(&self, batch: &AppendBatch) -> Result<Sent> {
+    async fn append_by_pool(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let fresh = batch.events.iter().all(|event| event.fresh_id);
         // Through a pooler a statement needs a transaction.
         if (batch.events.len() > 1 && !fresh) || !self.way.reach().settings {

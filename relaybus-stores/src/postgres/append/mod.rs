@@ -29,6 +29,7 @@ pub(super) mod limits;
 pub(super) mod own_locks;
 mod rows;
 pub(super) mod shared_connections;
+mod subscriptions;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ const ATTEMPTS: usize = 16;
 
 impl Inner {
     pub(crate) async fn append(
-        &self,
+        self: &Arc<Self>,
         mut handle: PgHandle<'_>,
         batch: &AppendBatch,
     ) -> Result<Appended> {
@@ -74,7 +75,7 @@ impl Inner {
     }
 
     async fn store_and_notify(
-        &self,
+        self: &Arc<Self>,
         handle: &mut PgHandle<'_>,
         batch: &AppendBatch,
         first: &NewEvent,
@@ -140,7 +141,7 @@ impl Inner {
     /// What each event is stored under. For a statement of the store's own its connection
     /// is taken before.
     pub(crate) async fn names_of(
-        &self,
+        self: &Arc<Self>,
         events: &[&NewEvent],
         transaction: Option<&mut PgHandle<'_>>,
     ) -> Result<Vec<Names>> {

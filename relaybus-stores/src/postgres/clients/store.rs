@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
+use relaybus::store::subscriptions::Versioned;
 use relaybus::store::{
-    Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf, Settled,
-    StoreFault, StoreTransaction, TransactionOptions, TypeRef, forward_store,
+    AppendBatch, Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf,
+    Settled, StoreFault, StoreTransaction, TransactionOptions, TypeRef, forward_store,
 };
 use sqlx::Row;
 
@@ -21,7 +22,9 @@ use crate::postgres::connection::shares::Shares;
 use crate::postgres::decode::each_row;
 use crate::postgres::error::fault_of_code;
 use crate::postgres::schema_name::CURRENT_SCHEMA;
-use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
+use crate::postgres::{
+    PgClient, PgColumn, PgHandle, PgValue, PostgreSql, PostgresSession, PostgresStore,
+};
 
 /// A [`PostgresStore`] that opens its transactions on another client's pool. Create it with
 /// [`PostgresStore::transactions_on`].
@@ -158,6 +161,14 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
             false => None,
         };
         ClientTransaction::begin(inner, self.pool.clone(), options, share).await
+    }
+
+    async fn subscriptions_in<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        batch: &'c AppendBatch,
+    ) -> Result<Option<Versioned>> {
+        self.store.subscriptions_in(handle, batch).await
     }
 
     async fn complete_in(

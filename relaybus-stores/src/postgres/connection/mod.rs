@@ -18,6 +18,7 @@ pub(super) mod login;
 pub(super) mod own_statements;
 pub(super) mod pooler;
 pub(super) mod read_only;
+pub(super) mod second_connection;
 pub(super) mod session_connection;
 pub(super) mod shares;
 pub(super) mod spare;

@@ -11,6 +11,29 @@ SELECT max(nextval({subscriptions_version_literal})) FROM generate_series(1, 33 
 -- name: all_subscriptions
 SELECT h.name AS handler, s.type, s.ready, s.seen_at FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
 
+-- name: subscriptions_access
+-- What a publisher's transaction can read without an error, which would abort it: the version, whether it sees all
+-- subscriptions, whether its statements share one snapshot, whether it sees `meta`, and whether the tables have scheduling.
+WITH hidden AS (
+  SELECT place, coalesce(row_security_active(t) OR NOT has_table_privilege(t, 'SELECT'), true) AS is_hidden
+  FROM unnest(ARRAY[to_regclass('{meta}'), to_regclass('{handlers}'), to_regclass('{subscriptions}')]) WITH ORDINALITY AS x(t, place)
+)
+SELECT CASE WHEN has_sequence_privilege(s, 'USAGE, SELECT') THEN pg_sequence_last_value(s) END,
+  (SELECT NOT bool_or(is_hidden) FROM hidden WHERE place > 1)::int::bigint,
+  (current_setting('transaction_isolation') IN ('repeatable read', 'serializable'))::int::bigint,
+  (SELECT NOT is_hidden FROM hidden WHERE place = 1)::int::bigint,
+  (to_regclass('{rate_limits}') IS NOT NULL)::int::bigint
+FROM to_regclass('{subscriptions_version}') s
+
+-- name: snapshot_has_subscriptions
+-- A row if no other transaction has begun to replace the row of `note_change` that this snapshot sees.
+SELECT 1::bigint FROM {meta} WHERE name = 'subscriptions' AND xmax::text = '0'
+
+-- name: subscriptions_for_client
+-- With the column types that every client's adapter can read.
+SELECT h.id::bigint, h.name::text, s.type::text, s.ready::int::bigint, (extract(epoch FROM s.seen_at) * 1000000)::bigint
+FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
+
 -- name: given_subscriptions
 unnest(:types::text[], :handlers::smallint[], :seen::timestamptz[]) AS g(type, handler, seen_at)
 
@@ -20,7 +43,7 @@ SELECT s.type, s.handler, g.seen_at FROM {subscriptions} s JOIN {>given_subscrip
 ORDER BY s.type, s.handler FOR UPDATE OF s
 
 -- name: note_change
--- The function `publish` finds out from this row that its snapshot is too old.
+-- Publishers, and the function `publish`, find out from this row that their snapshot is too old.
 UPDATE {meta} SET value = value + 1 WHERE name = 'subscriptions' AND (SELECT count(*) FROM changed) > 0
 
 -- name: add_subscriptions

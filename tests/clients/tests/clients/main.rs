@@ -95,6 +95,7 @@ async fn all_cases<C: relaybus_client_tests::Client>(lab: lab::Lab<C>) {
     publishing::no_transaction(&lab).await;
     publishing::ended_by_sql(&lab).await;
     publishing::transactions_of_the_bus(&lab).await;
+    publishing::outdated_subscriptions(&lab).await;
     atomicity::misbehaving_in_a_shared_transaction(&lab).await;
     lab.bus.start().await.unwrap();
     handlers::single_events(&lab).await;

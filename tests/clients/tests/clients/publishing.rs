@@ -292,3 +292,24 @@ pub(crate) async fn round_trips<C: Client>(lab: Lab<C>) {
     );
     lab.close().await;
 }
+
+/// No other connection can see the subscription, so the delivery shows that the publisher has read it in its transaction.
+pub(crate) async fn outdated_subscriptions<C: Client>(lab: &Lab<C>) {
+    let subscribe: String = format!(
+        "WITH h AS (INSERT INTO relaybus_handlers (id, name, owners) VALUES (32000, 'late', decode(repeat('00', 256), 'hex')) RETURNING id)
+         INSERT INTO relaybus_subscriptions (type, handler) SELECT '{}', id FROM h WHERE nextval('relaybus_subscriptions_version') > 0",
+        <Note as relaybus::Event>::TYPE
+    );
+    let published = lab.bus.transaction(async |tx| -> Fallible {
+        C::execute(C::handle(tx), &subscribe).await?;
+        Ok(lab.bus.publish(tx, Note(String::new())).await.map(drop)?)
+    });
+    published.await.unwrap();
+    assert_eq!(
+        lab.ask("SELECT count(*) FROM relaybus_deliveries WHERE handler = 32000")
+            .await,
+        "1"
+    );
+    lab.take_stored().await;
+    lab.execute("DELETE FROM relaybus_subscriptions WHERE handler = 32000; SELECT nextval('relaybus_subscriptions_version')").await;
+}

@@ -1,0 +1,166 @@
+//! Reads the subscriptions for a publisher that has a transaction open.
+//!
+//! The transaction reads them itself, the version first. It cannot do that if its role may not see them all, or if it has
+//! one snapshot and they have changed since. The store then reads them on a second connection (`second_connection`), and
+//! keeps the result. If the publisher has stopped waiting, the next one finds them there by their version.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use relaybus::event::EventType;
+use relaybus::store::AppendBatch;
+use relaybus::store::subscriptions::{Subscription, SubscriptionStore, Versioned};
+use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
+
+use crate::postgres::background::detach;
+use crate::postgres::connection::handle::{PgColumn, PgHandle, number};
+use crate::postgres::connection::second_connection::unavailable;
+use crate::postgres::connection::values::{PgValue, Values};
+use crate::postgres::error::STORING;
+use crate::postgres::inner::Inner;
+use crate::statements::Statement;
+
+type Rows = Vec<Vec<PgValue<'static>>>;
+
+impl Inner {
+    pub(crate) async fn subscriptions_in(
+        self: &Arc<Self>,
+        mut handle: PgHandle<'_>,
+        batch: &AppendBatch,
+    ) -> Result<Option<Versioned>> {
+        let Some(first) = batch.events.first() else {
+            return Ok(None);
+        };
+        self.require_open(&mut handle, first).await?;
+        let access: Rows = self
+            .rows_in(
+                &mut handle,
+                &self.sql.subscriptions_access,
+                &[PgColumn::Int8; 5],
+            )
+            .await?;
+        let column = |index: usize| number(access.first().and_then(|row| row.get(index))).ok();
+        let [sees_all, has_one_snapshot, sees_meta, has_queues] =
+            [1, 2, 3, 4].map(|index| column(index) == Some(1));
+        let version: Option<i64> = column(0);
+        let mut is_outdated: bool = false;
+        if let Some(version) = version
+            && sees_all
+            && (sees_meta || !has_one_snapshot)
+        {
+            let check: &Statement = &self.sql.snapshot_has_subscriptions;
+            is_outdated = has_one_snapshot
+                && self
+                    .rows_in(&mut handle, check, &[PgColumn::Int8])
+                    .await?
+                    .is_empty();
+            if !is_outdated {
+                let subscriptions: Vec<Subscription> = self.list_in(&mut handle).await?;
+                self.note_additions(has_queues);
+                return Ok(Some((version, subscriptions)));
+            }
+        }
+        match self.subscriptions_from_outside(version).await {
+            Some(read) => read.map(Some),
+            // The next transaction has a new snapshot.
+            None if is_outdated => Err(Error::SerializationFailure {
+                source: Some(unavailable().into()),
+            }),
+            None => Err(unavailable()),
+        }
+    }
+
+    /// Also caches the numbers of the handlers, which an older snapshot could not read.
+    async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
+        use PgColumn::{Int8, Text};
+        let opened: u64 = self.way.opened();
+        let rows: Rows = self
+            .rows_in(
+                handle,
+                &self.sql.subscriptions_for_client,
+                &[Int8, Text, Text, Int8, Int8],
+            )
+            .await?;
+        let (mut numbers, mut subscriptions) = (HashMap::<HandlerId, i16>::new(), Vec::new());
+        for row in &rows {
+            let [
+                id,
+                PgValue::Text(Some(name)),
+                PgValue::Text(Some(event_type)),
+                ready,
+                seen_at,
+            ] = row.as_slice()
+            else {
+                return Err(Error::store(
+                    "one of the store's SQL statements did not return the expected `text` values: check the client's implementation of `PgClient`",
+                    None,
+                ));
+            };
+            let handler = HandlerId::stored(name.to_string());
+            numbers.extend(i16::try_from(number(Some(id))?).map(|id| (handler.clone(), id)));
+            let seen_at = Timestamp::from_micros(number(Some(seen_at))?);
+            let mut subscription =
+                Subscription::new(handler, EventType::stored(event_type.to_string()), seen_at);
+            subscription.is_ready = number(Some(ready))? == 1;
+            subscriptions.push(subscription);
+        }
+        self.remember(&numbers, opened);
+        Ok(subscriptions)
+    }
+
+    /// Switches to the statements that check the version, if the store was never set up or verified, or the tables have
+    /// been upgraded since. The remaining checks, such as that for a pooler, need a connection and run in the background.
+    fn note_additions(self: &Arc<Self>, has_queues: bool) {
+        if self.sql.has_additions() {
+            return;
+        }
+        if has_queues {
+            self.sql.use_queues(&self.names, self.builder.history);
+        }
+        self.sql.set_has_additions(true);
+        let inner: Arc<Self> = Arc::clone(self);
+        // Without these checks the store only uses slower statements.
+        detach(async move { drop(inner.look_for_additions().await) });
+    }
+
+    /// `None` if no second connection was available in time. `version` is the current one, if it is known.
+    async fn subscriptions_from_outside(
+        self: &Arc<Self>,
+        version: Option<i64>,
+    ) -> Option<Result<Versioned>> {
+        let current =
+            move |kept: &Option<Versioned>| kept.clone().filter(|(kept, _)| Some(*kept) == version);
+        if let Some(kept) = self
+            .subscriptions
+            .try_lock()
+            .ok()
+            .and_then(|kept| current(&kept))
+        {
+            return Some(Ok(kept));
+        }
+        let inner: Arc<Self> = Arc::clone(self);
+        let reload = async move {
+            // Concurrent publishers share one reload.
+            let mut kept = inner.subscriptions.lock().await;
+            if let Some(kept) = current(&kept) {
+                return Ok(kept);
+            }
+            let read: Versioned = (inner.version().await?, inner.subscriptions().await?);
+            inner.read_handlers().await?;
+            Ok(kept.insert(read).clone())
+        };
+        self.on_second_connection(reload).await
+    }
+
+    async fn rows_in(
+        &self,
+        handle: &mut PgHandle<'_>,
+        statement: &Statement,
+        columns: &[PgColumn],
+    ) -> Result<Rows> {
+        let answer = handle
+            .run(statement, &Values::default(), columns, self.prepared())
+            .await;
+        Ok(answer.map_err(|error| error.into_error(STORING))?.rows)
+    }
+}

@@ -1,0 +1,64 @@
+//! Limits how long a publisher that holds a transaction waits for a statement on another connection.
+//!
+//! Behind a pooler, waiting publishers can hold every server connection, and the pooler gives each connection that is freed to
+//! the next publisher in its queue. So all publishers share one deadline, which begins when the first of them waits. After it,
+//! they fail at once. That empties the pooler's queue, and the statement, which continues in the background, gets its turn.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use relaybus::Error;
+
+use crate::postgres::background::{instant, passed_since, to_its_end, within};
+use crate::postgres::inner::Inner;
+use crate::postgres::options::CONNECTION_WAIT;
+
+const POOLER_WAIT: Duration = Duration::from_secs(2);
+
+/// When publishers began to wait. The tasks that they wait for own the value, so it ends with those tasks.
+#[derive(Debug, Default)]
+pub(crate) struct WaitingSince(Mutex<Weak<Instant>>);
+
+impl WaitingSince {
+    fn lock(&self) -> MutexGuard<'_, Weak<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn join(&self) -> Arc<Instant> {
+        let mut shared = self.lock();
+        let since: Arc<Instant> = shared.upgrade().unwrap_or_else(|| Arc::new(instant()));
+        *shared = Arc::downgrade(&since);
+        since
+    }
+}
+
+impl Inner {
+    /// Runs `work`, which uses the store's own connections. Returns `None` if the deadline passes first.
+    pub(crate) async fn on_second_connection<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let limit: Duration = match (self.way.is_known(), self.way.reach().settings) {
+            // Without a pooler, no publisher can occupy the store's own connections.
+            (true, true) => return Some(Box::pin(work).await),
+            (true, false) => POOLER_WAIT,
+            (false, _) => CONNECTION_WAIT,
+        };
+        let (inner, since) = (Arc::clone(self), self.waiting_since.join());
+        let left: Duration = limit.checked_sub(passed_since(*since))?;
+        let task = to_its_end(Box::pin(async move {
+            let (_since, value) = (since, work.await);
+            *inner.waiting_since.lock() = Weak::new();
+            value
+        }));
+        within(left, task).await.flatten()
+    }
+}
+
+/// The error of a publish that has stopped waiting.
+pub(crate) fn unavailable() -> Error {
+    Error::store_retryable(
+        "could not store events, because the transaction cannot look up their handlers and no second connection was available: end the transaction and try again",
+        "the server or the connection pooler did not respond in time",
+    )
+}
