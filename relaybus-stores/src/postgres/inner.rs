@@ -1,7 +1,7 @@
 //! The state that all clones of a store share: SQL statements, connections and in-process caches.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use relaybus::Result;
 use relaybus::store::Share;
@@ -39,6 +39,8 @@ pub(super) struct Inner {
     /// Transactions; the application's, or the store's own.
     pub(super) pool: PgPool,
     pub(super) owns_pool: bool,
+    /// See [`Inner::watch_supplied_pool`].
+    pub(super) pool_watch: OnceLock<AbortOnDrop>,
     pub(super) kept: Arc<Kept>,
     /// Whether `complete` can use its function.
     pub(super) has_complete_function: AtomicBool,
@@ -118,6 +120,7 @@ impl Inner {
             way,
             pool,
             owns_pool,
+            pool_watch: OnceLock::new(),
             login,
             handlers: RwLock::default(),
             subscriptions: tokio::sync::Mutex::default(),

@@ -56,6 +56,7 @@ mod args;
 mod background;
 mod claim;
 pub mod clients;
+mod closing;
 mod complete;
 mod connection;
 mod decode;
@@ -139,7 +140,8 @@ impl PostgresStore {
     /// A handler's connection returns to it after each transaction, unless you enable
     /// [`chain_transactions`](PostgresStoreBuilder::chain_transactions).
     /// For its internal statements and for publishing without a transaction, the store opens separate connections
-    /// with the pool's connect options.
+    /// with the pool's connect options. If you close the pool, the store stops claiming deliveries, and closes those
+    /// connections once the running handlers have finished.
     #[must_use = "call `build` to open the store"]
     pub fn with_pool(pool: PgPool) -> PostgresStoreBuilder {
         PostgresStoreBuilder::new(Source::Pool(pool))
@@ -236,9 +238,9 @@ impl PostgresStoreBuilder {
                 "the PostgreSQL store was built outside of a Tokio runtime: call `build` from async code that runs on Tokio",
             ));
         }
-        Ok(PostgresStore {
-            inner: Arc::new(Inner::open(self)?),
-        })
+        let inner: Arc<Inner> = Arc::new(Inner::open(self)?);
+        inner.watch_supplied_pool();
+        Ok(PostgresStore { inner })
     }
 }
 
@@ -319,6 +321,9 @@ impl EventStore for PostgresStore {
     }
 
     async fn turn(&self, session: &mut PostgresSession, request: &TurnRequest<'_>) -> Result<Turn> {
+        if self.inner.is_supplied_pool_closed() {
+            return self.located(Box::pin(self.inner.turn_while_closing(session, request)).await);
+        }
         self.located(self.inner.turn(session, request).await)
             .inspect_err(|error| self.inner.note_end(error))
     }
@@ -372,16 +377,7 @@ impl EventStore for PostgresStore {
     }
 
     async fn close(&self) -> Result<()> {
-        self.inner.optional_steps.cancel();
-        self.inner.wakeups.close();
-        self.inner.publishing.close().await;
-        if self.inner.owns_pool {
-            self.inner.pool.close().await;
-        }
-        if let Some(spare) = self.inner.spare.take() {
-            spare.close().await;
-        }
-        self.inner.work_pool.close().await;
+        self.inner.close().await;
         Ok(())
     }
 

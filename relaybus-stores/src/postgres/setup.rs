@@ -154,12 +154,19 @@ impl Inner {
     }
 
     pub(super) async fn existing_marker(&self) -> Result<Marker> {
-        self.marker().await?.ok_or_else(|| {
-            Error::configuration(format!(
-                "{} do not exist: call `setup`, or run the SQL of `schema_sql`, which `relaybus setup --print` prints",
-                self.tables()
-            ))
-        })
+        if let Some(marker) = self.marker().await? {
+            return Ok(marker);
+        }
+        let problem: String = match self.has_table("meta").await? {
+            true => format!(
+                "the table `{}.{}meta` is empty, as in a copy made with `pg_dump --schema-only`",
+                self.names.schema, self.names.prefix
+            ),
+            false => format!("{} do not exist", self.tables()),
+        };
+        Err(Error::configuration(format!(
+            "{problem}: call `setup`, or run the SQL of `schema_sql`, which `relaybus setup --print` prints"
+        )))
     }
 
     /// The revision of the tables, if they exist. Fails if this code is too old for them.

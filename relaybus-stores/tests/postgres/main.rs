@@ -69,6 +69,7 @@ mod siblings;
 mod signs;
 mod sql_publish;
 mod subscriptions;
+mod supplied_pool;
 #[path = "../shared/tenants.rs"]
 mod tenants;
 mod totals;

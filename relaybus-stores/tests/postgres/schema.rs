@@ -546,3 +546,14 @@ async fn debug_output_has_no_password() {
     store.setup().await.unwrap();
     assert!(!format!("{store:?}").contains("password"));
 }
+
+/// `pg_dump --schema-only` copies the tables without the rows of `meta`.
+#[tokio::test]
+async fn tables_without_their_marker_are_not_reported_as_missing() {
+    let desk = crate::desk::Desk::new().await;
+    desk.run("DELETE FROM @meta").await;
+    let message: String = desk.store.verify().await.unwrap_err().to_string();
+    assert!(message.contains("relaybus_meta` is empty"), "{message}");
+    desk.store.setup().await.unwrap();
+    desk.store.verify().await.unwrap();
+}

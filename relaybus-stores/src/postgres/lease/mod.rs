@@ -41,6 +41,11 @@ const LOOKING: &str = "look up a delivery";
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
+        if self.is_supplied_pool_closed() {
+            return Err(Error::lifecycle(
+                "the pool that was passed to `with_pool` is closed: stop the bus before you close the pool",
+            ));
+        }
         self.check_row_security().await?;
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
@@ -158,16 +163,24 @@ impl Inner {
         ))
     }
 
-    /// Hands back everything and deletes the session's row, in one transaction.
     pub(crate) async fn close_session(
         &self,
         mut session: PostgresSession,
         now: Timestamp,
     ) -> Result<()> {
+        self.end_session(&mut session, now).await
+    }
+
+    /// Hands back everything and deletes the session's row, in one transaction.
+    pub(crate) async fn end_session(
+        &self,
+        session: &mut PostgresSession,
+        now: Timestamp,
+    ) -> Result<()> {
         let failed = |error| store_error(CLOSING, error);
-        if self.must_sign(&session) {
+        if self.must_sign(session) {
             // Others may have halted it: then its number is behind.
-            match self.sign(&mut session, false).await {
+            match self.sign(session, false).await {
                 Err(Error::SessionLost) => {
                     self.wakeups.signs.closed();
                     return Ok(());

@@ -1,0 +1,81 @@
+//! Closes the store's connections: when its last bus stops, or when the application closes the pool that it has supplied.
+//!
+//! In the second case the bus may still be running, as at the end of a `#[sqlx::test]`. Its sessions stop claiming, and each
+//! one closes as soon as its calls have ended and their results are stored. The other connections close with the last
+//! session, because they hold the liveness lock.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use relaybus::store::{Turn, TurnRequest};
+use relaybus::{Error, Result};
+
+use super::background::spawn;
+use super::inner::Inner;
+use super::lease::session::PostgresSession;
+use crate::waking::Targets;
+
+impl Inner {
+    pub(super) async fn close(&self) {
+        self.optional_steps.cancel();
+        self.wakeups.close();
+        self.publishing.close().await;
+        if self.owns_pool {
+            self.pool.close().await;
+        }
+        if let Some(spare) = self.spare.take() {
+            spare.close().await;
+        }
+        self.work_pool.close().await;
+    }
+
+    /// Starts the task that waits for the application to close its pool.
+    pub(super) fn watch_supplied_pool(self: &Arc<Self>) {
+        if self.owns_pool {
+            return;
+        }
+        let closed = self.pool.close_event();
+        let inner: Weak<Self> = Arc::downgrade(self);
+        let watch = async move {
+            closed.await;
+            if let Some(inner) = inner.upgrade() {
+                inner.wakeups.listeners.wake(&Targets::everything());
+                inner.close_if_unused().await;
+            }
+        };
+        self.pool_watch.get_or_init(|| spawn(watch));
+    }
+
+    pub(super) fn is_supplied_pool_closed(&self) -> bool {
+        !self.owns_pool && self.pool.is_closed()
+    }
+
+    /// A dispatch cycle after the application has closed its pool.
+    pub(super) async fn turn_while_closing(
+        &self,
+        session: &mut PostgresSession,
+        request: &TurnRequest<'_>,
+    ) -> Result<Turn> {
+        if session.held.is_empty() && request.completed.is_empty() {
+            self.end_session(session, request.now).await?;
+            self.close_if_unused().await;
+            return Err(Error::SessionLost);
+        }
+        let mut request: TurnRequest<'_> = request.clone();
+        request.claim = None;
+        let mut turn: Turn = self
+            .turn(session, &request)
+            .await
+            .inspect_err(|error| self.note_end(error))?;
+        if session.held.is_empty() {
+            turn.look_again = Some(Duration::ZERO);
+        }
+        Ok(turn)
+    }
+
+    async fn close_if_unused(&self) {
+        if !self.wakeups.signs.are_needed() {
+            self.close().await;
+        }
+    }
+}
