@@ -33,7 +33,7 @@ use super::Mask;
 /// A worker that has yielded needs about this long to get its share back, so shorter calls gain nothing from yielding.
 const YIELD_DELAY: Duration = Duration::from_millis(1_500);
 /// How often a worker looks that has yielded or is about to get lanes, however long its poll interval is.
-const YIELDED_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Slots that were filled more recently than this count as free, unless the previous look found them full too.
 const BRIEF: Duration = Duration::from_millis(250);
 /// The largest multiple of [`YIELD_DELAY`] that a worker waits when full workers outnumber spare ones.
@@ -198,10 +198,10 @@ impl<const ALL: usize> Owned<ALL> {
             is_full: !seen.rivals.is_empty() && (!has_slot || (is_unproven && !wants)),
             has_new,
             looks_in: match yields {
-                true => (!load.is_draining).then_some(YIELDED_LOOK_INTERVAL),
+                true => (!load.is_draining).then_some(MAX_LOOK_INTERVAL),
                 false => left
                     .into_iter()
-                    .chain(expects_lanes.then_some(YIELDED_LOOK_INTERVAL))
+                    .chain(expects_lanes.then_some(MAX_LOOK_INTERVAL))
                     .min(),
             },
         }

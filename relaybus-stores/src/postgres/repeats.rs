@@ -19,7 +19,8 @@ pub(super) struct Repeats {
     /// The wait for the next repetition of the recent targets. It doubles while nothing new is published.
     wait: Option<Duration>,
     recent: Vec<Recent>,
-    old: Option<Old>,
+    /// Each set takes new targets for [`MAX_AGE`], so that targets expire under steady traffic too.
+    old: Vec<Old>,
 }
 
 struct Recent {
@@ -30,6 +31,8 @@ struct Recent {
 
 struct Old {
     targets: Targets,
+    /// When the first of the targets was published.
+    began: Instant,
     /// When the newest of the targets was published.
     since: Instant,
     due: Instant,
@@ -41,14 +44,14 @@ impl Repeats {
             first_wait,
             wait: None,
             recent: Vec::new(),
-            old: None,
+            old: Vec::new(),
         }
     }
 
     /// How long to wait for the next repetition, if there is one.
     pub(super) fn wait(&self, now: Instant) -> Option<Duration> {
         let until_due = |old: &Old| old.due.saturating_duration_since(now);
-        self.wait.or(self.old.as_ref().map(until_due))
+        self.wait.or(self.old.iter().map(until_due).min())
     }
 
     /// Adds the `uncommitted` targets, and returns those to announce now. `is_new` is false if the wait has ended.
@@ -71,25 +74,35 @@ impl Repeats {
                 one.sent = now;
             }
         }
-        if let Some(old) = self.old.take_if(|old| old.due <= now) {
+        self.old.retain_mut(|old| {
+            if old.due > now {
+                return true;
+            }
             targets.add(&old.targets);
             let age: Duration = now - old.since;
-            self.old = (age < MAX_AGE).then_some(Old {
-                due: now + age,
-                ..old
-            });
-        }
+            old.due = now + age;
+            age < MAX_AGE
+        });
         let has_ended: bool = self.wait.is_none();
         let is_old = |one: &mut Recent| has_ended || one.sent - one.since >= 2 * MAX_RECENT_WAIT;
         for one in self.recent.extract_if(.., is_old) {
             let (since, due) = (one.since, one.sent + (one.sent - one.since));
-            let old: &mut Old = self.old.get_or_insert(Old {
-                targets: Targets::default(),
-                since,
-                due,
-            });
-            old.targets.add(&one.targets);
-            (old.since, old.due) = (old.since.max(since), old.due.min(due));
+            match self
+                .old
+                .last_mut()
+                .filter(|old| since < old.began + MAX_AGE)
+            {
+                Some(old) => {
+                    old.targets.add(&one.targets);
+                    (old.since, old.due) = (old.since.max(since), old.due.min(due));
+                }
+                None => self.old.push(Old {
+                    targets: one.targets,
+                    began: since,
+                    since,
+                    due,
+                }),
+            }
         }
         targets
     }
@@ -133,9 +146,12 @@ mod tests {
 
     #[test]
     fn a_commit_within_a_minute_waits_no_longer_than_its_transaction_took() {
-        for (later, gap) in [(0, PACE), (2_000, PACE), (20, PACE * 700)] {
+        for (later, gap) in [(0, PACE), (2_000, PACE), (100, PACE * 700)] {
             let times: Vec<Duration> = announcements(later, gap);
-            assert!(times.last() >= Some(&MAX_AGE), "{times:?}");
+            assert!(
+                (MAX_AGE..3 * MAX_AGE).contains(&times[times.len() - 1]),
+                "{times:?}"
+            );
             for pair in times.windows(2) {
                 assert!(pair[1] <= 2 * pair[0] + PACE, "{pair:?} of {times:?}");
             }

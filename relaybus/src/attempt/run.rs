@@ -86,7 +86,7 @@ impl Runner<'_> {
             return None;
         }
         // The other workers may have begun to fail too.
-        engine.health_changed.notify_one();
+        engine.compare_health.notify_one();
         let message: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
         let wait: Duration = engine.options.dispatcher.poll_interval.min(SUCCESSOR_WAIT);
         Some(Box::new(Failure::for_another_worker(
@@ -151,7 +151,7 @@ impl Runner<'_> {
             *failure = Failure::for_another_worker(
                 SUCCESSOR_WAIT,
                 format!(
-                    "the delivery waits for a newer worker, because this one cannot read it: {}",
+                    "the delivery waits for a worker of another version, because this one cannot read it: {}",
                     failure.info.message
                 ),
             );

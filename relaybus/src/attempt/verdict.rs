@@ -138,7 +138,7 @@ impl Judge<'_> {
             return self.waits(claimed, failure.info, wait);
         }
         let free = match failure.fault {
-            _ if failure.left_for.is_some() => failure.left_for,
+            _ if failure.left_for.is_some() => failure.left_for.max(Some(MIN_WAIT)),
             Some(fault) => self.free_wait(&claimed.lease, fault),
             None => None,
         };

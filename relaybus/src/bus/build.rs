@@ -151,7 +151,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
             failure_streaks: Default::default(),
-            health_changed: Default::default(),
+            compare_health: Default::default(),
             schedule_problems: Default::default(),
             warned_ignored: std::sync::Mutex::default(),
             warned_relabelled: std::sync::Mutex::default(),

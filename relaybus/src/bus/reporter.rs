@@ -98,7 +98,7 @@ impl Reporter {
                 tokio::select! {
                     biased;
                     () = &mut next_round => break,
-                    () = engine.health_changed.notified() => {}
+                    () = engine.compare_health.notified() => {}
                 }
                 // The next round repeats this, and logs an error.
                 drop(self.exchange_health(store).await);

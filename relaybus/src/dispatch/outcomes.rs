@@ -76,7 +76,7 @@ impl DispatchLoop {
             monotonic: &|| self.engine.clock.monotonic(),
         };
         let decision = judge.decide(&claimed, ending);
-        note_health(&self.engine, &active.spec, &decision);
+        note_health(&self.engine, &active.spec, &claimed, &decision);
         let is_chained = active.spec.is_chained();
         match decision {
             Decision::Complete | Decision::Confirm => {
@@ -169,21 +169,24 @@ impl DispatchLoop {
 }
 
 /// Routes have the health of their transport, and a handler with global limits has no other worker that could claim.
-fn note_health(engine: &Engine, spec: &HandlerSpec, decision: &Decision) {
+fn note_health(engine: &Engine, spec: &HandlerSpec, claimed: &Claimed, decision: &Decision) {
     let has_changed: bool = match decision {
         Decision::Complete | Decision::Confirm | Decision::Completed => spec.health.succeeded(),
         Decision::Settle(judgement) => {
-            matches!(
-                judgement.verdict,
-                Verdict::Reschedule { .. } | Verdict::Bury { charge: true, .. }
-            ) && !spec.kind.is_route()
+            let (number, limit) = (claimed.info().number, spec.retry.attempts);
+            let counts: bool = match judgement.verdict {
+                Verdict::Reschedule { .. } => true,
+                // An earlier dead letter had an error that is not retryable, which is the event's fault.
+                Verdict::Bury { charge, .. } => charge && Some(number) == limit,
+                _ => false,
+            };
+            counts
+                && !spec.kind.is_route()
                 && !spec.global.are_set()
-                && spec
-                    .health
-                    .failed(spec.retry.attempts, engine.clock.monotonic())
+                && spec.health.failed(number, limit, engine.clock.monotonic())
         }
     };
     if has_changed {
-        engine.health_changed.notify_one();
+        engine.compare_health.notify_one();
     }
 }

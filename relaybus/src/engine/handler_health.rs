@@ -8,7 +8,8 @@
 //! | Every worker fails, as when a dependency is down | Each reports that, so all keep their retries and no lane moves. |
 //! | One event keeps failing | Successes between its attempts end the streak. On an idle bus, a second worker gets its later attempts. |
 //! | The worker has recovered | It keeps making first attempts, and a success ends the streak. |
-//! | No other worker takes the retries, and no new event arrives | The worker makes one attempt per [`PROBE_AFTER`]. |
+//! | No other worker takes the retries, and no new event arrives | The worker makes one attempt per [`PROBE_AFTER`], but never a delivery's last. |
+//! | An outage ends, and another worker succeeds first | The worker makes one such attempt at once. |
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,8 +19,9 @@ use crate::panics::lock;
 
 /// A streak of this many failures always counts as failing, and makes the worker leave every retry.
 const LONG_STREAK: u32 = 20;
-/// A streak of this many counts if the handler has never succeeded here, or has failed for [`SHORT_STREAK_TIME`]. The worker
-/// then leaves the deliveries that have had as many attempts. Both numbers are lower for a low attempt limit.
+/// A streak of this many counts if the handler has never succeeded here, has failed for [`SHORT_STREAK_TIME`], or a delivery is
+/// down to its last attempt. The worker then leaves the deliveries that have had as many attempts.
+/// Both numbers are lower for a low attempt limit.
 const SHORT_STREAK: u32 = 5;
 const SHORT_STREAK_TIME: Duration = Duration::from_secs(30);
 const PROBE_AFTER: Duration = Duration::from_secs(60);
@@ -39,8 +41,8 @@ struct Streak {
     follows_success: bool,
     is_failing: bool,
     has_healthy_peer: bool,
-    /// When the worker first left a retry after its last attempt.
-    leaving_since: Option<Duration>,
+    /// When the worker next runs a retry, to find out whether it has recovered.
+    probes_at: Duration,
 }
 
 impl HandlerHealth {
@@ -56,19 +58,22 @@ impl HandlerHealth {
         ended.is_failing
     }
 
-    /// Records a failed attempt of a handler with this attempt limit. Returns whether the handler has begun to fail.
-    pub(crate) fn failed(&self, limit: Option<u32>, now: Duration) -> bool {
+    /// Records that attempt `number` of a delivery has failed. Returns whether the handler has begun to fail.
+    pub(crate) fn failed(&self, number: u32, limit: Option<u32>, now: Duration) -> bool {
         let mut streak = lock(&self.streak);
         self.is_well.store(false, Relaxed);
         if streak.failures == 0 {
             streak.began = now;
         }
         streak.failures = streak.failures.saturating_add(1);
-        streak.leaving_since = None;
+        streak.probes_at = now + PROBE_AFTER;
         // Half of the limit leaves time to read the reports before a single event runs out of attempts.
         let short: u32 = limit.map_or(SHORT_STREAK, |limit| SHORT_STREAK.min(limit / 2));
-        let has_lasted: bool = !streak.follows_success || now >= streak.began + SHORT_STREAK_TIME;
-        let is_failing: bool = streak.failures >= if has_lasted { short } else { LONG_STREAK };
+        let is_urgent: bool = !streak.follows_success
+            || now >= streak.began + SHORT_STREAK_TIME
+            || limit.is_some_and(|limit| limit.saturating_sub(number) <= 1);
+        let is_failing: bool =
+            streak.is_failing || streak.failures >= if is_urgent { short } else { LONG_STREAK };
         !std::mem::replace(&mut streak.is_failing, is_failing) && is_failing
     }
 
@@ -78,7 +83,10 @@ impl HandlerHealth {
 
     /// Records whether the reports show another running worker on which the handler is not failing.
     pub(crate) fn compared(&self, has_healthy_peer: bool) {
-        lock(&self.streak).has_healthy_peer = has_healthy_peer;
+        let mut streak = lock(&self.streak);
+        if !std::mem::replace(&mut streak.has_healthy_peer, has_healthy_peer) {
+            streak.probes_at = Duration::ZERO;
+        }
     }
 
     /// Whether to leave a delivery that has had `attempts` to another worker.
@@ -100,7 +108,11 @@ impl HandlerHealth {
             return false;
         }
         let now: Duration = now();
-        now < *streak.leaving_since.get_or_insert(now) + PROBE_AFTER
+        let probes: bool = now >= streak.probes_at && attempts < limit - 1;
+        if probes {
+            streak.probes_at = now + PROBE_AFTER;
+        }
+        !probes
     }
 }
 
@@ -113,12 +125,12 @@ mod tests {
     /// The number of failures, one per `interval` seconds, after which a handler is failing.
     fn failures_needed(health: &HandlerHealth, limit: Option<u32>, interval: u64) -> u64 {
         let is_failing =
-            |number: &u64| health.failed(limit, Duration::from_secs(number * interval));
+            |number: &u64| health.failed(1, limit, Duration::from_secs(number * interval));
         (1..).find(is_failing).unwrap()
     }
 
     #[test]
-    fn a_streak_counts_sooner_if_it_lasts_or_nothing_has_ever_succeeded() {
+    fn a_streak_counts_sooner_if_it_lasts_or_nothing_has_succeeded_or_attempts_run_out() {
         for (limit, needed) in [(TEN, 5), (None, 5), (Some(4), 2), (Some(2), 1)] {
             assert_eq!(failures_needed(&HandlerHealth::default(), limit, 0), needed);
         }
@@ -128,10 +140,14 @@ mod tests {
             assert_eq!(failures_needed(&health, TEN, interval), needed);
             assert!(health.is_failing() && health.succeeded() && !health.is_failing());
         }
+        let health: HandlerHealth = HandlerHealth::default();
+        health.succeeded();
+        let begins = [1, 2].map(|number| health.failed(number, Some(3), Duration::ZERO));
+        assert_eq!(begins, [false, true], "the delivery has one attempt left");
     }
 
     #[test]
-    fn only_retries_are_left_and_only_to_a_healthy_worker_for_a_while() {
+    fn only_retries_are_left_and_only_to_a_healthy_worker_apart_from_single_probes() {
         let health: HandlerHealth = HandlerHealth::default();
         let left = |second: u64| {
             let leaves =
@@ -141,8 +157,12 @@ mod tests {
         failures_needed(&health, TEN, 0);
         assert!(left(0).is_empty());
         health.compared(true);
-        assert_eq!((left(0), left(60)), (vec![5, 6, 7, 8, 9], Vec::new()));
-        (0..15).for_each(|_| assert!(!health.failed(TEN, Duration::from_secs(60))));
+        for second in [0, 60] {
+            assert!(health.leaves(9, TEN, || Duration::from_secs(second)));
+            assert_eq!(left(second), [6, 7, 8, 9]);
+            assert_eq!(left(second + 59), [5, 6, 7, 8, 9]);
+        }
+        (0..15).for_each(|_| assert!(!health.failed(1, TEN, Duration::from_secs(60))));
         assert_eq!(left(60), Vec::from_iter(1..10));
         health.succeeded();
         assert!(left(60).is_empty());

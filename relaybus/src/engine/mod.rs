@@ -101,7 +101,7 @@ pub(crate) struct Engine {
     pub(crate) store_answers: StoreAnswers,
     pub(crate) failure_streaks: FailureStreaks,
     /// Asks the reporter to state which handlers are failing, and to compare that with the other workers.
-    pub(crate) health_changed: tokio::sync::Notify,
+    pub(crate) compare_health: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,

@@ -52,11 +52,9 @@ impl Inner {
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
         if let Some(heartbeat) = &session.heartbeat {
-            document.extend(
-                heartbeat
-                    .stated_limit()
-                    .map(|limit| ("sl".to_owned(), limit.into())),
-            );
+            if let Some(limit) = heartbeat.stated_limit() {
+                document.insert("sl", limit);
+            }
             document.insert(
                 "tx",
                 request
@@ -75,6 +73,10 @@ impl Inner {
             .await?;
         drop(listed);
         lock(&self.lost_after).pop();
+        session
+            .heartbeat
+            .iter()
+            .for_each(Heartbeat::warn_about_probation);
         // The session exists now, and may own buckets: its first turn goes on from here.
         session.was_cut_off = self
             .share(

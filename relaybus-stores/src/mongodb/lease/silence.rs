@@ -60,10 +60,15 @@ impl Heartbeat {
     pub(crate) fn follow(&mut self, lost_after: Timestamp) {
         if self.sent_at.since(lost_after) >= self.limit {
             self.probation_ends = Some(self.sent_at.after(PROBATION));
+        }
+    }
+
+    pub(crate) fn warn_about_probation(&self) {
+        if self.probation_ends.is_some() {
             tracing::warn!(
                 silence_limit = ?self.limit,
                 "another worker took over this one, which had missed its heartbeats for `silence_limit`, so recovery from its crash now waits for the `lease` \
-                 until it has polled on time for ten minutes: move long computations to `spawn_blocking`, or raise `silence_limit`"
+                 until it has polled on time for ten minutes: unless it was cut off from the server, move long computations to `spawn_blocking`, or raise `silence_limit`"
             );
         }
     }
