@@ -16,7 +16,6 @@ mod fuzz;
 mod leftovers;
 mod licences;
 mod new_user;
-mod newest;
 mod packages;
 mod peers;
 mod platforms;

@@ -1,21 +1,22 @@
 //! `cargo xtask release`: the checks that a typical change cannot break. `CONTRIBUTING.md` says which change calls for
 //! which part.
 
+use std::io;
+use std::path::PathBuf;
 use std::process::Command;
 
-use relaybus_servers::{Folder, Started, halves, postgres, tools, variable};
+use relaybus_servers::{Folder, Started, halves, mongodb, postgres, tools, variable};
 
 use crate::steps::Steps;
 use crate::suites::{Servers, Suite, gated};
 use crate::tally::Tally;
 use crate::{
-    Outcome, bench, checks, features, fuzz, new_user, newest, packages, platforms, test_command,
-    workspace,
+    Outcome, bench, checks, features, fuzz, new_user, packages, platforms, test_command, workspace,
 };
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 24] = [
+const PARTS: [Part; 27] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -33,6 +34,8 @@ const PARTS: [Part; 24] = [
         Servers::start(&[])?.run(vec![suite], tally)
     }),
     ("previous-clients", on_previous_clients),
+    ("mongodb-newest", |tally| on_mongodb(NEWEST_MONGODB, tally)),
+    ("mongodb-oldest", |tally| on_mongodb(OLDEST_MONGODB, tally)),
     ("mongodb-swapped", |tally| {
         let suite = swapped(Suite::only("mongodb", "contract::"));
         Servers::start(&["mongodb"])?.run(vec![suite], tally)
@@ -61,11 +64,18 @@ const PARTS: [Part; 24] = [
     ("fleet", in_large_fleets),
     ("sizes", at_full_size),
     ("older-release", beside_older_releases),
+    ("behaviour", |tally| {
+        Servers::start(&[])?.run(gated("behaviour"), tally)
+    }),
 ];
 
 /// The full suite runs beside the previous release.
 const OLDER_RELEASES: [&str; 3] = ["0.2.0", "0.3.0", "0.4.0"];
 
+/// The versions of conda-forge that the manual names as tested.
+const NEWEST_MONGODB: &str = "8.3";
+const OLDEST_MONGODB: &str = "6.0";
+const NEWEST_POSTGRES: &str = "18";
 /// The oldest PostgreSQL that the store supports.
 const OLDEST_POSTGRES: &str = "13";
 /// Tests that need a newer server.
@@ -142,11 +152,20 @@ pub(crate) fn run(names: &[&str]) -> Outcome {
 
 /// The store's tests, with the other half of the contract's configurations.
 fn on_newest_postgres(tally: &mut Tally) -> Outcome {
-    let (server, version): (Started, String) = newest::start()?;
+    let server: Started = start_postgres(NEWEST_POSTGRES)?;
     let suite =
         swapped(Suite::ungated("postgres", &[])).with(postgres::SERVICE.variable, server.address());
-    let note: String = Servers::start(&[])?.run(vec![suite], tally)?;
-    Ok(format!("{note} on {version}"))
+    Servers::start(&[])?.run(vec![suite], tally)
+}
+
+/// Starts this version of conda-forge's server.
+fn start_postgres(version: &str) -> io::Result<Started> {
+    let installed: PathBuf = tools::conda("postgresql", version)?;
+    // The server's user may be unable to read the target folder.
+    let folder: Folder = Folder::new(&format!("postgres-{version}"))?;
+    let copy: PathBuf = folder.path().join("programs");
+    relaybus_servers::run(Command::new("cp").arg("-aL").arg(installed).arg(&copy))?;
+    postgres::start(copy.join("bin"), folder, postgres::SETTINGS)
 }
 
 /// Gives each case of the contract the configuration that it does not get otherwise.
@@ -155,14 +174,7 @@ fn swapped(suite: Suite) -> Suite {
 }
 
 fn on_oldest_postgres(tally: &mut Tally) -> Outcome {
-    // The server's user may be unable to read the target folder.
-    let (installed, folder) = (
-        tools::conda("postgresql", OLDEST_POSTGRES)?,
-        Folder::new("oldest")?,
-    );
-    let copy = folder.path().join("programs");
-    relaybus_servers::run(Command::new("cp").arg("-aL").arg(installed).arg(&copy))?;
-    let server: Started = postgres::start(copy.join("bin"), folder, postgres::SETTINGS)?;
+    let server: Started = start_postgres(OLDEST_POSTGRES)?;
     let skipped: Vec<&str> = NEED_NEWER_POSTGRES
         .iter()
         .flat_map(|name| ["--skip", name])
@@ -189,6 +201,14 @@ fn on_previous_clients(tally: &mut Tally) -> Outcome {
     command.args(["--test", "clients"]);
     let name: String = "previous clients".to_owned();
     Servers::start(&[])?.run(vec![Suite { name, command }], tally)
+}
+
+/// The store's contract. Without the address of a server, the tests start one of this version.
+fn on_mongodb(version: &str, tally: &mut Tally) -> Outcome {
+    let suite: Suite = Suite::only("mongodb", "contract::")
+        .with(mongodb::VERSION_VARIABLE, version)
+        .with(mongodb::SERVICE.variable, "");
+    Servers::start(&[])?.run(vec![suite], tally)
 }
 
 fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {

@@ -39,7 +39,7 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 19] = [
+const GATED: [(&str, &str, &str); 20] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     ("mongodb-sharded", "mongodb", "sharded::"),
@@ -59,6 +59,7 @@ const GATED: [(&str, &str, &str); 19] = [
     ("drills", "operate", "the_evening_is_mended_without_"),
     ("drills", "subscriptions", "::mongodb"),
     ("sizes", "mongodb", "fail_points::"),
+    ("behaviour", "regressions", ""),
 ];
 /// The quickstart's tests that plain `cargo test` does not run, or not completely.
 const QUICKSTART: [&str; 4] = [

@@ -11,7 +11,8 @@ use relaybus::store::operate::{Change, Step};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
 use relaybus::{Error, Result};
 use relaybus_servers::wait::Wait;
-use relaybus_servers::{mongodb::SERVICE, variable};
+use relaybus_servers::mongodb::{SERVICE, VERSION_VARIABLE};
+use relaybus_servers::variable;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 pub use relaybus_testing::store_suite::kit::{
     Draft, LEASE, Worker, after_the_lease, again, append, append_in, at, batch, begin, buried,
@@ -28,7 +29,9 @@ pub fn url() -> &'static str {
         if let Some(cluster) = crate::sharded::for_the_contract() {
             return cluster.url().leak();
         }
-        if let (None, Ok(Some(running))) = (variable(SERVICE.variable), SERVICE.status()) {
+        // The server of `cargo xtask services up` may have another version than the requested one.
+        let requested = variable(SERVICE.variable).or_else(|| variable(VERSION_VARIABLE));
+        if let (None, Ok(Some(running))) = (requested, SERVICE.status()) {
             return running.leak();
         }
         // A server that is started here ends with this process.

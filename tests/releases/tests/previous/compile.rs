@@ -1,4 +1,4 @@
-//! Builds the program of an archived release.
+//! Builds a program against an archived release, or against the working tree.
 //!
 //! Cargo would resolve features for the archive on its own and compile sqlx and the MongoDB driver
 //! a second time. This module therefore calls `rustc` on the archived crates and links the
@@ -13,6 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
+
+/// Selects the working tree instead of a release.
+pub(crate) const TREE: &str = "tree";
 
 /// Build scripts, and renamed dependencies that no release's program uses.
 const NOT_NEEDED: [&str; 6] = [
@@ -30,55 +33,114 @@ const FEATURES: [&str; 5] = ["cron", "sqlite", "postgres", "mongodb", "mongodb-a
 /// Compiled libraries by crate name.
 type Libraries = BTreeMap<String, PathBuf>;
 
-/// Returns the path of the program. An earlier build is reused while its inputs are unchanged.
-pub(crate) fn program(release: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(release);
-    assert!(
-        folder.join("sources.tar.xz").exists(),
-        "release `{release}` has no archive: set `RELAYBUS_TEST_PREVIOUS` to a release that has one"
-    );
+/// Compiles `source`, a path in this package, and returns the path of the program. An earlier build is reused while its inputs are
+/// unchanged.
+pub(crate) fn program(release: &str, source: &str) -> PathBuf {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     let test = Unit::this_test();
-    let core = test.dependency("relaybus");
-    let macros = core.dependency("relaybus_macros");
-    let host = third_party(&[&macros, &macros.dependency("relaybus_lint")]);
-    let target = third_party(&[&test, &core, &test.dependency("relaybus_stores")]);
+    let (core, stores) = (
+        test.dependency("relaybus"),
+        test.dependency("relaybus_stores"),
+    );
+    let mut target = third_party(&[&test, &core, &stores]);
+
+    let compiler = Compiler {
+        out: Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("release-{release}")),
+        deps: test.profile.join("deps"),
+    };
+    fs::create_dir_all(&compiler.out).unwrap();
+    let lock = File::create(compiler.out.join("lock")).unwrap();
+    lock.lock().unwrap();
 
     let mut inputs = DefaultHasher::new();
-    (&host, &target, include_str!("compile.rs")).hash(&mut inputs);
-    for file in source_files(&folder) {
+    (&target, include_str!("compile.rs")).hash(&mut inputs);
+    if release == TREE {
+        for (name, unit) in [("relaybus", &core), ("relaybus_stores", &stores)] {
+            let file = library_file(&compiler.deps, &format!("{name}-{}", unit.hash)).unwrap();
+            file.metadata()
+                .unwrap()
+                .modified()
+                .unwrap()
+                .hash(&mut inputs);
+            target.insert(name.to_owned(), file);
+        }
+    } else {
+        let archive = package.join(release).join("sources.tar.xz");
+        assert!(
+            archive.exists(),
+            "release `{release}` has no archive: choose a release that has one"
+        );
+        let macros = core.dependency("relaybus_macros");
+        let host = third_party(&[&macros, &macros.dependency("relaybus_lint")]);
+        (&host, fs::read(&archive).unwrap()).hash(&mut inputs);
+        compiler.unless_built("crates", &inputs, || {
+            compiler.archive(&archive, host, target.clone())
+        });
+        for name in ["relaybus", "relaybus_stores"] {
+            target.insert(name.to_owned(), library_file(&compiler.out, name).unwrap());
+        }
+    }
+
+    let source = package.join(source);
+    for file in source_files(&source) {
         fs::read(file).unwrap().hash(&mut inputs);
     }
-    let inputs = inputs.finish().to_string();
-
-    let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("release-{release}"));
-    fs::create_dir_all(&out).unwrap();
-    let lock = File::create(out.join("lock")).unwrap();
-    lock.lock().unwrap();
-    let stamp = out.join("inputs");
-    if !fs::read_to_string(&stamp).is_ok_and(|built| built == inputs) {
-        fs::write(&stamp, "").unwrap();
-        let archive = folder.join("sources.tar.xz");
-        run(Command::new("tar")
-            .arg("-xf")
-            .arg(archive)
-            .current_dir(&out));
-        compile(&folder, &out, &test.profile.join("deps"), host, target);
-        fs::write(stamp, inputs).unwrap();
-    }
-    out.join("program").with_extension(EXE_EXTENSION)
+    let name = source.file_stem().unwrap().to_str().unwrap();
+    compiler.unless_built(name, &inputs, || {
+        compiler.rustc(name, "bin", &source, &target)
+    });
+    compiler.out.join(name).with_extension(EXE_EXTENSION)
 }
 
-fn source_files(folder: &Path) -> BTreeSet<PathBuf> {
-    fs::read_dir(folder.join("data"))
-        .unwrap()
+/// The program, and the modules in the folder `data` beside it.
+fn source_files(source: &Path) -> BTreeSet<PathBuf> {
+    fs::read_dir(source.with_file_name("data"))
+        .into_iter()
+        .flatten()
         .map(|entry| entry.unwrap().path())
         .filter(|file| file.extension().is_some_and(|extension| extension == "rs"))
-        .chain(["sources.tar.xz", "program.rs"].map(|name| folder.join(name)))
+        .chain([source.to_owned()])
         .collect()
 }
 
-fn compile(folder: &Path, out: &Path, deps: &Path, mut host: Libraries, mut target: Libraries) {
-    let rustc = |name: &str, kind: &str, source: &Path, libraries: &Libraries| {
+struct Compiler {
+    out: PathBuf,
+    /// The folder of the libraries that Cargo has built.
+    deps: PathBuf,
+}
+
+impl Compiler {
+    fn unless_built(&self, name: &str, inputs: &DefaultHasher, build: impl FnOnce()) {
+        let (stamp, inputs) = (
+            self.out.join(format!("{name}.inputs")),
+            inputs.finish().to_string(),
+        );
+        if !fs::read_to_string(&stamp).is_ok_and(|built| built == inputs) {
+            fs::write(&stamp, "").unwrap();
+            build();
+            fs::write(stamp, inputs).unwrap();
+        }
+    }
+
+    fn archive(&self, archive: &Path, mut host: Libraries, mut target: Libraries) {
+        run(Command::new("tar")
+            .arg("-xf")
+            .arg(archive)
+            .current_dir(&self.out));
+        let library = |package: &str, kind: &str, libraries: &Libraries| {
+            let name = package.replace('-', "_");
+            let source = self.out.join(package).join("src/lib.rs");
+            self.rustc(&name, kind, &source, libraries);
+            let path = library_file(&self.out, &name).unwrap();
+            [(name, path)]
+        };
+        host.extend(library("relaybus-lint", "rlib", &host));
+        target.extend(library("relaybus-macros", "proc-macro", &host));
+        target.extend(library("relaybus", "rlib", &target));
+        library("relaybus-stores", "rlib", &target);
+    }
+
+    fn rustc(&self, name: &str, kind: &str, source: &Path, libraries: &Libraries) {
         let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()));
         rustc.args(["--edition=2024", "--cap-lints=allow"]);
         rustc.args(["-Cembed-bitcode=no", "-Cdebug-assertions=off"]);
@@ -95,27 +157,11 @@ fn compile(folder: &Path, out: &Path, deps: &Path, mut host: Libraries, mut targ
         for (name, path) in libraries {
             rustc.arg(format!("--extern={name}={}", path.display()));
         }
-        for folder in [out, deps] {
+        for folder in [&self.out, &self.deps] {
             rustc.arg(format!("-Ldependency={}", folder.display()));
         }
-        run(rustc.arg("--out-dir").arg(out).arg(source));
-    };
-    let library = |package: &str, kind: &str, libraries: &Libraries| {
-        let name = package.replace('-', "_");
-        rustc(
-            &name,
-            kind,
-            &out.join(package).join("src/lib.rs"),
-            libraries,
-        );
-        let path = library_file(out, &name).unwrap();
-        [(name, path)]
-    };
-    host.extend(library("relaybus-lint", "rlib", &host));
-    target.extend(library("relaybus-macros", "proc-macro", &host));
-    target.extend(library("relaybus", "rlib", &target));
-    target.extend(library("relaybus-stores", "rlib", &target));
-    rustc("program", "bin", &folder.join("program.rs"), &target);
+        run(rustc.arg("--out-dir").arg(&self.out).arg(source));
+    }
 }
 
 fn run(command: &mut Command) {

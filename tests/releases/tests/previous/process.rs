@@ -9,7 +9,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use crate::{PREVIOUS, compile, until};
 
 /// The tests share one build.
-pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| compile::program(&PREVIOUS));
+pub(crate) static PROGRAM: LazyLock<PathBuf> =
+    LazyLock::new(|| compile::program(&PREVIOUS, &format!("{}/program.rs", *PREVIOUS)));
 
 /// The process is killed when this value is dropped.
 pub(crate) struct Process {

@@ -1,0 +1,169 @@
+//! Runs one service on earlier releases and on the working tree, and fails if the tree behaves worse.
+//!
+//! Every measurement is a count for which less is better. The builds run at the same time, each on its own server, so that a busy
+//! machine affects them alike.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "tests of real processes, in real time"
+)]
+
+#[path = "../previous/compile.rs"]
+mod compile;
+mod database;
+mod deployment;
+mod scenario;
+#[expect(
+    dead_code,
+    reason = "a program of its own, included for its constants and for the lints"
+)]
+mod service;
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use futures_util::future::join_all;
+use relaybus_servers::variable;
+
+use database::Database;
+
+/// Work per event or per idle second.
+const COST: Margin = Margin(1.25, 0.5);
+/// Connections, rollbacks and entries in `pg_stat_statements`.
+const COUNT: Margin = Margin(1.25, 4.0);
+/// The longest wait of any event, in poll intervals.
+const WAIT: Margin = Margin(1.0, 0.3);
+/// Buffers depend on the query plans, and on how many events a claim returns.
+const BUFFERS: Margin = Margin(2.0, 0.0);
+const EXACT: Margin = Margin(1.0, 0.0);
+
+const INTENDED: [Intended; 4] = [
+    Intended {
+        release: "0.4.0",
+        store: "PostgreSQL",
+        measurement: "invalid indexes after setup beside a report",
+        limit: 1.0,
+        reason: "since 0.5.0, `setup` builds optional indexes in the background, so that a report cannot block a start",
+    },
+    guarded_transactions("statements per event, plain handler", 24.0),
+    guarded_transactions("statements per event, transactional handler", 37.0),
+    guarded_transactions("statements per event, own transaction", 24.0),
+];
+
+const fn guarded_transactions(measurement: &'static str, limit: f64) -> Intended {
+    Intended {
+        release: "0.4.0",
+        store: "PostgreSQL",
+        measurement,
+        limit,
+        reason: "since 0.5.0, each transaction of the bus has four more statements, so that writes after an early end fail, \
+            the server cancels the statement of a process that has exited, and a success does not count as a rollback",
+    }
+}
+
+/// The name and the program of each release, and then of the candidate.
+static BUILDS: LazyLock<Vec<(String, PathBuf)>> = LazyLock::new(|| {
+    let releases = variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.4.0,0.5.0".to_owned());
+    let candidate = variable("RELAYBUS_TEST_CANDIDATE").unwrap_or_else(|| compile::TREE.to_owned());
+    let build = |name: &str| {
+        (
+            name.to_owned(),
+            compile::program(name, "tests/regressions/service.rs"),
+        )
+    };
+    std::thread::scope(|threads| {
+        let names = releases.split(',').chain([candidate.as_str()]);
+        let builds: Vec<_> = names
+            .map(|name| threads.spawn(move || build(name)))
+            .collect();
+        builds.into_iter().map(|one| one.join().unwrap()).collect()
+    })
+});
+
+/// The candidate may reach a release's value times the first number, plus the second.
+#[derive(Clone, Copy)]
+struct Margin(f64, f64);
+
+struct Measurement {
+    name: String,
+    value: f64,
+    margin: Margin,
+}
+
+/// A difference from `release` that was made on purpose. The candidate may reach `limit`, whatever the margin is.
+struct Intended {
+    release: &'static str,
+    store: &'static str,
+    measurement: &'static str,
+    limit: f64,
+    reason: &'static str,
+}
+
+#[tokio::test]
+async fn nothing_is_worse_on_postgres() {
+    compare("PostgreSQL").await;
+}
+
+#[tokio::test]
+async fn nothing_is_worse_on_mongodb() {
+    compare("MongoDB").await;
+}
+
+#[tokio::test]
+async fn nothing_is_worse_on_sqlite() {
+    compare("SQLite").await;
+}
+
+async fn compare(store: &str) {
+    // Starting a server blocks this thread, so no scenario may have begun.
+    let mut runs = Vec::new();
+    for (_, program) in BUILDS.iter() {
+        runs.push(scenario::run(program, Database::create(store).await));
+    }
+    let columns: Vec<Vec<Measurement>> = join_all(runs).await;
+    let (candidate, releases) = columns.split_last().unwrap();
+
+    let mut table: String = format!("\n{store:<56}");
+    table.extend(BUILDS.iter().map(|(name, _)| format!("{name:>9}")));
+    table += "  margin\n";
+    let mut regressions: Vec<String> = Vec::new();
+    for (
+        row,
+        Measurement {
+            name,
+            value,
+            margin,
+        },
+    ) in candidate.iter().enumerate()
+    {
+        let Margin(factor, allowance) = margin;
+        table += &format!("{name:<56}");
+        table.extend(
+            columns
+                .iter()
+                .map(|column| format!("{:>9.2}", column[row].value)),
+        );
+        table += &format!("  x {factor} + {allowance}\n");
+        for ((release, _), column) in BUILDS.iter().zip(releases) {
+            if *value <= column[row].value * factor + allowance {
+                continue;
+            }
+            let intended = INTENDED.iter().find(|one| {
+                (one.release, one.store, one.measurement) == (release, store, name)
+                    && *value <= one.limit
+            });
+            if let Some(Intended { reason, .. }) = intended {
+                table += &format!("    differs from {release} on purpose: {reason}\n");
+            } else {
+                table += &format!("    WORSE than {release}\n");
+                regressions.push(format!("{name} (against {release})"));
+            }
+        }
+    }
+    // Unlike `print!`, this also shows the table of a test that passes.
+    std::io::stdout().write_all(table.as_bytes()).unwrap();
+    assert!(regressions.is_empty(), "worse on {store}: {regressions:#?}");
+}

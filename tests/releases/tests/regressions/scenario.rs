@@ -1,0 +1,236 @@
+//! Takes one build of the service through the scenario, and records what can be observed.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use sqlx::{Connection, Executor, PgConnection};
+
+use crate::database::{Counters, Database};
+use crate::deployment::{Deployment, until};
+use crate::service::{END_OF_CALL, POLL};
+use crate::{BUFFERS, COST, COUNT, EXACT, Margin, Measurement, WAIT};
+
+/// The pause after each publish. It lets an event finish alone, so that counts do not depend on how events are batched.
+const GAP: Duration = Duration::from_millis(100);
+/// The events that are published in each kind of transaction.
+const EVENTS: usize = 80;
+/// How much of the backlog is handled.
+const MAILS: usize = 2_000;
+
+struct Scenario {
+    service: Deployment,
+    database: Database,
+    published: usize,
+    measured: Vec<Measurement>,
+}
+
+pub(crate) async fn run(program: &Path, database: Database) -> Vec<Measurement> {
+    let mut scenario = Scenario {
+        service: Deployment::new(program, database.url()),
+        database,
+        published: 0,
+        measured: Vec::new(),
+    };
+    scenario.deploy().await;
+    scenario.idle().await;
+    // Release 0.4.0 adds an entry to `pg_stat_statements` for each call of a transactional handler, so the plain handler comes first.
+    scenario.publish_singly("paid", "plain handler").await;
+    scenario
+        .publish_singly("order", "transactional handler")
+        .await;
+    scenario.publish_singly("own", "own transaction").await;
+    scenario.retry_on_busy_workers().await;
+    scenario.make_a_long_call().await;
+    scenario.stop().await;
+    if matches!(scenario.database, Database::Postgres(..)) {
+        scenario.enable_scheduling_beside_a_report().await;
+    }
+    scenario.measured
+}
+
+impl Scenario {
+    async fn deploy(&mut self) {
+        self.service.spawn("setup");
+        self.service.finish().await;
+        self.service.start(&["publish"]).await;
+        self.service.start(&["work", "work"]).await;
+        let started: Instant = Instant::now();
+        // The first events open connections and prepare statements.
+        for kind in ["paid", "order", "own", "quick"] {
+            self.traffic(kind, 5).await;
+        }
+        pause_until(started + POLL.mul_f64(2.25)).await; // The workers divide the lanes within two polls.
+    }
+
+    async fn idle(&mut self) {
+        let (before, began): (Counters, Instant) = (self.counters().await, Instant::now());
+        pause_until(began + 2 * POLL).await;
+        let after: Counters = self.counters().await;
+        self.record_work(
+            "per idle second",
+            &before,
+            &after,
+            began.elapsed().as_secs_f64(),
+        );
+        self.record("connections held while idle", after.connections, COUNT);
+    }
+
+    async fn publish_singly(&mut self, kind: &str, name: &str) {
+        let before: Counters = self.counters().await;
+        let ids: Vec<String> = self.traffic(kind, EVENTS).await;
+        let wait: f64 = self.service.longest_wait(&ids).await;
+        let after: Counters = self.counters().await;
+        self.record_work(
+            &format!("per event, {name}"),
+            &before,
+            &after,
+            EVENTS as f64,
+        );
+        self.record(&format!("polls waited, {name}"), wait, WAIT);
+        self.record(
+            &format!("connections held, {name}"),
+            after.connections,
+            COUNT,
+        );
+        if let Some((before, after)) = before.statement_entries.zip(after.statement_entries) {
+            self.record(
+                &format!("new pg_stat_statements entries, {name}"),
+                after - before,
+                COUNT,
+            );
+        }
+    }
+
+    async fn retry_on_busy_workers(&mut self) {
+        let kinds: [&str; 2] = ["retried", "postponed"];
+        for kind in kinds {
+            self.service.publish(kind, kind).await;
+        }
+        let orders: Vec<String> = self.traffic("order", EVENTS).await;
+        self.service.longest_wait(&orders).await;
+        for kind in kinds {
+            let wait: f64 = self.service.longest_wait(&[kind.to_owned()]).await;
+            self.record(&format!("polls waited, {kind} three times"), wait, WAIT);
+        }
+    }
+
+    /// The call ends shortly before a poll of the other worker. That is the worst time: lanes that the other worker frees at that poll
+    /// are furthest from the next poll of the first.
+    async fn make_a_long_call(&mut self) {
+        self.service.publish("long", "long").await;
+        // The full worker yields its lanes meanwhile.
+        pause_until(Instant::now() + POLL.mul_f64(1.25)).await;
+        // A delayed event shows when the other worker polls. On a release that does not yield lanes, it may wait for the call.
+        self.service.publish("delayed", "delayed").await;
+        let began: Instant = Instant::now();
+        until("the other worker polls", async || {
+            self.service.count("handled delayed") > 0 || began.elapsed() > POLL.mul_f64(1.25)
+        })
+        .await;
+        pause_until(Instant::now() + POLL.mul_f64(0.7)).await;
+        std::fs::write(self.service.folder.path().join(END_OF_CALL), "").unwrap();
+        self.service.longest_wait(&["long".to_owned()]).await;
+        let ids: Vec<String> = self.traffic("quick", EVENTS).await;
+        let wait: f64 = self.service.longest_wait(&ids).await;
+        self.record("polls waited after a long call", wait, WAIT);
+    }
+
+    async fn stop(&mut self) {
+        self.service.finish().await;
+        // A PostgreSQL backend has reported all its counts only when it has exited.
+        if matches!(self.database, Database::Postgres(..)) {
+            until("the backends exit", async || {
+                self.counters().await.connections == 0.0
+            })
+            .await;
+        }
+        let counters: Counters = self.counters().await;
+        for (name, total) in counters.totals {
+            self.record(name, total, COUNT);
+        }
+        if let Some(entries) = counters.statement_entries {
+            self.record("pg_stat_statements entries", entries, COUNT);
+        }
+    }
+
+    /// An index cannot be built concurrently while an older snapshot exists. The report outlasts a setup job that does not wait for it.
+    async fn enable_scheduling_beside_a_report(&mut self) {
+        let mut report = PgConnection::connect(&self.database.url()).await.unwrap();
+        let begin: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class";
+        report.execute(begin).await.unwrap();
+        self.service.arguments.push("scheduling".to_owned());
+        self.service.spawn("setup");
+        let began: Instant = Instant::now();
+        until("the report ends", async || {
+            self.service.has_exited() || began.elapsed() > 2 * POLL
+        })
+        .await;
+        // The server needs a moment to notice that the job has exited, and to cancel its index build.
+        pause_until(Instant::now() + POLL / 4).await;
+        report.execute("COMMIT").await.unwrap();
+        self.service.finish().await;
+
+        self.service.start(&["publish"]).await;
+        self.service.publish("backlog", "backlog").await;
+        report.execute("ANALYZE").await.unwrap();
+        let invalid =
+            sqlx::query_scalar("SELECT count(*)::float8 FROM pg_index WHERE NOT indisvalid");
+        let invalid: f64 = invalid.fetch_one(&mut report).await.unwrap();
+        self.record(
+            "invalid indexes after setup beside a report",
+            invalid,
+            EXACT,
+        );
+
+        let (before, began): (Counters, Instant) = (self.counters().await, Instant::now());
+        self.service.start(&["work", "work"]).await;
+        until("mails are handled", async || {
+            self.service.count("handled mail") >= MAILS || began.elapsed() > 2 * POLL
+        })
+        .await;
+        self.service.finish().await;
+        let buffers: f64 = self.counters().await.buffers - before.buffers;
+        let mails: f64 = self.service.count("handled mail").max(1) as f64;
+        self.record(
+            "buffers per event after setup beside a report",
+            buffers / mails,
+            BUFFERS,
+        );
+    }
+
+    /// Publishes events one at a time, each with a new key, and returns their ids.
+    async fn traffic(&mut self, kind: &str, events: usize) -> Vec<String> {
+        let numbers = self.published..self.published + events;
+        self.published = numbers.end;
+        let ids: Vec<String> = numbers.map(|number| number.to_string()).collect();
+        for id in &ids {
+            self.service.publish(kind, id).await;
+            pause_until(Instant::now() + GAP).await;
+        }
+        ids
+    }
+
+    async fn counters(&mut self) -> Counters {
+        self.database.counters(&self.service.process_ids()).await
+    }
+
+    fn record_work(&mut self, unit: &str, before: &Counters, after: &Counters, units: f64) {
+        for ((name, before), (_, after)) in before.work.iter().zip(&after.work) {
+            self.record(&format!("{name} {unit}"), (after - before) / units, COST);
+        }
+    }
+
+    fn record(&mut self, name: &str, value: f64, margin: Margin) {
+        let name: String = name.to_owned();
+        self.measured.push(Measurement {
+            name,
+            value,
+            margin,
+        });
+    }
+}
+
+async fn pause_until(time: Instant) {
+    // sleep: the scenario is a timetable for real processes
+    tokio::time::sleep_until(time.into()).await;
+}
