@@ -74,8 +74,10 @@ impl Repeats {
                 one.sent = now;
             }
         }
+        // Old targets go early if they would become due during the next wait.
+        let next: Instant = now + self.wait.unwrap_or_default();
         self.old.retain_mut(|old| {
-            if old.due > now {
+            if old.due > next {
                 return true;
             }
             targets.add(&old.targets);
