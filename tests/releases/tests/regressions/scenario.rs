@@ -118,8 +118,8 @@ impl Scenario {
     /// are furthest from the next poll of the first.
     async fn make_a_long_call(&mut self) {
         self.service.publish("long", "long").await;
-        // The full worker yields its lanes meanwhile.
-        pause_until(Instant::now() + POLL.mul_f64(1.25)).await;
+        // The full worker yields its lanes at one poll, and the other takes them at the same poll or the next.
+        pause_until(Instant::now() + POLL.mul_f64(2.25)).await;
         // A delayed event shows when the other worker polls. On a release that does not yield lanes, it may wait for the call.
         self.service.publish("delayed", "delayed").await;
         let began: Instant = Instant::now();
