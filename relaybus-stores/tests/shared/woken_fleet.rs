@@ -60,7 +60,9 @@ impl<S: EventStore> EventStore for Steered<S> {
             self.claims.fetch_add(1, SeqCst);
             self.widest.fetch_max(claim.handlers.len(), SeqCst);
         }
-        let turn = self.inner.turn(session, &request).await?;
+        let mut turn = self.inner.turn(session, &request).await?;
+        // A delayed sweep would disturb a later count.
+        turn.look_again.take_if(|wait| !wait.is_zero());
         self.completed.fetch_add(turn.completed.len(), SeqCst);
         self.is_resting.store(!turn.more, SeqCst);
         Ok(turn)

@@ -15,6 +15,7 @@ use super::blame::{Effect, effect};
 use super::handler::Call;
 use super::outcome::{Ending, Failure};
 use super::transactional::Chain;
+use super::verdict::MIN_WAIT;
 use super::verdict::{exhausted, misdirected};
 use super::work::{Member, Progress, Runner};
 use super::{reports, send, transactional};
@@ -88,7 +89,9 @@ impl Runner<'_> {
         // The other workers may have begun to fail too.
         engine.compare_health.notify_one();
         let message: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
-        let wait: Duration = engine.options.dispatcher.poll_interval.min(SUCCESSOR_WAIT);
+        // With a fixed wait, this worker's own poll could always be the first after it.
+        let poll: Duration = engine.options.dispatcher.poll_interval.min(SUCCESSOR_WAIT);
+        let wait: Duration = MIN_WAIT + poll.mul_f64(2.0 * engine.chance.unit());
         Some(Box::new(Failure::for_another_worker(
             wait,
             message.to_owned(),

@@ -28,7 +28,7 @@ use crate::store::{Claimed, Lease, RateLimit, StoreFault, Verdict};
 use crate::task::Chance;
 
 /// The shortest postponement or rate limit. No attempt limit applies, so a wait of zero would be a busy loop.
-const MIN_WAIT: Duration = Duration::from_millis(100);
+pub(super) const MIN_WAIT: Duration = Duration::from_millis(100);
 const MAX_RATE_LIMIT: Duration = Duration::from_secs(365 * 86_400);
 
 /// What happens to a delivery after an attempt.
@@ -138,7 +138,7 @@ impl Judge<'_> {
             return self.waits(claimed, failure.info, wait);
         }
         let free = match failure.fault {
-            _ if failure.left_for.is_some() => failure.left_for.max(Some(MIN_WAIT)),
+            _ if failure.left_for.is_some() => failure.left_for,
             Some(fault) => self.free_wait(&claimed.lease, fault),
             None => None,
         };

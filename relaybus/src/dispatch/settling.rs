@@ -47,6 +47,8 @@ impl DispatchLoop {
                 self.planner.rewind(Some(handler));
                 self.timer.made_room();
             }
+            // Another worker may be better able to run it, so this one does not hurry.
+            Verdict::Postpone { .. } if !failure.is_requested => self.planner.unblock(handler),
             Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => {
                 self.planner.unblock(handler);
                 self.planner

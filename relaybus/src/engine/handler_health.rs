@@ -8,7 +8,7 @@
 //! | Every worker fails, as when a dependency is down | Each reports that, so all keep their retries and no lane moves. |
 //! | One event keeps failing | Successes between its attempts end the streak. On an idle bus, a second worker gets its later attempts. |
 //! | The worker has recovered | It keeps making first attempts, and a success ends the streak. |
-//! | No other worker takes the retries, and no new event arrives | The worker makes one attempt per [`PROBE_AFTER`], but never a delivery's last. |
+//! | No other worker takes the retries, and no new event arrives | The worker makes one attempt per [`PROBE_AFTER`]. That is a delivery's last only if it has been leaving retries all that time. |
 //! | An outage ends, and another worker succeeds first | The worker makes one such attempt at once. |
 
 use std::sync::Mutex;
@@ -43,6 +43,8 @@ struct Streak {
     has_healthy_peer: bool,
     /// When the worker next runs a retry, to find out whether it has recovered.
     probes_at: Duration,
+    /// When the worker began to leave retries without a long gap, and when it last left one.
+    leaving: Option<(Duration, Duration)>,
 }
 
 impl HandlerHealth {
@@ -66,7 +68,7 @@ impl HandlerHealth {
             streak.began = now;
         }
         streak.failures = streak.failures.saturating_add(1);
-        streak.probes_at = now + PROBE_AFTER;
+        (streak.probes_at, streak.leaving) = (now + PROBE_AFTER, None);
         // Half of the limit leaves time to read the reports before a single event runs out of attempts.
         let short: u32 = limit.map_or(SHORT_STREAK, |limit| SHORT_STREAK.min(limit / 2));
         let is_urgent: bool = !streak.follows_success
@@ -108,7 +110,11 @@ impl HandlerHealth {
             return false;
         }
         let now: Duration = now();
-        let probes: bool = now >= streak.probes_at && attempts < limit - 1;
+        let unbroken = streak.leaving.filter(|(_, last)| now < *last + PROBE_AFTER);
+        let since: Duration = unbroken.map_or(now, |(since, _)| since);
+        streak.leaving = Some((since, now));
+        let probes: bool =
+            now >= streak.probes_at && (attempts < limit - 1 || now >= since + PROBE_AFTER);
         if probes {
             streak.probes_at = now + PROBE_AFTER;
         }
@@ -157,14 +163,16 @@ mod tests {
         failures_needed(&health, TEN, 0);
         assert!(left(0).is_empty());
         health.compared(true);
-        for second in [0, 60] {
+        for second in [0, 200] {
             assert!(health.leaves(9, TEN, || Duration::from_secs(second)));
             assert_eq!(left(second), [6, 7, 8, 9]);
             assert_eq!(left(second + 59), [5, 6, 7, 8, 9]);
         }
-        (0..15).for_each(|_| assert!(!health.failed(1, TEN, Duration::from_secs(60))));
-        assert_eq!(left(60), Vec::from_iter(1..10));
+        let is_left: bool = health.leaves(9, TEN, || Duration::from_secs(260));
+        assert!(!is_left, "no other worker has taken it for a minute");
+        (0..15).for_each(|_| assert!(!health.failed(1, TEN, Duration::from_secs(260))));
+        assert_eq!(left(260), Vec::from_iter(1..10));
         health.succeeded();
-        assert!(left(60).is_empty());
+        assert!(left(260).is_empty());
     }
 }

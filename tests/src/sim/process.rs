@@ -112,7 +112,8 @@ impl Process {
         let options = DispatcherOptions::default()
             .concurrency(plan.concurrency)
             .batch_size(plan.batch)
-            .poll_interval(millis(plan.poll))
+            // Real workers drift apart, so none is the first at every poll.
+            .poll_interval(millis(plan.poll + self.slot as u64))
             .lease(millis(plan.lease))
             .shutdown_timeout(millis(plan.shutdown))
             .completion_window(millis(plan.window))
