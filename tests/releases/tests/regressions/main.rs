@@ -44,7 +44,7 @@ const INTENDED: [Intended; 4] = [
     Intended {
         release: "0.4.0",
         store: "PostgreSQL",
-        measurement: "invalid indexes after setup beside a report",
+        measurement: "missing index after setup beside a report",
         limit: 1.0,
         reason: "since 0.5.0, `setup` builds optional indexes in the background, so that a report cannot block a start",
     },

@@ -16,6 +16,9 @@ const GAP: Duration = Duration::from_millis(100);
 const EVENTS: usize = 80;
 /// How much of the backlog is handled.
 const MAILS: usize = 2_000;
+/// An interrupted setup job leaves the scheduling index invalid, or has not yet created it.
+const INDEX_IS_MISSING: &str = "SELECT (1 - count(*))::float8 FROM pg_index
+    WHERE indisvalid AND indexrelid = to_regclass('relaybus_deliveries_queued')";
 
 struct Scenario {
     service: Deployment,
@@ -173,14 +176,9 @@ impl Scenario {
         self.service.start(&["publish"]).await;
         self.service.publish("backlog", "backlog").await;
         report.execute("ANALYZE").await.unwrap();
-        let invalid =
-            sqlx::query_scalar("SELECT count(*)::float8 FROM pg_index WHERE NOT indisvalid");
-        let invalid: f64 = invalid.fetch_one(&mut report).await.unwrap();
-        self.record(
-            "invalid indexes after setup beside a report",
-            invalid,
-            EXACT,
-        );
+        let missing = sqlx::query_scalar(INDEX_IS_MISSING).fetch_one(&mut report);
+        let missing: f64 = missing.await.unwrap();
+        self.record("missing index after setup beside a report", missing, EXACT);
 
         let (before, began): (Counters, Instant) = (self.counters().await, Instant::now());
         self.service.start(&["work", "work"]).await;
