@@ -2,15 +2,16 @@
 //!
 //! In the second case the bus may still be running, as at the end of a `#[sqlx::test]`. Its sessions stop claiming, and each
 //! one closes as soon as its calls have ended and their results are stored. The other connections close with the last
-//! session, because they hold the liveness lock.
+//! session, because they hold the liveness lock. `publish_detached` and admin queries still work afterwards, on new connections.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use relaybus::store::{Turn, TurnRequest};
 use relaybus::{Error, Result};
 
-use super::background::spawn;
+use super::background::{SERVER_TIMEOUT, spawn, within};
 use super::inner::Inner;
 use super::lease::session::PostgresSession;
 use crate::waking::Targets;
@@ -39,6 +40,7 @@ impl Inner {
         let watch = async move {
             closed.await;
             if let Some(inner) = inner.upgrade() {
+                inner.way.keeps_none.store(true, Ordering::SeqCst);
                 inner.wakeups.listeners.wake(&Targets::everything());
                 inner.close_if_unused().await;
             }
@@ -73,9 +75,19 @@ impl Inner {
         Ok(turn)
     }
 
-    async fn close_if_unused(&self) {
-        if !self.wakeups.signs.are_needed() {
-            self.close().await;
+    pub(super) async fn close_if_unused(&self) {
+        if self.wakeups.signs.are_needed() {
+            return;
+        }
+        self.optional_steps.cancel();
+        self.wakeups.close();
+        self.publishing.close_free().await;
+        if let Some(spare) = self.spare.take() {
+            spare.close().await;
+        }
+        while let Some(connection) = self.work_pool.try_acquire() {
+            // A failure drops the connection, which closes it too.
+            drop(within(SERVER_TIMEOUT, connection.close()).await);
         }
     }
 }

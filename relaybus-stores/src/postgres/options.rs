@@ -323,7 +323,9 @@ impl PostgresStoreBuilder {
                 })
             })
             .after_release(move |_, used| {
-                Box::pin(std::future::ready(Ok(!released.read_only.is_retired(used.age))))
+                let closes: bool = released.keeps_none.load(std::sync::atomic::Ordering::SeqCst)
+                    || released.read_only.is_retired(used.age);
+                Box::pin(std::future::ready(Ok(!closes)))
             })
             .connect_lazy_with(options)
     }

@@ -10,9 +10,9 @@ use mongodb::{Client, Collection, Database};
 use relaybus::store::operate::{Change, Step};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
 use relaybus::{Error, Result};
-use relaybus_servers::wait::Wait;
 use relaybus_servers::mongodb::{SERVICE, VERSION_VARIABLE};
 use relaybus_servers::variable;
+use relaybus_servers::wait::Wait;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 pub use relaybus_testing::store_suite::kit::{
     Draft, LEASE, Worker, after_the_lease, again, append, append_in, at, batch, begin, buried,

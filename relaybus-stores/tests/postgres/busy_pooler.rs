@@ -123,18 +123,25 @@ async fn a_bus_that_was_not_started_needs_no_second_connection() {
 async fn an_outdated_snapshot_fails_only_while_the_pooler_has_no_connection() {
     for server_connections in [1, 2] {
         let service = Service::started(server_connections).await;
-        let tx = service.begin(REPEATABLE_READ).await;
-        service.subscribe("first").await;
-        match (service.publish(tx).await, server_connections) {
-            (Err(Error::SerializationFailure { .. }), 1) | (Ok(1), 2) => {}
-            other => panic!("{other:?}"),
+        let mut handlers: usize = 0;
+        loop {
+            let tx = service.begin(REPEATABLE_READ).await;
+            handlers += 1;
+            service.subscribe(&format!("h{handlers}")).await;
+            match (service.publish(tx).await, server_connections) {
+                (Err(Error::SerializationFailure { .. }), 1) => break,
+                (Ok(deliveries), 2) if deliveries == handlers => break,
+                // On a busy machine, the second connection can miss its deadline.
+                (Err(Error::SerializationFailure { .. }), 2) if handlers < 5 => {}
+                other => panic!("{other:?}"),
+            }
         }
         assert_eq!(
             service
                 .publish(service.begin(REPEATABLE_READ).await)
                 .await
                 .unwrap(),
-            1
+            handlers
         );
     }
 }

@@ -53,6 +53,8 @@ async fn closing_the_pool_ends_every_connection_but_loses_no_running_call() {
         }
         desk.until(0, "true").await;
         desk.run("DO $$ BEGIN ASSERT NOT EXISTS (TABLE @deliveries) AND NOT EXISTS (TABLE @sessions); END $$").await;
+        bus.publish_detached(Note {}).await.unwrap();
+        assert_eq!(bus.statistics().await.unwrap().pending, 1);
         bus.stop().await.unwrap();
     }
 }

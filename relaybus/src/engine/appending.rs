@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Engine;
-use super::subscribers::Origin;
+use super::subscribers::{Known, Origin};
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
@@ -54,7 +54,10 @@ impl<'e> Appending<'e> {
 
     /// Sets the handlers of each event from the cached subscriptions.
     pub(crate) fn address(&self, batch: &mut AppendBatch) {
-        let known = self.engine.subscribers.known();
+        self.address_from(&self.engine.subscribers.known(), batch);
+    }
+
+    fn address_from(&self, known: &Known, batch: &mut AppendBatch) {
         // A wrapper that hides the subscriptions of its inner store still passes the batch on to it.
         let can_reload = self.engine.store.subscription_store().is_some();
         batch.subscriptions_version = can_reload.then_some(known.version);
@@ -83,11 +86,12 @@ impl<'e> Appending<'e> {
         batch: &mut AppendBatch,
         read: Option<Versioned>,
     ) -> Result {
-        match read {
+        // Another publisher can replace the cache with an older list at any time.
+        let known: Arc<Known> = match read {
             Some(read) => self.engine.subscribers.replace(read, &self.engine.handlers),
-            None => drop(self.engine.reload_subscriptions().await?),
-        }
-        self.address(batch);
+            None => self.engine.reload_subscriptions().await?,
+        };
+        self.address_from(&known, batch);
         Ok(())
     }
 

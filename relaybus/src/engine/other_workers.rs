@@ -62,11 +62,11 @@ impl Engine {
         }))
     }
 
-    /// Records for each handler that is failing here whether another worker runs it without failing.
+    /// If a handler is failing here, records for each handler whether another worker runs it without failing. The other
+    /// handlers are included, because a broken worker's handlers begin to fail one shortly after the other.
     pub(crate) async fn compare_failing_handlers(&self, store: &dyn AdminStore) -> Result {
         let specs = self.handlers.by_id.values();
-        let failing: Vec<_> = specs.filter(|spec| spec.health.is_failing()).collect();
-        if failing.is_empty() {
+        if !specs.clone().any(|spec| spec.health.is_failing()) {
             return Ok(());
         }
         let mut workers: Vec<WorkerReport> = self.running_workers().await?;
@@ -77,7 +77,7 @@ impl Engine {
                 .get(id)
                 .is_some_and(|report| !report.is_failing)
         };
-        workers.retain(|worker| failing.iter().any(|spec| is_healthy(worker, &spec.id)));
+        workers.retain(|worker| specs.clone().any(|spec| is_healthy(worker, &spec.id)));
         if !workers.is_empty() {
             // The report of a crashed worker outlasts its session.
             let (now, steady) = (self.now(), Timestamp::EPOCH.after(self.clock.monotonic()));
@@ -89,7 +89,7 @@ impl Engine {
                     .any(|session| worker_of(&session.owner) == worker.id)
             });
         }
-        for spec in failing {
+        for spec in specs {
             spec.health
                 .compared(workers.iter().any(|worker| is_healthy(worker, &spec.id)));
         }

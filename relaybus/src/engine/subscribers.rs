@@ -63,8 +63,8 @@ impl Subscribers {
     }
 
     /// Caches subscriptions that a publisher has read. They may be older than the cached ones, which costs another reload.
-    pub(crate) fn replace(&self, read: Versioned, own: &Handlers) {
-        self.store(0, read, own);
+    pub(crate) fn replace(&self, read: Versioned, own: &Handlers) -> Arc<Known> {
+        self.store(0, read, own)
     }
 
     fn store(

@@ -272,6 +272,18 @@ impl Publishing {
         }
     }
 
+    /// Closes the free connections. A later publish opens a new one.
+    pub(crate) async fn close_free(&self) {
+        let free: Vec<Free> = {
+            let mut state = self.state();
+            state.taken -= state.free.len();
+            std::mem::take(&mut state.free)
+        };
+        for one in free {
+            let _ = within(SERVER_TIMEOUT, one.connection.close()).await;
+        }
+    }
+
     /// As [`Publishing::close`], at once.
     pub(crate) fn force_close(&self) {
         drop(self.end());

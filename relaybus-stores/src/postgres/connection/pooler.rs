@@ -87,6 +87,8 @@ pub(crate) struct Way {
     /// Whether row-level security applied to the store's tables at the last check.
     has_row_security: AtomicBool,
     pub(crate) read_only: ReadOnly,
+    /// Whether the store's pools close each connection after its use.
+    pub(crate) keeps_none: AtomicBool,
 }
 
 impl Way {
@@ -98,6 +100,7 @@ impl Way {
             opened: AtomicU64::new(0),
             has_row_security: AtomicBool::new(false),
             read_only: ReadOnly::default(),
+            keeps_none: AtomicBool::new(false),
         }
     }
 

@@ -42,6 +42,7 @@ const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
         if self.is_supplied_pool_closed() {
+            self.close_if_unused().await;
             return Err(Error::lifecycle(
                 "the pool that was passed to `with_pool` is closed: stop the bus before you close the pool",
             ));
