@@ -26,7 +26,7 @@
 //! thread that waits for it hands it to whoever wants it then, or unlocks at once. While that
 //! thread waits, the process asks for no lock beside it: both are of one descriptor, and the kernel
 //! would grant the second. On Windows, a second lock through one handle waits for the first forever, so
-//! the thread does not lock the queue if the process already holds it.
+//! the process releases the queue before its thread locks it.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -83,8 +83,7 @@ pub(crate) struct FairLock {
 #[derive(Debug)]
 struct Opened {
     files: Arc<Files>,
-    /// Each request says whether the queue is already locked.
-    thread: mpsc::Sender<(Arc<Files>, bool)>,
+    thread: mpsc::Sender<Arc<Files>>,
 }
 
 #[derive(Debug)]
@@ -226,11 +225,14 @@ impl FairLock {
                 let is_queued = files.queue.try_lock().is_ok();
                 let is_free = is_queued && files.gate.try_lock().is_ok();
                 self.is_contended.store(!is_free, Ordering::Relaxed);
-                if is_free {
+                // Keeping the queue would overtake a process that the kernel has just woken for it.
+                if is_queued {
                     let _ = files.queue.unlock();
+                }
+                if is_free {
                     return Some(Locked(Arc::clone(files)));
                 }
-                thread.send((Arc::clone(files), is_queued)).ok()?;
+                thread.send(Arc::clone(files)).ok()?;
             }
             waiting.wanted = Some(wanted);
             let is_first: bool = waiting.since.is_none();
@@ -262,12 +264,12 @@ impl Opened {
             queue: open(queue)?,
             waiting: Mutex::default(),
         });
-        let (thread, requests) = mpsc::channel::<(Arc<Files>, bool)>();
+        let (thread, requests) = mpsc::channel::<Arc<Files>>();
         let started = std::thread::Builder::new()
             .name("relaybus-gate".to_owned())
             .spawn(move || {
-                for (files, is_queued) in requests {
-                    wait_for_lock(&files, is_queued);
+                for files in requests {
+                    wait_for_lock(&files);
                 }
             });
         started.ok()?;
@@ -276,8 +278,8 @@ impl Opened {
 }
 
 /// Waits for the lock and hands it to whoever wants it by then.
-fn wait_for_lock(files: &Arc<Files>, is_queued: bool) {
-    let queued = is_queued || files.queue.lock().is_ok();
+fn wait_for_lock(files: &Arc<Files>) {
+    let queued = files.queue.lock().is_ok();
     let locked = files.gate.lock().is_ok().then(|| Locked(Arc::clone(files)));
     if queued {
         let _ = files.queue.unlock();
