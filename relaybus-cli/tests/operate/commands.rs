@@ -74,7 +74,7 @@ fn commands_that_only_read_work_while_another_transaction_holds_the_write_lock()
         "actions",
         "dead requeue billing.invoice --dry-run",
         "purge --dead 0s --dry-run",
-        "hand-over search.index crm.sync --dry-run",
+        "hand-over search.reindex search.index --dry-run",
     ];
     for command in commands {
         // Exit code 1 reports a problem of the deliveries, and 2 a failure of the command.
