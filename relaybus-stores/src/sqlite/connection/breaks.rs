@@ -3,7 +3,7 @@
 //! Such a connection polls for the write lock every 100 ms, and fails after five seconds. A worker passes the lock from
 //! one transaction to the next within microseconds, so every poll could miss. A worker therefore owes a break of a fifth
 //! of the time for which it held the lock, and takes it once that is longer than the interval of the polls.
-//! Connections that share a break can still miss it, so the worker owes a half after a break in which somebody wrote.
+//! Connections that share a break can still miss it, so the worker owes a half after a break in which another connection wrote.
 //!
 //! Half of the time in which the lock was free anyway counts as a break, so a worker that leaves it free for 30% of the
 //! time takes none. Neither does a worker on a file without other connections.
@@ -31,7 +31,7 @@ struct Account {
     was_long: bool,
     /// The number of breaks so far.
     taken: u64,
-    /// Whether somebody wrote during the last break.
+    /// Whether another connection wrote during the last break.
     was_used: bool,
     free_since: Instant,
 }
