@@ -5,12 +5,12 @@
 ///
 /// The line `step` implements both `step` and `step_each`, with a function that takes `Edits`.
 macro_rules! admin_store {
-    (for $store:ty; description: $description:path; purge_slack: $slack:expr;
+    (for $store:ty; description: $description:path; purge_slack: $slack:expr; lists_newest_first: $newest_first:expr;
      $($wrap:path { $($method:ident: $call:path,)* })*) => {
         const _: () = {
             use std::{ops::Range, time::Duration};
 
-            use relaybus::store::{RateLimit, operate::*};
+            use relaybus::store::{DeliveryId, RateLimit, operate::*};
             use relaybus::{clock::Timestamp, event::EventId, registry::HandlerId};
 
             impl AdminStore for $store {
@@ -20,6 +20,10 @@ macro_rules! admin_store {
 
                 fn purge_slack(&self) -> Duration {
                     $slack
+                }
+
+                fn lists_newest_first(&self) -> bool {
+                    $newest_first
                 }
 
                 $($(admin_store!($method [$wrap, $call]);)*)*
@@ -45,6 +49,7 @@ macro_rules! admin_store {
     (page $to:tt) => { admin_store!($to page(listing: &'a Listing, after: Option<&'a str>, limit: usize) -> Page<Delivery>); };
     (parked $to:tt) => { admin_store!($to parked(handler: &'a HandlerId, after: Option<&'a str>, limit: usize) -> Page<Delivery>); };
     (locate $to:tt) => { admin_store!($to locate(event: &'a EventId) -> Option<Located>); };
+    (locate_deliveries $to:tt) => { admin_store!($to locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery>); };
     (chain $to:tt) => { admin_store!($to chain(delivery: &'a Delivery) -> Option<Chain>); };
     (dead_groups $to:tt) => { admin_store!($to dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize) -> Vec<DeadGroup>); };
     (count_dead $to:tt) => { admin_store!($to count_dead(range: &'a DeadRange, counting: Counting) -> Count); };

@@ -102,15 +102,15 @@ pub(super) async fn find(
         let later: Found = admin.find(text, found.next.as_deref()).await?;
         print(&later)?;
         found.append(later);
-        if let Some(at) = found
-            .searched_back_to
-            .filter(|_| clock.monotonic() >= report_at)
-        {
+        if clock.monotonic() >= report_at {
+            let back_to: String = match found.searched_back_to {
+                Some(at) if found.is_newest_first => format!(", back to {}", time(at, tables.now)),
+                _ => String::new(),
+            };
             drop(writeln!(
                 stderr(),
-                "Still searching: {} events read, back to {}",
-                number(found.searched),
-                time(at, tables.now)
+                "Still searching: {} events read{back_to}",
+                number(found.searched)
             ));
             report_at = clock.monotonic() + REPORT_EVERY;
         }

@@ -354,13 +354,19 @@ pub(super) fn end_of_search(found: &Found, wanted: &str, tables: Tables) -> Text
     }
     if let Some(at) = found.searched_back_to {
         let events = counted(Count::Exact(found.searched), "event", "events");
-        text.line(format!(
-            "Searched {events}, back to {}.",
-            time(at, tables.now)
-        ));
+        text.line(if found.is_newest_first {
+            format!("Searched {events}, back to {}.", time(at, tables.now))
+        } else {
+            format!("Searched {events}, not in order of time.")
+        });
     }
     if found.next.is_some() {
-        text.line("Older events may match too. To search them all:")
+        let rest: &str = if found.is_newest_first {
+            "Older"
+        } else {
+            "Newer and older"
+        };
+        text.line(format!("{rest} events may match too. To search them all:"))
             .toned(
                 Tone::Command,
                 format!("  relaybus find --all -- {}", shell_word(wanted)),

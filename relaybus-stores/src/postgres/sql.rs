@@ -258,6 +258,8 @@ statements! {
         count_retries;
         count_completed;
         deliveries_of;
+        deliveries_of_handlers = deliveries_of + of_handlers;
+        event_keys;
         events_by_id;
         events_between;
         events_before;

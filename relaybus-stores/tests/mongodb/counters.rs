@@ -228,3 +228,15 @@ async fn a_key_that_a_long_walk_has_passed_does_not_wait_for_its_end() {
     }
     assert_eq!(runs, 1);
 }
+
+#[tokio::test]
+async fn a_requeue_by_id_costs_a_few_statements_per_page() {
+    let place = Place::new();
+    let (store, proxy) = place.proxied().await;
+    let mut commands: u64 = 0;
+    let sent = || {
+        commands += proxy.take().len() as u64;
+        commands
+    };
+    crate::requeue_costs::a_page_costs_at_most(&store, 25, sent).await;
+}

@@ -38,6 +38,8 @@ mod production;
 mod proxy;
 mod questions;
 mod queues;
+#[path = "../shared/requeue_costs.rs"]
+mod requeue_costs;
 mod reservations;
 mod revision;
 mod setup;

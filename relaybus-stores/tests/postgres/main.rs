@@ -59,6 +59,8 @@ mod proxy;
 mod publishing;
 mod questions;
 mod queues;
+#[path = "../shared/requeue_costs.rs"]
+mod requeue_costs;
 mod retention;
 mod retention_costs;
 mod scale;

@@ -2,6 +2,7 @@
 //! 1,000 deliveries and beside a crowd, whether it knows the tables or not. `RELAYBUS_CROWD` is the
 //! size of the crowd.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use relaybus::event::{EventId, OrderingKey};
@@ -9,9 +10,12 @@ use relaybus::store::operate::{
     Change, Counting, DeadRange, ErrorId, EventSearch, Listing, ReportKind,
 };
 use relaybus::store::{DeliveryId, EventStore, Requeued, stable_hash};
+use relaybus_stores::PostgresStore;
 
 use crate::desk::{Desk, ERROR, all_dead, hand_over, open};
-use crate::kit::{at, connect, handler};
+use crate::kit::{Schema, at, connect, handler, options};
+use crate::proxy::Proxy;
+use crate::requeue_costs::a_page_costs_at_most;
 
 const PAGE: usize = 20;
 /// Pages that every limit allows for new connections. A connection reads the first page of each of the 11 indexes when
@@ -246,4 +250,14 @@ async fn no_question_reads_more_beside_a_crowd() {
     drop(cleaning);
     many.ask_all().await;
     assert_eq!([few.too_much, many.too_much].concat(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_requeue_by_id_costs_a_few_statements_per_page() {
+    let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
+    let builder = PostgresStore::with_options(proxy.options()).schema(&schema.name);
+    let store = Arc::new(builder.build().unwrap());
+    store.setup().await.unwrap();
+    // The count includes the `BEGIN`, `SET` and `COMMIT` statements around two queries and one step.
+    a_page_costs_at_most(&store, 60, || proxy.counts().statements).await;
 }

@@ -45,6 +45,8 @@ mod permissions;
 mod plans;
 mod processes;
 mod recipes;
+#[path = "../shared/requeue_costs.rs"]
+mod requeue_costs;
 mod sharing;
 mod steps;
 mod upgrade;

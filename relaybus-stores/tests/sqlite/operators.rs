@@ -301,3 +301,11 @@ async fn complete(store: &SqliteStore, completed: &Completed) -> bool {
     transaction.commit().await.unwrap();
     settled.unwrap() == Settled::Applied
 }
+
+#[tokio::test]
+async fn a_requeue_by_id_costs_a_few_statements_per_page() {
+    let fixture = Fixture::new().await;
+    let store = std::sync::Arc::new(fixture.store.clone());
+    let sent = || store.calls().reads + store.calls().writes;
+    crate::requeue_costs::a_page_costs_at_most(&store, 5, sent).await;
+}

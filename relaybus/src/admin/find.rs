@@ -38,25 +38,30 @@ pub struct Found {
     pub events: Vec<EventView>,
     /// The number of events that the search scanned for the text.
     pub searched: u64,
-    /// How far back the search went: the time at which the oldest event that it scanned was stored.
+    /// The time at which the oldest event that the search scanned was stored. This is how far back the search went only
+    /// if [`is_newest_first`](Self::is_newest_first) is set.
     pub searched_back_to: Option<Timestamp>,
+    /// Whether the search scans events from newest to oldest. Otherwise, the events that are left to scan may be newer
+    /// than those in the result. It is `false` on PostgreSQL, which scans in descending order of id.
+    pub is_newest_first: bool,
     /// The cursor for continuing the search, or `None` if there is nothing left to scan.
     pub next: Option<String>,
     /// When the event was stored whose id the text is. No event that refers to it is older.
     #[serde(skip)]
     named_at: Option<Timestamp>,
+    /// When the event was stored that the search scanned last.
+    #[serde(skip)]
+    reached: Option<Timestamp>,
 }
 
 impl Found {
     /// Returns whether it is worth continuing the search without being asked. That is so until it has 20 events, has
-    /// scanned all events, or has gone back past the event whose id the text is.
+    /// scanned all events, or has reached an event that is older than the one whose id the text is.
     #[must_use]
     pub fn should_continue(&self) -> bool {
         self.next.is_some()
             && self.events.len() < ENOUGH
-            && self
-                .searched_back_to
-                .is_none_or(|at| Some(at) >= self.named_at)
+            && self.reached.is_none_or(|at| Some(at) >= self.named_at)
     }
 
     /// Adds the results of the call that continued this search.
@@ -65,7 +70,13 @@ impl Found {
         self.deliveries.extend(later.deliveries);
         self.events.extend(later.events);
         self.searched += later.searched;
-        self.searched_back_to = later.searched_back_to.or(self.searched_back_to);
+        self.searched_back_to = self
+            .searched_back_to
+            .into_iter()
+            .chain(later.searched_back_to)
+            .min();
+        self.is_newest_first = later.is_newest_first;
+        self.reached = later.reached.or(self.reached);
         self.next = later.next;
     }
 }
@@ -94,9 +105,10 @@ impl Admin {
 
     /// Searches handlers, deliveries and events for `text`.
     ///
-    /// The search starts with indexed lookups, such as by event id. It then scans events from
-    /// newest to oldest for up to half a second. To continue the scan, pass the [`Found::next`] of the previous call as
-    /// `after`. Redacted fields, and data above the caller's access level, are not searched.
+    /// The search starts with indexed lookups, such as by event id. It then scans events for up to half a second,
+    /// from newest to oldest if the store has that order (see [`Found::is_newest_first`]). To continue the scan, pass the
+    /// [`Found::next`] of the previous call as `after`.
+    /// Redacted fields, and data above the caller's access level, are not searched.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -132,6 +144,7 @@ impl Admin {
             |event: &&StoredEvent| by_id.iter().all(|own| own.envelope.id != event.envelope.id);
         let deadline = self.clock.monotonic() + BUDGET;
         found.next = after.map(str::to_owned);
+        found.is_newest_first = self.store()?.lists_newest_first();
         loop {
             let search = EventSearch::Newest(found.next.as_deref());
             let page = self.store()?.events(search, EVENTS_AT_ONCE).await?;
@@ -142,11 +155,9 @@ impl Admin {
                     .filter_map(|event| self.matching(event, &wanted)),
             );
             found.searched += page.items.len() as u64;
-            found.searched_back_to = page
-                .items
-                .last()
-                .map(|event| event.stored_at)
-                .or(found.searched_back_to);
+            let times = || page.items.iter().map(|event| event.stored_at);
+            found.searched_back_to = times().chain(found.searched_back_to).min();
+            found.reached = times().next_back().or(found.reached);
             found.next = page.next;
             if found.next.is_none()
                 || found.events.len() >= ENOUGH

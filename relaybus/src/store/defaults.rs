@@ -5,22 +5,18 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
 use super::admin::{DeliveryId, DeliveryStatus, HandlerBacklog, Requeued, Statistics};
 use super::operate::{AdminStore, Change, Counting, Delivery, Step};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::task::Chance;
 use crate::text::ascii_json;
 
-/// The maximum number of dead letters that one transaction requeues.
+/// The maximum number of deliveries that one query looks up, and that one transaction requeues.
 const MAX_BATCH: usize = 500;
-/// The maximum number of concurrent lookups.
-const MAX_LOOKUPS: usize = 4;
 /// How many of the requeued deliveries an audit log entry lists.
 const MAX_LISTED: usize = 10;
 
@@ -97,18 +93,11 @@ pub(super) async fn requeue(
 
 /// Returns those of the deliveries that are unfinished or dead-lettered, each once.
 async fn locate(admin: &dyn AdminStore, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
-    let wanted: HashSet<&DeliveryId> = ids.iter().collect();
-    let mut seen: HashSet<&EventId> = HashSet::new();
-    let events = ids.iter().map(DeliveryId::event_id);
-    let lookups: Vec<_> = events
-        .filter(|event| seen.insert(event))
-        .map(|event| admin.locate(event))
-        .collect();
-    let mut lookups = stream::iter(lookups).buffered(MAX_LOOKUPS);
-    let mut found = Vec::new();
-    while let Some(located) = lookups.try_next().await? {
-        let deliveries = located.into_iter().flat_map(|located| located.deliveries);
-        found.extend(deliveries.filter(|delivery| wanted.contains(&delivery.id)));
+    let mut wanted: HashSet<&DeliveryId> = ids.iter().collect();
+    let mut found: Vec<Delivery> = Vec::new();
+    for batch in ids.chunks(MAX_BATCH) {
+        let located: Vec<Delivery> = admin.locate_deliveries(batch).await?;
+        found.extend(located.into_iter().filter(|one| wanted.remove(&one.id)));
     }
     Ok(found)
 }

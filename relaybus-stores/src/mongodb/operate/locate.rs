@@ -1,8 +1,11 @@
 //! One event with its deliveries, and the place of a delivery in the order of its key.
 
+use std::collections::HashMap;
+
 use mongodb::bson::doc;
 use relaybus::Result;
 use relaybus::event::EventId;
+use relaybus::store::DeliveryId;
 use relaybus::store::operate::{Chain, Counting, Delivery, Located};
 
 use super::events::stored_event;
@@ -37,6 +40,30 @@ impl Inner {
         }
         let deliveries = self.deliveries(found).await?;
         Ok(Some(Located { event, deliveries }))
+    }
+
+    pub(super) async fn read_deliveries(&self, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
+        let mut commands = self.looking();
+        let events = ids.iter().map(|id| event_id(id.event_id())).collect();
+        let mut found: Vec<Row> = commands.states(events).await?;
+        let apart = ids
+            .iter()
+            .map(|id| apart_id(id.event_id(), id.handler()))
+            .collect();
+        let mut apart: Vec<Row> = commands.states(apart).await?;
+        let events: HashMap<_, &Row> = found.iter().map(|row| (&row.event_id, row)).collect();
+        // A delivery in a document of its own takes these fields from its event.
+        apart.retain_mut(|row| {
+            let Some(event) = events.get(&row.event_id) else {
+                return false;
+            };
+            row.stored_at = event.stored_at;
+            row.event_type.clone_from(&event.event_type);
+            true
+        });
+        found.extend(apart);
+        found.retain(Row::is_unfinished);
+        self.deliveries(found).await
     }
 
     pub(super) async fn read_chain(&self, delivery: &Delivery) -> Result<Option<Chain>> {

@@ -53,12 +53,14 @@ admin_store! {
     for Inner;
     description: Inner::describe;
     purge_slack: super::settle::SOON;
+    lists_newest_first: true;
     Inner::in_turn {
         queues: Inner::read_queues,
         count_retries: Inner::read_retries,
         page: Inner::read_page,
         parked: Inner::read_parked,
         locate: Inner::read_located,
+        locate_deliveries: Inner::read_deliveries,
         chain: Inner::read_chain,
         dead_groups: Inner::read_groups,
         count_dead: Inner::read_dead_count,

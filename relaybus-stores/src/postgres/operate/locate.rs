@@ -10,8 +10,12 @@
 //! 3. Otherwise, among the deliveries whose due time equals the event's time of storing. These are scanned one by
 //!    one. With the server's clock, they are only the deliveries that one statement published for that handler.
 
+use std::collections::BTreeSet;
+
+use relaybus::store::DeliveryId;
 use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
-use relaybus::{Result, event::EventId, event::OrderingKey};
+use relaybus::{Result, event::EventId};
+use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::{events, rows};
@@ -25,22 +29,39 @@ pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>
     let Some(event) = events::search(store, search, 1).await?.items.pop() else {
         return Ok(None);
     };
-    let wanted = vec![(encode_id(id.as_str()), event.envelope.key.clone())];
-    let deliveries = deliveries(store, wanted).await?;
+    let key: Option<i64> = event
+        .envelope
+        .key
+        .as_ref()
+        .map(|key| key_number(key.as_str()));
+    let binds = event_binds(vec![(encode_id(id.as_str()), key)]);
+    let query = AdminQuery::new(LOOKING, &store.sql.deliveries_of, binds);
+    let deliveries = query.ask(store, rows::delivery).await?;
     Ok(Some(Located { event, deliveries }))
 }
 
-async fn deliveries(
-    store: &Inner,
-    events: Vec<(Vec<u8>, Option<OrderingKey>)>,
-) -> Result<Vec<Delivery>> {
-    let (events, keys): (Vec<_>, Vec<_>) = events
-        .into_iter()
-        .map(|(id, key)| (id, key.map(|key| key_number(key.as_str()))))
-        .unzip();
-    let binds = Binds::default().bind("events", events).bind("keys", keys);
-    let question = AdminQuery::new(LOOKING, &store.sql.deliveries_of, binds);
-    question.ask(store, rows::delivery).await
+/// Reads no payloads, and skips the events' other handlers, whose deliveries may have to be scanned.
+pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
+    let events: Vec<Vec<u8>> = ids
+        .iter()
+        .map(|id| encode_id(id.event_id().as_str()))
+        .collect();
+    let binds = Binds::default().bind("ids", events);
+    let events = AdminQuery::new(LOOKING, &store.sql.event_keys, binds).ask(store, |row| {
+        let key: Option<&str> = row.try_get("key")?;
+        Ok((row.try_get("id")?, key.map(key_number)))
+    });
+    let handlers: BTreeSet<&str> = ids.iter().map(|id| id.handler().as_str()).collect();
+    let handlers: Vec<String> = handlers.into_iter().map(str::to_owned).collect();
+    let binds = event_binds(events.await?).bind("handlers", handlers);
+    let query = AdminQuery::new(LOOKING, &store.sql.deliveries_of_handlers, binds);
+    query.ask(store, rows::delivery).await
+}
+
+/// Binds the stored id of each event and the number of its key.
+fn event_binds(events: Vec<(Vec<u8>, Option<i64>)>) -> Binds {
+    let (events, keys): (Vec<_>, Vec<_>) = events.into_iter().unzip();
+    Binds::default().bind("events", events).bind("keys", keys)
 }
 
 pub(super) async fn chain(store: &Inner, delivery: &Delivery) -> Result<Option<Chain>> {

@@ -58,12 +58,14 @@ admin_store! {
     for Inner;
     description: Inner::describe;
     purge_slack: Duration::from_secs(super::settle::SLACK_SECONDS);
+    lists_newest_first: false;
     Inner::answer {
         queues: queues::count,
         count_retries: queues::retries,
         page: page::read,
         parked: parked::page,
         locate: locate::event,
+        locate_deliveries: locate::deliveries,
         chain: locate::chain,
         dead_groups: dead::groups,
         count_dead: dead::count,

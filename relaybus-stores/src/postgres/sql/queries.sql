@@ -160,14 +160,15 @@ SELECT {#history}(SELECT count(*) FROM {completed}){/history}{^history}0::bigint
 
 -- name: deliveries_of
 -- The three places of `operate/locate.rs`.
--- binds: events keys
+-- binds: events keys handlers
 WITH moved AS MATERIALIZED (
   SELECT x.* FROM unnest(:events::bytea[]) AS w(id)
   CROSS JOIN LATERAL (SELECT d.* FROM {deliveries} d WHERE d.event_id = w.id AND d.updated_at IS NOT NULL OFFSET 0) x
 ), others AS MATERIALIZED (
   SELECT w.id, w.key, e.* FROM unnest(:events::bytea[], :keys::bigint[]) AS w(id, key)
   CROSS JOIN LATERAL (SELECT f.created_at, f.sequence, unnest(f.handlers) AS handler FROM {events} f WHERE f.id = w.id) e
-  WHERE (w.id, e.handler) NOT IN (SELECT event_id, handler FROM moved)
+  WHERE (w.id, e.handler) NOT IN (SELECT event_id, handler FROM moved){#of_handlers}
+    AND e.handler = ANY(ARRAY(SELECT h.id FROM {handlers} h WHERE h.name = ANY(:handlers::text[]))){/of_handlers}
 ), found AS (
   SELECT * FROM moved
   UNION ALL SELECT x.* FROM others o CROSS JOIN LATERAL (
@@ -186,6 +187,9 @@ SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation
 
 -- name: events_by_id
 {>stored_event} FROM {events} e WHERE e.id = ANY(:ids::bytea[]) LIMIT :limit
+
+-- name: event_keys
+SELECT e.id, e.key FROM {events} e WHERE e.id = ANY(:ids::bytea[])
 
 -- name: events_between
 -- Backwards: the ids that are no UUIDs lie among the lowest that are.

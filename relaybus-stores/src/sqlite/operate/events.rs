@@ -28,13 +28,17 @@ pub(super) async fn events(
 }
 
 async fn by_id(store: &Inner, ids: &[EventId], limit: usize) -> Result<Vec<StoredEvent>> {
-    let quoted = |id: &EventId| format!("\"{}\"", hex(&encode_id(id.as_str())));
     let binds = Binds::default()
-        .with("ids", json_array(ids.iter().map(quoted)))
+        .with("ids", id_list(ids.iter()))
         .with("limit", integer(limit));
     store
         .ask(&store.sql.operate.events_by_id, binds, stored_event)
         .await
+}
+
+/// Returns the stored form of the ids, as a JSON array of hexadecimal strings.
+pub(super) fn id_list<'a>(ids: impl Iterator<Item = &'a EventId>) -> String {
+    json_array(ids.map(|id| format!("\"{}\"", hex(&encode_id(id.as_str())))))
 }
 
 async fn by_prefix(store: &Inner, prefix: &str, limit: usize) -> Result<Vec<StoredEvent>> {

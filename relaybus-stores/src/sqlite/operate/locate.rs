@@ -4,11 +4,13 @@
 //! a key is found by that. One without is at its event's due time, or else in the index `ready_moved`:
 //! so whoever gives it another time raises its `claims` or sets `moved`.
 
+use relaybus::store::DeliveryId;
 use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, Located};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::events::id_list;
 use super::rows::{delivery, stored_event};
 use crate::sqlite::args::{Binds, encode_id, integer};
 use crate::sqlite::connection::call::{last_rows, rows};
@@ -26,6 +28,13 @@ pub(super) async fn locate(store: &Inner, event: &EventId) -> Result<Option<Loca
         event: store.column(stored_event(event))?,
         deliveries: store.column(last_rows(&outcomes).iter().map(delivery).collect())?,
     }))
+}
+
+pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
+    let binds = Binds::default().with("ids", id_list(ids.iter().map(DeliveryId::event_id)));
+    store
+        .ask(&store.sql.operate.locate_deliveries, binds, delivery)
+        .await
 }
 
 pub(super) async fn chain(store: &Inner, of: &Delivery) -> Result<Option<Chain>> {

@@ -53,12 +53,14 @@ admin_store! {
     for Inner;
     description: Inner::describe;
     purge_slack: super::purge::SLACK;
+    lists_newest_first: true;
     Inner::boxed {
         queues: queues::queues,
         count_retries: queues::retries,
         page: page::page,
         parked: parked::page,
         locate: locate::locate,
+        locate_deliveries: locate::deliveries,
         chain: locate::chain,
         dead_groups: dead::groups,
         count_dead: dead::count,

@@ -1,5 +1,7 @@
 //! Sending an operator's question, and reading the rows that several of them share.
 
+use std::sync::atomic::Ordering;
+
 use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::store::operate::{Delivery, ErrorId, Failure, StoredEvent};
 use relaybus::store::{DeliveryId, DeliveryStatus};
@@ -32,6 +34,7 @@ impl Inner {
         binds: Binds,
     ) -> Result<Vec<Outcome>> {
         self.recheck_file()?;
+        self.counters.reads.fetch_add(1, Ordering::Relaxed);
         let call = Call::new(statement, binds);
         let read = async { run(&mut *self.operators.acquire().await?, call).await };
         read.await.map_err(|error| self.error("read", error))

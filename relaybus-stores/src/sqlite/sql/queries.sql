@@ -146,9 +146,10 @@ FROM ({>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AN
 
 -- name: locate_event
 -- An event, and its deliveries: where they were put at first, moved from there, head of their key, follower, or dead.
-SELECT {>event} FROM {events} e WHERE e.id = :id;
+{^many}SELECT {>event} FROM {events} e WHERE e.id = :id;{/many}
 WITH sought AS MATERIALIZED (SELECT h.value AS handler, e.seq, e.key, coalesce(e.due_at, e.created_at) AS due_at
-  FROM {events} e CROSS JOIN json_each(e.handlers) h WHERE e.id = :id)
+  FROM {events} e CROSS JOIN json_each(e.handlers) h
+  WHERE {^many}e.id = :id{/many}{#many}e.id IN (SELECT unhex(value) FROM json_each(:ids)){/many})
 SELECT {>delivery} FROM (
   {>from_ready} sought s CROSS JOIN {ready} d WHERE d.handler = s.handler AND d.due_at = s.due_at AND d.seq = s.seq
     AND {>is_no_marker}

@@ -28,6 +28,10 @@ impl AdminStore for MemoryStore {
         "in memory".to_owned()
     }
 
+    fn lists_newest_first(&self) -> bool {
+        true
+    }
+
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         self.answer(move |state| Ok(state.count_queues(counting, now)))
     }

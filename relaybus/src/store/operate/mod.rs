@@ -42,17 +42,22 @@ pub use queries::{
 pub use reports::{Existing, Report, ReportKind};
 pub use step::{Change, Record, Step};
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
 pub use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::pauses::RateLimit;
-use super::{DeliveryStatus, MAX_PAGE};
+use super::{DeliveryId, DeliveryStatus, MAX_PAGE};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
+
+/// The maximum number of concurrent lookups in the default [`AdminStore::locate_deliveries`].
+const MAX_LOOKUPS: usize = 4;
 
 /// The boxed future that the methods of [`AdminStore`] return.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T>>;
@@ -127,6 +132,23 @@ pub trait AdminStore: Send + Sync {
     /// Looks up an event together with its unfinished and dead-lettered deliveries.
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>>;
 
+    /// Returns those of the deliveries `ids` that are unfinished or dead-lettered, in any order. The result may also
+    /// include other deliveries of the same events. A requeue by id passes up to 500 ids in each call.
+    ///
+    /// The default calls [`locate`](Self::locate) once for each event.
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
+        let events: HashSet<&EventId> = ids.iter().map(DeliveryId::event_id).collect();
+        let lookups: Vec<_> = events.into_iter().map(|event| self.locate(event)).collect();
+        Box::pin(async move {
+            let mut lookups = stream::iter(lookups).buffered(MAX_LOOKUPS);
+            let mut found: Vec<Delivery> = Vec::new();
+            while let Some(located) = lookups.try_next().await? {
+                found.extend(located.into_iter().flat_map(|located| located.deliveries));
+            }
+            Ok(found)
+        })
+    }
+
     /// Returns the position of `delivery` among the unfinished deliveries with the same handler and key. Returns
     /// `None` if the delivery has no key, or if the key has no unfinished deliveries.
     /// A dead letter that parks the key counts as unfinished here.
@@ -159,6 +181,12 @@ pub trait AdminStore: Send + Sync {
     /// Returns up to `limit` events that match `search`.
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)
     -> Answer<'a, Page<StoredEvent>>;
+
+    /// Returns whether [`EventSearch::Newest`] lists all events newest first, including those whose id the publisher
+    /// chose. Only then does a search report how far back in time it has gone. The default is `false`.
+    fn lists_newest_first(&self) -> bool {
+        false
+    }
 
     /// Returns the sessions (dispatcher registrations) that have been neither closed nor taken over by another worker.
     /// `steady` is the current monotonic time, for stores that use it to measure leases.
