@@ -20,9 +20,16 @@
   }
 
   async function refresh() {
-    const answer = await fetch(location.href, { headers: { "If-None-Match": tag }, signal: AbortSignal.timeout(30000) });
-    if (answer.status === 304) return;
-    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    const ask = (redirect) => fetch(location.href, { redirect, headers: { "If-None-Match": tag }, signal: AbortSignal.timeout(30000) });
+    let answer = await ask("manual");
+    // A redirect may renew the login and lead back here. Following one to another site fails like an outage does.
+    const isRedirected = answer.type === "opaqueredirect";
+    if (isRedirected) answer = await ask("follow").catch(() => null);
+    if (answer?.status === 304) return;
+    const page = new DOMParser().parseFromString((await answer?.text()) ?? "", "text/html");
+    if (!one("#trouble", page) && (isRedirected || answer.ok || answer.status === 401)) {
+      return goStale("Your login has expired. Sign in again by reloading this page.");
+    }
     if (!answer.ok || !one("#trouble", page)) {
       const why = one("#failure", page)?.textContent || one("#trouble", page)?.textContent;
       return goStale(why || `The server responded with status ${answer.status}: reload this page.`);

@@ -1,6 +1,6 @@
 // A person at the dashboard. `RELAYBUS_SCREENSHOTS` names a folder for pictures of the pages.
 import assert from "node:assert/strict";
-import { createServer } from "node:http";
+import { createServer, get } from "node:http";
 import { createRequire } from "node:module";
 
 const require = createRequire(import.meta.url);
@@ -95,7 +95,17 @@ async function look() {
     "/figures?span=5m", `/deliveries?key=${encodeURIComponent(hostile)}`, "/keys", "/workers", "/actions", "/find?q=customer-8841",
     "/plan?from=search.reindex&to=search.index", "/plan?dead=0s", "/find?q=nowhere",
     "/subscriptions", "/handlers?id=legacy.export", "/plan?backfill=legacy.export&since=7d",
-    "/deliveries?status=retrying&handler=crm.sync", "/dead?handler=billing.invoice"];
+    "/deliveries?status=retrying&handler=crm.sync", "/dead?handler=billing.invoice",
+    "/deliveries", "/deliveries?status=retrying", "/deliveries?status=dead", "/handlers?id=reminders.send"];
+  const error = "contact is locked by import 5512";
+  const essentials = {
+    "": ["leap_day_reminders", "30 2 29 2 *", "America/Los_Angeles", "northwind_traders"],
+    "/deliveries?status=retrying": [error, "customer-8841", "crm.sync"],
+    "/deliveries?status=dead": ["503 Service Unavailable", "billing.invoice"],
+    "/keys": [error, "customer-8841", "crm.sync"],
+    "/find?q=customer-8841": ["customer.updated.v1"],
+    "/actions": ["maria", "waiting for the import"],
+  };
   for (const [number, path] of paths.entries()) {
     const source = await (await page.goto(base + path)).text();
     for (const never of [secret, "ada@example.org", "<img src=x", "\u202e", "\u001b"]) assert(!source.includes(never), `${never} in ${path}`);
@@ -106,15 +116,45 @@ async function look() {
       await page.setViewportSize({ width, height: 900 });
       const found = await page.evaluate(async () => {
         const { violations } = await axe.run({ preload: false, resultTypes: ["violations"] });
-        const all = violations.map(({ id, nodes }) => `${id}: ${nodes[0].html.slice(0, 150)} ${nodes[0].failureSummary}`);
-        return document.documentElement.scrollWidth > innerWidth ? [...all, "it is wider than the screen"] : all;
+        return violations.map(({ id, nodes }) => `${id}: ${nodes[0].html.slice(0, 150)} ${nodes[0].failureSummary}`);
       });
+      const excess = (await page.evaluate(() => document.documentElement.scrollWidth)) - width;
+      if (excess > 0) found.push(`it is ${excess} px wider than the screen of ${width} px`);
+      found.push(...(await page.evaluate(squeezedTables)));
+      const shown = (await page.locator("tbody").allInnerTexts()).join("\n");
+      found.push(...(essentials[path] ?? []).filter((text) => !shown.includes(text)).map((text) => `no table shows "${text}"`));
       complaints.push(...found.map((finding) => `${path.slice(0, 30)}, ${colorScheme}: ${finding}`));
       const folder = process.env.RELAYBUS_SCREENSHOTS;
       if (folder) await page.screenshot({ path: `${folder}/${number}-${colorScheme}.png`, fullPage: true, caret: "initial" });
     }
   }
   assert.deepEqual(complaints, []);
+
+  // On a phone, every page is in the menu without scrolling, and the largest counts fit.
+  await page.goto(`${base}/handlers`);
+  await page.keyboard.press("p");
+  await page.locator("td.num").evaluateAll((cells) => cells.forEach((cell) => (cell.textContent = "10,000+")));
+  const edges = await page.locator(".nav a, table").evaluateAll((all) => all.map((one) => one.getBoundingClientRect().right));
+  assert(Math.max(...edges) <= 390, `${edges}`);
+}
+
+// Runs in the page. Reports tables that leave their card, and words that break although they have at most 20 characters.
+function squeezedTables() {
+  const found = new Set();
+  for (const table of document.querySelectorAll("table")) {
+    if (!table.checkVisibility()) continue;
+    if (table.getBoundingClientRect().right > table.closest(".card").getBoundingClientRect().right) found.add(`"${table.caption.textContent}" leaves its card`);
+    const texts = document.createTreeWalker(table.tBodies[0], NodeFilter.SHOW_TEXT);
+    for (let text; (text = texts.nextNode()); ) {
+      for (const { 0: word, index } of text.data.matchAll(/(?<![^\s-])[\w.:/]{2,20}(?![^\s-])/g)) {
+        const range = new Range();
+        range.setStart(text, index);
+        range.setEnd(text, index + word.length);
+        if (new Set([...range.getClientRects()].map(({ top }) => top)).size > 1) found.add(`the word "${word}" is broken`);
+      }
+    }
+  }
+  return [...found];
 }
 
 // The first two actions are discards that were interrupted, and 620 dead letters are left.
@@ -150,9 +190,7 @@ async function live() {
   await other.getByText("Pause…").click();
   const [plan, asking] = [await other.locator("[name=plan]").inputValue(), other.url()];
   const form = `<form method="post" action="${base}/act"><button name="plan" value="${plan}">Win</button></form>`;
-  const foreign = createServer((_, answer) => answer.setHeader("content-type", "text/html").end(form));
-  await new Promise((listening) => foreign.listen(0, "127.0.0.1", listening).unref());
-  await other.goto(`http://127.0.0.1:${foreign.address().port}/`);
+  await other.goto(await serve((_, answer) => answer.setHeader("content-type", "text/html").end(form)));
   const [refusal] = await Promise.all([other.waitForNavigation(), other.getByText("Win").click()]);
   assert.equal(refusal.status(), 403);
   await other.goto(asking);
@@ -169,8 +207,53 @@ async function live() {
   assert(await page.locator(".stale .what").isVisible());
 }
 
+// The store does not list events by time.
+async function unordered() {
+  await enter("q", "needle");
+  const text = await page.locator("#page").innerText();
+  assert.match(text, /not in order of time[^]*Newer and older events may match too/);
+  assert.doesNotMatch(text, /back to/);
+}
+
+async function serve(respond) {
+  const server = createServer(respond);
+  await new Promise((listening) => server.listen(0, "127.0.0.1", listening).unref());
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+// The dashboard is behind an application that has its own login.
+async function expired() {
+  const form = (_, answer) => answer.setHeader("content-type", "text/html").end("<form>Password</form>");
+  const redirect = (location) => (_, answer) => answer.writeHead(302, { location }).end();
+  const status = (code) => (_, answer) => answer.writeHead(code).end();
+  const forward = (asked, answer) =>
+    get(new URL(asked.url, base), { headers: asked.headers }, (got) => got.pipe(answer.writeHead(got.statusCode, got.headers)))
+      .on("error", () => answer.destroy());
+  const renew = (asked, answer) => (asked.url.endsWith("?renewed") ? forward : redirect("?renewed"))(asked, answer);
+  let respond = forward;
+  const application = await serve((asked, answer) => (asked.url === "/login" ? form : respond)(asked, answer));
+  await page.addInitScript(() => {
+    const later = setTimeout;
+    window.setTimeout = (call, delay) => later(call, Math.min(delay, 100));
+  });
+  await page.goto(application + new URL(base).pathname);
+  for (const [failure, message] of [
+    [redirect("/login"), "Sign in again"],
+    [redirect(await serve(form)), "Sign in again"],
+    [form, "Sign in again"],
+    [status(401), "Sign in again"],
+    [status(502), "status 502"],
+  ]) {
+    respond = failure;
+    await page.locator(".stale #trouble").getByText(message).waitFor();
+    assert(await page.locator(".needs").isVisible());
+    respond = renew;
+    await page.locator("body:not(.stale)").waitFor();
+  }
+}
+
 try {
-  await { mend, look, interrupted, live }[play]();
+  await { mend, look, interrupted, live, expired, unordered }[play]();
 } finally {
   await browser.close();
 }

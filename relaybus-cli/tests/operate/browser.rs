@@ -2,8 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Duration;
 
+use relaybus::recurring::{Recurring, cron};
+use relaybus::{Envelope, Error, Event, Handler, RelayBus};
 use relaybus_servers::{Process, run, tools};
+use relaybus_stores::SqliteStore;
+use serde::{Deserialize, Serialize};
 
 use crate::evening::{Evening, HOSTILE, SECRET, installed};
 use crate::subscriptions::subscribe;
@@ -12,7 +17,7 @@ const CHROMIUM: &str = "chromium-headless-shell";
 /// Neither has a dependency.
 const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.14.1"];
 
-fn browse(evening: &Evening, play: &str, scripts: &str) {
+pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
     let packages = tools::once(&PACKAGES.join("-"), |folder| {
         std::fs::create_dir(folder)?;
         let arguments = ["install", "--ignore-scripts", "--no-audit", "--prefix"];
@@ -51,7 +56,49 @@ fn every_page_is_accessible_and_harmless() {
         &["order.placed.v1", "product.changed.v1"],
     );
     subscribe(&evening, "crm.sync", &["customer.updated.v1"]);
+    add_a_schedule_and_a_rate_limit(&evening);
+    evening.sh(
+        0,
+        "relaybus pause crm.sync --key customer-17 --reason 'waiting for the import' --yes",
+    );
     browse(&evening, "look", "on");
+}
+
+#[derive(Event, Clone, Serialize, Deserialize)]
+#[event("invoice.reminder.requested.v1", tenant = tenant)]
+struct Reminder {
+    tenant: String,
+}
+
+fn add_a_schedule_and_a_rate_limit(evening: &Evening) {
+    evening.sh(0, "relaybus setup --scheduling");
+    let reminder = || Reminder {
+        tenant: "northwind_traders".to_owned(),
+    };
+    let schedule = cron!("30 2 29 2 *", "America/Los_Angeles");
+    let send = Handler::new(
+        "reminders.send",
+        async |_: Envelope<Reminder>, _| -> relaybus::Result {
+            Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))
+        },
+    );
+    evening.runtime.block_on(async {
+        let store = SqliteStore::builder(evening.folder.path().join("orders.db")).scheduling(true);
+        let bus = RelayBus::builder(store.build().await.unwrap())
+            .handler(send)
+            .recurring(Recurring::new("leap_day_reminders", schedule, move |_| {
+                reminder()
+            }))
+            .build()
+            .unwrap();
+        bus.publish_detached(reminder()).await.unwrap();
+        bus.drain().await.unwrap();
+    });
+}
+
+#[test]
+fn an_expired_login_asks_to_sign_in_again() {
+    browse(&Evening::on_sqlite(), "expired", "on");
 }
 
 #[test]

@@ -186,7 +186,7 @@ fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
     assert_eq!(evening.dead(), 1);
 }
 
-fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
+pub(crate) fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
     let name = format!(
         "evening_{}",
         std::time::UNIX_EPOCH.elapsed().unwrap().as_micros()

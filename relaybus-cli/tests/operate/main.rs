@@ -11,6 +11,7 @@ mod blocker;
 mod browser;
 mod commands;
 mod evening;
+mod find;
 mod incidents;
 mod managed;
 mod rate_limits;

@@ -141,8 +141,8 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
     });
     let columns = [
         ("When", "nowrap"),
-        ("Actor and action", ""),
-        ("Outcome", ""),
+        ("Actor and action", "stacked"),
+        ("Outcome", "stacked"),
     ];
     let body = html! {
         div.stack {

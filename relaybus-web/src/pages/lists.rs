@@ -112,16 +112,25 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
         ("Handler", "wide"),
         ("Waiting", "num"),
         ("Attempts", "num wide"),
-        ("Retry", "num"),
+        ("Retry", "num wide"),
     ];
     let rows = page.items.iter().map(|held| {
         let first = &held.first;
+        let retry: String = match (first.is_parked, &first.session) {
+            (true, _) => "parked".to_owned(),
+            (_, Some(_)) => "running".to_owned(),
+            _ => time(first.due_at, overview.read_at),
+        };
         [
-            html! { a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first)) span.narrow.mono { (first.id.handler()) } },
+            html! {
+                a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first))
+                span.narrow.mono { (first.id.handler()) }
+                span.narrow.muted { @if !first.is_parked && first.session.is_none() { "retry at " } (retry) }
+            },
             html! { span.mono { (first.id.handler()) } },
             cell(held.behind),
             cell(first.attempts),
-            if first.is_parked { cell("parked") } else { cell(time(first.due_at, overview.read_at)) },
+            cell(retry),
         ]
     });
     let body = html! {
@@ -132,7 +141,7 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
         (more(request, "after", page.next))
     };
     Ok(Page::new("Blocked keys", "relaybus keys", body).lead(cell(
-        "Events with these ordering keys are waiting behind a delivery that is failing, or behind a dead letter that parks the key.",
+        "Events with these ordering keys are waiting behind a delivery that is failing or slow, or behind a dead letter that parks the key.",
     )))
 }
 
@@ -142,7 +151,7 @@ pub(super) async fn workers(request: &AuthorizedRequest, overview: &Overview) ->
         [
             html! { span.mono { (session.owner) } div.muted { (short(session.handlers.join(", "), 200)) } },
             html! {
-                @if session.expires_at > now { (time(session.expires_at, now)) } @else { "expired" }
+                @if session.expires_at > now { span.narrow.inline { "leased until " } (time(session.expires_at, now)) } @else { "expired" }
                 " " (button(request, &Action::EndSession { session: session.owner.clone() }))
             },
         ]
@@ -150,7 +159,7 @@ pub(super) async fn workers(request: &AuthorizedRequest, overview: &Overview) ->
     let sessions = table(
         "Sessions",
         "No sessions.",
-        [("Session", ""), ("Leased until", "num")],
+        [("Session", ""), ("Leased until", "num stacked")],
         sessions,
     );
     let body = html! {
@@ -205,7 +214,11 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
     let rows = found.events.iter().map(|event| {
         let to = |handler: &_| request.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
         [
-            html! { span.name { (short(&event.id, 60)) } span.sub { (event.event_type) } },
+            html! {
+                span.name { (short(&event.id, 60)) } span.sub { (event.event_type) }
+                span.narrow.muted { (event.event_type) ", stored " (time(event.stored_at, now)) }
+                @if let Some(key) = &event.key { span.narrow.muted { "key " span.mono { (short(key, 40)) } } }
+            },
             html! { div.row { @for handler in &event.handlers { a.pill href=(to(handler)) { (handler) } } } },
             html! { span.mono { (short(or_dash(event.key.as_ref()), 40)) } },
             cell(time(event.stored_at, now)),
@@ -213,12 +226,15 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
     });
     let columns = [
         ("Event", ""),
-        ("Handlers", ""),
+        ("Handlers", "stacked"),
         ("Key", "wide"),
         ("Stored", "num wide"),
     ];
     let searched = html! {
-        @if let Some(at) = found.searched_back_to { "searched " (number(found.searched)) ", back to " (time(at, now)) }
+        @if let Some(at) = found.searched_back_to {
+            "searched " (number(found.searched))
+            @if found.is_newest_first { ", back to " (time(at, now)) } @else { ", not in order of time" }
+        }
     };
     let body = html! {
         div.filters { @for id in &found.handlers { a.pill href=(request.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
@@ -230,6 +246,7 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
                 table("Matching events", "No events were found.", columns, rows)
             }))
         }
+        @if found.next.is_some() && !found.is_newest_first { p.after.soft { "Newer and older events may match too." } }
         (more(request, "after", found.next))
     };
     Ok(Page::new(

@@ -22,19 +22,15 @@ pub(super) fn of(request: &AuthorizedRequest, handlers: &[HandlerView], now: Tim
         [
             html! { a.name href=(request.to("/handlers").with("id", &handler)) { (handler) } },
             cell(limit.tenant.as_deref().unwrap_or("all tenants")),
-            cell(format!(
-                "{}, in {}",
-                time(limit.until, now),
-                span(limit.until.since(now))
-            )),
+            html! { span.narrow.inline { "ends " } (time(limit.until, now)) ", in " (span(limit.until.since(now))) },
             button(request, &Action::Resume(PauseTarget { handler, key: None })),
         ]
     });
     let columns = [
         ("Handler", ""),
-        ("Tenant", ""),
-        ("Ends", "num"),
-        ("End early", "num"),
+        ("Tenant", "stacked"),
+        ("Ends", "num stacked"),
+        ("End early", "num stacked"),
     ];
     let more = html! { @if count > SHOWN { span.muted { "The first " (SHOWN) " of " (count) } } };
     html! { @if count > 0 { (card("Rate limits", more, table("Rate limits", "", columns, rows))) } }

@@ -14,9 +14,14 @@ const TITLE: &str = "Recurring events";
 pub(super) fn of(schedules: &[RecurringSchedule], now: Timestamp) -> Markup {
     let tick = |at: Option<Timestamp>| at.map_or_else(|| cell("never"), |at| cell(time(at, now)));
     let rows = schedules.iter().map(|schedule| {
+        let when = html! { code { (schedule.expression) } " " span.muted { (schedule.time_zone) } };
         [
-            cell(&schedule.name),
-            html! { code { (schedule.expression) } " " span.muted { (schedule.time_zone) } },
+            html! {
+                span.name { (schedule.name) }
+                span.narrow { (when) }
+                span.narrow.muted { "last: " (tick(schedule.last_tick)) }
+            },
+            when,
             cell(schedule.event_type.as_str()),
             tick(schedule.last_tick),
             if schedule.is_stopped(now) {
@@ -28,10 +33,10 @@ pub(super) fn of(schedules: &[RecurringSchedule], now: Timestamp) -> Markup {
     });
     let columns = [
         ("Name", ""),
-        ("Schedule", ""),
-        ("Event type", ""),
-        ("Last (UTC)", "num"),
-        ("Next (UTC)", "num"),
+        ("Schedule", "wide"),
+        ("Event type", "wide"),
+        ("Last (UTC)", "num wide"),
+        ("Next (UTC)", "num date"),
     ];
     html! { @if !schedules.is_empty() { (card(TITLE, html! {}, table(TITLE, "", columns, rows))) } }
 }

@@ -1,4 +1,6 @@
 //! Tables. A narrow screen leaves out the columns of the classes `wide`, `wider` and `widest`; the first link of a row opens all of it.
+//!
+//! On a narrow screen, a table with `stacked` columns shows the cells of each row one below the other.
 
 use maud::{Markup, html};
 use relaybus::admin::words::{number, rough_span, span, time};
@@ -105,7 +107,7 @@ pub(crate) fn deliveries(
 ) -> Markup {
     let columns = [
         ("Event", ""),
-        ("Handler", "wide"),
+        ("Handler", "handler wide"),
         ("Key", "wide"),
         ("Status", ""),
         ("Attempts", "num wide"),
@@ -122,6 +124,7 @@ pub(crate) fn deliveries(
                 span.sub { (only("type", delivery.event_type.as_str())) }
                 (error_of(delivery))
                 span.narrow { (only("handler", delivery.id.handler().as_str())) }
+                @if let Some(key) = &delivery.key { span.narrow { span.muted { "key " } (only("key", key.as_str())) } }
             },
             only("handler", delivery.id.handler().as_str()),
             delivery.key.as_ref().map_or_else(|| cell("–"), |key| only("key", key.as_str())),
@@ -134,5 +137,5 @@ pub(crate) fn deliveries(
 }
 
 pub(crate) fn error_of(delivery: &Delivery) -> Markup {
-    html! { @if let Some(error) = &delivery.error { span.sub { (short(&error.message, 90)) } } }
+    html! { @if let Some(error) = &delivery.error { span.sub.error { (short(&error.message, 90)) } } }
 }

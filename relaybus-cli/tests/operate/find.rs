@@ -1,0 +1,88 @@
+//! A search among events with custom ids goes from newest to oldest, or makes no claim about time.
+
+use relaybus::Event;
+use relaybus_servers::{mongodb, postgres};
+use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::browser::browse;
+use crate::commands::own_part;
+use crate::evening::Evening;
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("product.changed.v1")]
+struct Changed {
+    note: String,
+}
+
+/// Publishes `order-700` to `order-1000`, and returns the text and the JSON of a search that matches them all.
+fn search(evening: &Evening) -> (String, Value) {
+    evening.runtime.block_on(async {
+        for number in 700..=1_000 {
+            let note: String = "needle".to_owned();
+            let publish = evening.bus.publish_detached(Changed { note });
+            publish.id(format!("order-{number}")).await.unwrap();
+        }
+    });
+    let json: String = evening.sh(0, "relaybus find needle --json 2>/dev/null");
+    (
+        evening.sh(0, "relaybus find needle"),
+        serde_json::from_str(&json).unwrap(),
+    )
+}
+
+fn is_searched_newest_first(evening: &Evening) {
+    let (text, json) = search(evening);
+    assert!(
+        text.contains(", back to ") && text.contains("Older events may match too"),
+        "{text}"
+    );
+    assert_eq!(json["isNewestFirst"], true);
+    assert_eq!(json["events"][0]["id"], "order-1000");
+}
+
+#[test]
+fn sqlite_is_searched_newest_first() {
+    is_searched_newest_first(&Evening::on_sqlite());
+}
+
+#[test]
+fn mongodb_is_searched_newest_first() {
+    let server = mongodb::SERVICE.given_or_started().unwrap();
+    let (name, variables) = own_part(server.address());
+    is_searched_newest_first(&Evening::on(variables, async |_| {
+        let options = MongoOptions::new().database(&name);
+        options.connect(server.address()).await.unwrap()
+    }));
+}
+
+#[test]
+fn a_search_on_postgres_makes_no_claim_about_time() {
+    let server = postgres::SERVICE.given_or_started().unwrap();
+    let (name, variables) = own_part(server.address());
+    let evening = Evening::on(variables, async |_| {
+        let builder = PostgresStore::builder(server.address());
+        builder.schema(&name).build().unwrap()
+    });
+    let (text, json) = search(&evening);
+    assert!(
+        !text.contains("back to") && text.contains("Newer and older events may match too"),
+        "{text}"
+    );
+    assert_eq!(json["isNewestFirst"], false);
+    assert!(
+        evening
+            .sh(0, "relaybus find needle --all")
+            .contains("order-1000")
+    );
+    // The scan ends at the newest event, whose time must not be reported as the oldest.
+    let all: String = evening.sh(0, "relaybus find needle --all --json 2>/dev/null");
+    let all: Value = serde_json::from_str(&all).unwrap();
+    let oldest: i64 = all["searchedBackTo"].as_i64().unwrap();
+    assert!(
+        oldest < all["events"][0]["storedAt"].as_i64().unwrap(),
+        "{oldest}"
+    );
+    browse(&evening, "unordered", "on");
+}
