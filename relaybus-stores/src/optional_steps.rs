@@ -3,6 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use relaybus::__private::Escaped;
 use relaybus::observe::ErrorInfo;
 use relaybus::store::operate::DatabaseProblem;
 use relaybus::{Error, Result};
@@ -41,7 +42,7 @@ impl OptionalSteps {
             if let Err(error) = steps.await {
                 tracing::warn!(
                     missing_indexes,
-                    error = %ErrorInfo::of(&error).message,
+                    error = %Escaped(&ErrorInfo::of(&error).message),
                     "the store is usable, but its upgrade is incomplete: run `relaybus setup` as its owner, on a direct connection"
                 );
             }

@@ -12,6 +12,7 @@
 //! | 4 | 0.3.0 | the revision itself; each session records the revision of its code; durable subscriptions; parked keys |
 //! | 5 | 0.4.0 | PostgreSQL: indexes on the age of events, the expiry of sessions and returned deliveries |
 
+use relaybus::__private::Escaped;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
 use relaybus::{Error, Result};
@@ -95,7 +96,8 @@ pub(crate) async fn warn_about_older_sessions(
     if !older.is_empty() {
         tracing::warn!(
             sessions = older.join(", "),
-            "workers of an older release are running, and they ignore {feature}: upgrade them"
+            "workers of an older release are running, and they ignore {feature}: upgrade them",
+            feature = Escaped(&feature)
         );
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use relaybus::__private::Escaped;
 use relaybus::admin::{Action, ActionRecord, Plan};
 use relaybus::{Error, Result};
 use tokio::sync::oneshot;
@@ -78,7 +79,7 @@ pub(crate) async fn act(request: &AuthorizedRequest, operation: Operation) -> Re
         };
         // An error is logged only if no request is waiting for it any more.
         if let Err(Err(error)) = sender.send(record.inspect(|_| site.has_changed())) {
-            tracing::warn!(%error, "an admin action failed: check its progress in the audit log");
+            tracing::warn!(error = %Escaped(&error), "an admin action failed: check its progress in the audit log");
         }
     });
     done.await.map_err(|error| {

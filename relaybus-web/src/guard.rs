@@ -9,6 +9,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 
+use relaybus::__private::Escaped;
+
 use crate::access::{credentials, header};
 
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; \
@@ -58,7 +60,7 @@ fn is_our_own(request: &Parts, host: &str) -> bool {
 pub(crate) async fn finish(request: Request, next: Next) -> Response {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let mut response = next.run(request).await;
-    tracing::debug!(%method, path, status = response.status().as_u16(), "dashboard request");
+    tracing::debug!(method = %Escaped(&method), path, status = response.status().as_u16(), "dashboard request");
     for (name, value) in [
         ("content-security-policy", POLICY),
         ("cache-control", "no-store"),

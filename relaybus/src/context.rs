@@ -16,6 +16,8 @@ use crate::store::{Claimed, DeliveryId, Lease, LeaseToken, stable_hash};
 /// Information about the delivery that a handler is processing: its ids, the attempt number and a cancellation token.
 ///
 /// In a handler that takes a batch of events, it describes the first delivery of the batch.
+///
+/// To call a handler in a test, build its context with `relaybus_testing::HandlerContextBuilder`.
 pub struct HandlerContext {
     lease: Lease,
     key: Option<OrderingKey>,
@@ -187,6 +189,28 @@ impl HandlerContext {
         if let Some(token) = self.token.get() {
             token.cancel();
         }
+    }
+}
+
+/// Creates a context that belongs to no bus. For `relaybus-testing`.
+#[must_use]
+pub fn context_without_bus(
+    lease: Lease,
+    attempt: u32,
+    max_attempts: Option<u32>,
+    stored_at: Timestamp,
+    states: States,
+) -> HandlerContext {
+    HandlerContext {
+        key: lease.key.clone(),
+        lease,
+        attempt,
+        max_attempts,
+        stored_at,
+        others: None,
+        session: Cancel::default(),
+        states: Arc::new(states),
+        token: OnceLock::new(),
     }
 }
 

@@ -88,6 +88,7 @@ mod engine;
 mod envelope;
 mod error;
 mod error_info;
+mod escaped;
 pub mod event;
 mod handler_id;
 mod headers;

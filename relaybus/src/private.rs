@@ -27,9 +27,10 @@ pub use crate::catalog::{
     Catalog, Contract, Directly, EventMeta, HandledBy, HandlerResult, InTransaction, Includes,
     MemberOf, Module, SubsetOf,
 };
-pub use crate::context::HandlerContext;
+pub use crate::context::{HandlerContext, context_without_bus};
 pub use crate::envelope::{Envelope, RawPayload};
 pub use crate::error::{BoxError, Error, Result};
+pub use crate::escaped::Escaped;
 pub use crate::event::{
     Event, EventType, HashedType, OrderingKey, Priority, Scheduling, apply, key_of, validated,
 };
@@ -60,4 +61,12 @@ pub use std::time::Duration;
 #[must_use]
 pub fn asks_to_wait(error: &Error) -> bool {
     crate::error::Wait::of(error).is_some()
+}
+
+/// Adds a value, or replaces the value of its type. For `relaybus-testing`.
+pub fn provide_state<T: ?Sized + Send + Sync + 'static>(
+    states: &mut crate::registry::States,
+    value: Arc<T>,
+) {
+    states.insert(value);
 }

@@ -12,6 +12,7 @@
 //! | An update changes the shard key, which MongoDB rejects | `start` rejects that key |
 
 use mongodb::bson::{Document, doc};
+use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
 use super::connection::server::PATIENCE;
@@ -41,7 +42,7 @@ impl Inner {
             }
             tracing::warn!(
                 collection,
-                shard_key = %key,
+                shard_key = %Escaped(&key),
                 "event ids are unique only within a shard under this shard key, so a duplicate can be handled twice: reshard by `{{ _id: \"hashed\" }}`"
             );
         }
@@ -64,7 +65,7 @@ impl Inner {
         match server.call("read a shard key", PATIENCE, found).await {
             Ok(found) => found?.get_document("key").ok().cloned(),
             Err(error) => {
-                tracing::debug!(%error, collection, "could not check the shard key");
+                tracing::debug!(error = %Escaped(&error), collection, "could not check the shard key");
                 None
             }
         }

@@ -20,6 +20,7 @@ use std::time::Duration;
 use mongodb::bson::{Document, RawDocumentBuf, doc, oid::ObjectId, rawdoc};
 use mongodb::change_stream::ChangeStream;
 use mongodb::options::{ReadConcern, ReadPreference};
+use relaybus::__private::Escaped;
 use relaybus::store::{WakeUp, WatchGuard};
 use tokio::sync::oneshot;
 
@@ -129,7 +130,7 @@ impl Wakeups {
                 pause(STARVED_PAUSE).await;
             } else if let (Some(Err(error)), FIRST_PAUSE) = (ended, wait) {
                 tracing::warn!(
-                    error = %error.kind,
+                    error = %Escaped(&error.kind),
                     "the MongoDB change stream is unavailable: until it is restored, events from other processes are only found by polling"
                 );
             }

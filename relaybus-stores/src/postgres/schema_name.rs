@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use relaybus::__private::Escaped;
 use relaybus::Result;
 use sqlx::Row;
 
@@ -30,7 +31,9 @@ impl Inner {
         if repairs && are_outdated {
             match self.replace_functions().await {
                 Ok(()) => (may_complete, are_outdated) = self.functions().await?,
-                Err(error) => tracing::warn!(%error, "could not replace the store's SQL functions"),
+                Err(error) => {
+                    tracing::warn!(error = %Escaped(&error), "could not replace the store's SQL functions")
+                }
             }
         }
         if are_outdated {
@@ -38,7 +41,7 @@ impl Inner {
                 schema = self.names.schema,
                 "the store's SQL functions use the tables of another schema, because this schema was renamed or copied, so `{}` fails or \
                  publishes there: run `relaybus setup` as the owner of the functions",
-                self.names.table("publish")
+                Escaped(&self.names.table("publish"))
             );
         }
         self.has_complete_function
@@ -89,7 +92,9 @@ impl Inner {
         {
             tracing::warn!(
                 "the connection's `search_path` selects the schema `{current}`, but relaybus ignores `search_path` and keeps its tables in `{ours}`, \
-                 where every such bus receives the events of the others: choose the schema with `.schema(..)` on the store's builder"
+                 where every such bus receives the events of the others: choose the schema with `.schema(..)` on the store's builder",
+                current = Escaped(&current),
+                ours = Escaped(&ours)
             );
         }
     }

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Transaction};
@@ -213,7 +214,7 @@ impl Inner {
                     return Err(store_error(UPGRADING, error));
                 }
                 tracing::warn!(
-                    %error,
+                    error = %Escaped(&error),
                     "an upgrade step is blocked by another transaction and will be retried: look for long transactions in `pg_stat_activity`"
                 );
                 back_off(&mut backoff).await;
@@ -295,7 +296,7 @@ impl Inner {
             .ask(RECORDING, &self.sql.record_session, binds)
             .await
         {
-            tracing::warn!(%error, "`setup --finalize` will mistake this worker for one of an older release: check that its role can write to the `meta` table");
+            tracing::warn!(error = %Escaped(&error), "`setup --finalize` will mistake this worker for one of an older release: check that its role can write to the `meta` table");
         }
     }
 
@@ -325,7 +326,7 @@ impl Inner {
         let dropping = connection.execute(sqlx::raw_sql(AssertSqlSafe(text)));
         // A role that does not own the tables may finalize too.
         if let Err(error) = warn_while_slow(dropping, || self.warn_about_wait()).await {
-            tracing::warn!(%error, "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");
+            tracing::warn!(error = %Escaped(&error), "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");
         }
         let _ = connection.close().await;
         Ok(())

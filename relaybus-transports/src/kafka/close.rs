@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use relaybus::__private::Escaped;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -91,7 +92,7 @@ pub(super) fn on_a_thread<T: Send + 'static>(
     let (answer, answered) = oneshot::channel();
     let thread = std::thread::Builder::new().name("relaybus-kafka".to_owned());
     if let Err(error) = thread.spawn(move || drop(answer.send(call()))) {
-        tracing::error!(%error, "the Kafka transport cannot start a thread");
+        tracing::error!(error = %Escaped(&error), "the Kafka transport cannot start a thread");
     }
     answered
 }

@@ -29,6 +29,7 @@ use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, Message as _, TopicPartitionList};
+use relaybus::__private::Escaped;
 use relaybus::transport::Inbox;
 use relaybus::{Error, Result};
 use tokio::sync::watch;
@@ -177,7 +178,7 @@ impl Subscription {
         if let Some(access) = &checked {
             match access.problem() {
                 Some(problem) if access.fails_start() => return Err(Error::configuration(problem)),
-                Some(problem) => tracing::warn!("{problem}"),
+                Some(problem) => tracing::warn!("{problem}", problem = Escaped(&problem)),
                 None => {}
             }
         }
@@ -223,7 +224,7 @@ impl Subscription {
                 return true;
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, "could not seek to the committed offsets: retrying");
+                tracing::debug!(error = %Escaped(&error), "could not seek to the committed offsets: retrying");
                 consumer
                     .context()
                     .seek_failed(&error, self.connection.options.publish_timeout);
@@ -244,7 +245,7 @@ impl Subscription {
             drop(consumer);
             let (error, wait) = (error?, backoff.next_wait());
             if error != RECREATED {
-                tracing::error!(transport = options.name, %error, ?wait, "the Kafka consumer failed and will be replaced with a new one");
+                tracing::error!(transport = options.name, error = %Escaped(&error), ?wait, "the Kafka consumer failed and will be replaced with a new one");
             }
             self.stop.run_until_cancelled(pause(wait)).await?;
             let replace = || async {
@@ -400,7 +401,7 @@ impl Subscription {
                 Err(error) => {
                     stall.get_or_insert_with(|| Stall::new(&self.status));
                     let code = error.code();
-                    tracing::warn!(transport = options.name, code, %error, "could not store or dead-letter records received from Kafka: retrying");
+                    tracing::warn!(transport = options.name, code, error = %Escaped(&error), "could not store or dead-letter records received from Kafka: retrying");
                 }
             }
             self.stop

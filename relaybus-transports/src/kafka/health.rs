@@ -10,6 +10,8 @@ use rdkafka::config::RDKafkaLogLevel as Level;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use tokio::sync::{Notify, watch};
 
+use relaybus::__private::Escaped;
+
 use crate::shared::background::lock;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl Health {
     pub(super) fn answered(&self) {
         if self.reach.send_replace(Reach::Up) != Reach::Up {
             *lock(&self.last_error) = None;
-            tracing::info!(transport = %self.transport, "connected to Kafka");
+            tracing::info!(transport = %Escaped(&self.transport), "connected to Kafka");
         }
     }
 
@@ -61,7 +63,7 @@ impl Health {
             is_news
         });
         if is_news {
-            tracing::warn!(transport = %self.transport, "no Kafka broker is reachable");
+            tracing::warn!(transport = %Escaped(&self.transport), "no Kafka broker is reachable");
         }
     }
 
@@ -83,9 +85,9 @@ impl ClientContext for Health {
         // Failures come to `error` too, and the warnings about settings are about ours.
         let is_known = matches!(facility, "FAIL" | "FATAL" | "CONFWARN");
         if is_known || matches!(level, Level::Notice | Level::Info | Level::Debug) {
-            tracing::debug!(transport = %self.transport, facility, "{text}");
+            tracing::debug!(transport = %Escaped(&self.transport), facility, "{text}", text = Escaped(&text));
         } else {
-            tracing::warn!(transport = %self.transport, facility, "{text}");
+            tracing::warn!(transport = %Escaped(&self.transport), facility, "{text}", text = Escaped(&text));
         }
     }
 
@@ -94,7 +96,7 @@ impl ClientContext for Health {
         if code != Code::AllBrokersDown {
             let before = lock(&self.last_error).replace(reason.to_owned());
             if before.as_deref() != Some(reason) {
-                tracing::warn!(transport = %self.transport, ?code, "{reason}");
+                tracing::warn!(transport = %Escaped(&self.transport), ?code, "{reason}", reason = Escaped(&reason));
             }
         }
         match code {

@@ -19,6 +19,8 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
+use relaybus::__private::Escaped;
+
 use super::permissions::Access;
 use super::producer::ANSWER_TIME;
 use super::rebalance::Member;
@@ -83,7 +85,7 @@ pub(super) fn seek_committed(
     let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
     // One unreachable broker fails the whole call, and must not block the partitions of the others.
     let mut invalid: TopicPartitionList = beyond_end(consumer, &starts)
-        .inspect_err(|error| tracing::warn!(%error, "could not check the committed offsets against the ends of their partitions: using them as they are"))
+        .inspect_err(|error| tracing::warn!(error = %Escaped(&error), "could not check the committed offsets against the ends of their partitions: using them as they are"))
         .unwrap_or_default();
     if invalid.count() > 0 {
         // An open transaction hides the end of a log from a consumer that reads only committed records.
@@ -179,7 +181,7 @@ pub(super) fn mark(consumer: &StreamConsumer<Member>) {
         consumer.store_offsets(&positions)
     });
     if let Err(error) = marked {
-        tracing::debug!(%error, "a partition was revoked before its batch was finished: the partition's next owner will receive the batch again");
+        tracing::debug!(error = %Escaped(&error), "a partition was revoked before its batch was finished: the partition's next owner will receive the batch again");
     }
 }
 

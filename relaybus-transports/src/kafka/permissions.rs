@@ -11,6 +11,8 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use tokio::sync::watch;
 
+use relaybus::__private::Escaped;
+
 use super::close::on_a_thread;
 use super::producer::ANSWER_TIME;
 use super::rebalance::Status;
@@ -100,7 +102,7 @@ pub(super) async fn watch(
             && *access != status.borrow().access
         {
             match access.problem() {
-                Some(problem) => tracing::warn!("{problem}"),
+                Some(problem) => tracing::warn!("{problem}", problem = Escaped(&problem)),
                 None => tracing::info!("the Kafka consumer can read its topics again"),
             }
         }

@@ -16,6 +16,7 @@ use rdkafka::consumer::{
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientConfig, ClientContext, Statistics, TopicPartitionList};
+use relaybus::__private::Escaped;
 use relaybus::clock::{Clock, SystemClock};
 use tokio::sync::watch;
 
@@ -218,7 +219,7 @@ impl Member {
         self.report(|status| {
             let (since, reported) = status.seek_failure.get_or_insert((now, None));
             if now >= *since + patience && reported.replace(error.to_string()).is_none() {
-                tracing::warn!(%error, "the Kafka consumer cannot find its committed offsets, so it receives nothing: retrying");
+                tracing::warn!(error = %Escaped(&error), "the Kafka consumer cannot find its committed offsets, so it receives nothing: retrying");
             }
         });
     }
@@ -298,10 +299,11 @@ fn log(done: &str, partitions: &TopicPartitionList, outcome: KafkaResult<()>) {
     match outcome {
         Ok(()) => tracing::info!(
             count = partitions.count(),
-            "the Kafka consumer {done} partitions"
+            "the Kafka consumer {done} partitions",
+            done = Escaped(&done)
         ),
         Err(error) => {
-            tracing::warn!(%error, "the Kafka consumer could not update its partition assignment")
+            tracing::warn!(error = %Escaped(&error), "the Kafka consumer could not update its partition assignment")
         }
     }
 }

@@ -18,6 +18,7 @@ use lapin::message::Delivery;
 use lapin::options::{BasicConsumeOptions, BasicGetOptions, BasicQosOptions};
 use lapin::types::{FieldTable, ShortString};
 use lapin::{Channel, Consumer};
+use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
 use super::connection::Link;
@@ -178,7 +179,7 @@ impl Consuming {
         loop {
             pause(options.redeclare_interval).await;
             if let Err(error) = self.settler.topology.declare(link, &self.patterns).await {
-                tracing::warn!(transport = options.name, %error, "could not redeclare the queues and bindings, so some may be missing");
+                tracing::warn!(transport = options.name, error = %Escaped(&error), "could not redeclare the queues and bindings, so some may be missing");
             }
         }
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
@@ -56,7 +57,7 @@ async fn open_first<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::S
         loop {
             match open(duty, options).await {
                 Err(error) if !matches!(error, Error::Configuration { .. }) => {
-                    tracing::warn!(transport = options.name, role = D::ROLE, %error, "not connected to RabbitMQ: retrying");
+                    tracing::warn!(transport = options.name, role = D::ROLE, error = %Escaped(&error), "not connected to RabbitMQ: retrying");
                     last = error;
                 }
                 opened => return opened,
@@ -91,11 +92,11 @@ async fn keep<D: Duty>(
         };
         duty.went_down(&error);
         if !options.reconnect {
-            tracing::error!(transport, role, %error, "not connected to RabbitMQ, and not retrying because `reconnect` is disabled");
+            tracing::error!(transport, role, error = %Escaped(&error), "not connected to RabbitMQ, and not retrying because `reconnect` is disabled");
             return;
         }
         let wait = backoff.next_wait();
-        tracing::warn!(transport, role, %error, ?wait, "not connected to RabbitMQ: retrying");
+        tracing::warn!(transport, role, error = %Escaped(&error), ?wait, "not connected to RabbitMQ: retrying");
         let again = async {
             pause(wait).await;
             open(duty, options).await

@@ -17,6 +17,7 @@ use lapin::message::Delivery;
 use lapin::options::{BasicAckOptions, BasicRejectOptions};
 use lapin::types::ShortString;
 use lapin::{BasicProperties, Channel};
+use relaybus::__private::Escaped;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::transport::Inbox;
 use relaybus::{Error, Result};
@@ -153,7 +154,7 @@ impl Settler {
         error: &Error,
     ) -> lapin::Result<Vec<Delivery>> {
         let (transport, messages) = (self.options.name.as_str(), held.len());
-        tracing::warn!(transport, messages, %error, code = error.code(), "could not store received messages in the inbox");
+        tracing::warn!(transport, messages, error = %Escaped(&error), code = error.code(), "could not store received messages in the inbox");
         let now = SystemClock::default().now();
         let since = held
             .first()
@@ -224,7 +225,7 @@ impl Settler {
             .copy(&ShortString::default(), queue, properties, delivery)
             .await;
         copied
-            .inspect_err(|error| tracing::debug!(%queue, %error, "could not copy a message to its retry queue: the consumer holds it until the next attempt"))
+            .inspect_err(|error| tracing::debug!(queue = %Escaped(&queue), error = %Escaped(&error), "could not copy a message to its retry queue: the consumer holds it until the next attempt"))
             .is_ok()
     }
 
@@ -279,12 +280,12 @@ impl Settler {
             .await
         {
             if self.topology.dead_letters_rejected_messages() {
-                tracing::warn!(transport, %error, "could not copy a message to the dead-letter exchange: rejecting it, so the broker dead-letters it without the failure reason");
+                tracing::warn!(transport, error = %Escaped(&error), "could not copy a message to the dead-letter exchange: rejecting it, so the broker dead-letters it without the failure reason");
                 return channel
                     .basic_reject(delivery.delivery_tag, BasicRejectOptions { requeue: false })
                     .await;
             }
-            tracing::warn!(transport, %error, "could not copy a message to the dead-letter exchange: retrying");
+            tracing::warn!(transport, error = %Escaped(&error), "could not copy a message to the dead-letter exchange: retrying");
             if self.wait(channel, backoff.next_wait()).await.is_none() {
                 // The error prevents the acknowledgement of the batch, which would cover this message.
                 return Err(std::io::Error::other(error.to_string()).into());

@@ -97,7 +97,7 @@ impl Admin {
                 let done = self
                     .continue_action(record.number, &Actor::new(worker))
                     .await?;
-                tracing::info!(%handler, outcome = done.outcome, "the backfill has finished");
+                tracing::info!(handler = %crate::escaped::Escaped(&handler), outcome = done.outcome, "the backfill has finished");
             }
         }
         Ok(())

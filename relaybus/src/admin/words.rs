@@ -66,32 +66,14 @@ pub fn time(at: Timestamp, now: Timestamp) -> String {
     }
 }
 
-/// Returns whether a character could mislead a reader: a control character, a character that changes the text
-/// direction, or an invisible character.
-#[must_use]
-pub fn is_deceptive(character: char) -> bool {
-    character.is_control()
-        || matches!(
-            character,
-            '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}'
-        )
-        || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{e0000}'..='\u{e007f}')
-}
+pub use crate::escaped::is_deceptive;
 
 /// Escapes untrusted text for display on one line. Each [deceptive](is_deceptive) character is replaced by an
 /// escape sequence such as `\n` or `\u{202e}`.
 #[doc(alias("escape", "sanitize"))]
 #[must_use]
 pub fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        if is_deceptive(character) {
-            shown.extend(character.escape_default());
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
+    crate::escaped::Escaped(text).to_string()
 }
 
 /// Replaces the password of each URL in `text` with [`HIDDEN`](super::HIDDEN).

@@ -16,6 +16,7 @@ use super::outcome::Ending;
 use super::transactional::is_conflict;
 use super::work::{Progress, Runner};
 use crate::error::{Error, ErrorInfo, Wait};
+use crate::escaped::Escaped;
 use crate::event::TENANT_HEADER;
 use crate::panics::guarded_sync;
 use crate::store::{Claimed, EventStore, LeftSavepoint};
@@ -42,7 +43,7 @@ pub(super) fn effect(
     let half: usize = (given / 2).max(1);
     if is_conflict(engine, ending) {
         if batching.conflicted(engine.clock.monotonic()) {
-            tracing::info!(%handler, "a batch conflicted with another transaction, so this handler's batches now run one at a time");
+            tracing::info!(handler = %Escaped(&handler), "a batch conflicted with another transaction, so this handler's batches now run one at a time");
         }
         return Effect::RetriesWith(half);
     }
@@ -51,7 +52,7 @@ pub(super) fn effect(
         Ending::Failed(error) if LeftSavepoint::has_caused(error) => {
             batching.stop_sharing(engine.clock.monotonic());
             tracing::warn!(
-                %handler,
+                handler = %Escaped(&handler),
                 "a nested transaction was rolled back in a transaction that several events shared, where its savepoint could let one event \
                  undo the writes of others; the events run again, each in its own transaction for the next ten minutes"
             );
@@ -61,8 +62,8 @@ pub(super) fn effect(
         Ending::Failed(error @ Error::Store { .. }) if given == 1 && progress.is_unprotected => {
             batching.stop_sharing(engine.clock.monotonic());
             tracing::warn!(
-                %handler,
-                error = %ErrorInfo::of(error).message,
+                handler = %Escaped(&handler),
+                error = %Escaped(&ErrorInfo::of(error).message),
                 "could not protect an event's writes in a shared transaction, so each event gets its own transaction for the next ten minutes"
             );
             Effect::RetriesWith(1)
@@ -76,7 +77,7 @@ pub(super) fn effect(
         {
             batching.stop_sharing(engine.clock.monotonic());
             tracing::warn!(
-                %handler,
+                handler = %Escaped(&handler),
                 "a transaction that several events shared has ended early, so each event gets its own transaction for the next ten minutes"
             );
             Effect::RetriesWith(1)

@@ -18,7 +18,7 @@ mod uncharged;
 mod verdict;
 mod work;
 
-pub(crate) use outcome::{Ending, Outcome};
+pub(crate) use outcome::{Ending, Outcome, Successor};
 pub(crate) use run::Tried;
 pub(crate) use throttle::{Permit, Throttle};
 pub(crate) use transactional::Chain;

@@ -45,11 +45,20 @@ pub(crate) struct Failure {
     /// payload was erased.
     pub(super) never_ran: bool,
     /// Set if the delivery is left to another worker. It is postponed for this long, without an attempt.
-    pub(super) left_for: Option<Duration>,
+    pub(super) left_for: Option<(Successor, Duration)>,
     /// Set if the database caused the error.
     pub(super) fault: Option<StoreFault>,
     /// Set if the handler asked to wait instead of failing.
     pub(super) wait: Option<Wait>,
+}
+
+/// The kind of worker that a delivery is left to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Successor {
+    /// A worker of another version, which can read the event.
+    OtherVersion,
+    /// A worker on which the handler is not failing.
+    Healthy,
 }
 
 impl Failure {
@@ -70,9 +79,13 @@ impl Failure {
         }
     }
 
-    pub(super) fn for_another_worker(wait: Duration, message: String) -> Self {
+    pub(super) fn for_another_worker(
+        successor: Successor,
+        wait: Duration,
+        message: String,
+    ) -> Self {
         Self {
-            left_for: Some(wait),
+            left_for: Some((successor, wait)),
             ..Self::of(&Error::lifecycle(message))
         }
     }

@@ -13,7 +13,7 @@ use tracing::Instrument;
 
 use super::blame::{Effect, effect};
 use super::handler::Call;
-use super::outcome::{Ending, Failure};
+use super::outcome::{Ending, Failure, Successor};
 use super::transactional::Chain;
 use super::verdict::MIN_WAIT;
 use super::verdict::{exhausted, misdirected};
@@ -93,6 +93,7 @@ impl Runner<'_> {
         let poll: Duration = engine.options.dispatcher.poll_interval.min(SUCCESSOR_WAIT);
         let wait: Duration = MIN_WAIT + poll.mul_f64(2.0 * engine.chance.unit());
         Some(Box::new(Failure::for_another_worker(
+            Successor::Healthy,
             wait,
             message.to_owned(),
         )))
@@ -133,6 +134,7 @@ impl Runner<'_> {
                 .unwrap_or(true)
         {
             return Failure::for_another_worker(
+                Successor::OtherVersion,
                 SUCCESSOR_WAIT,
                 format!(
                     "this worker's version of the handler does not take `{event_type}`: the delivery waits for a worker that does"
@@ -152,6 +154,7 @@ impl Runner<'_> {
             .unwrap_or(true)
         {
             *failure = Failure::for_another_worker(
+                Successor::OtherVersion,
                 SUCCESSOR_WAIT,
                 format!(
                     "the delivery waits for a worker of another version, because this one cannot read it: {}",

@@ -19,6 +19,7 @@ use super::work::{Progress, Runner};
 use crate::engine::{Kind, RouteTarget};
 use crate::envelope::Envelope;
 use crate::error::Error;
+use crate::escaped::Escaped;
 use crate::observe::{Interest, TransportSent};
 use crate::panics::lock;
 use crate::store::{Claimed, original_id};
@@ -75,9 +76,9 @@ fn outgoing<'e>(
         let relabelled = (runner.spec.id.clone(), stored.event_type.clone());
         if lock(&runner.engine.warned_relabelled).insert(relabelled) {
             tracing::warn!(
-                route = %runner.spec.id,
-                stored_as = %stored.event_type,
-                sent_as = %name,
+                route = %Escaped(&runner.spec.id),
+                stored_as = %Escaped(&stored.event_type),
+                sent_as = %Escaped(&name),
                 "a route sends events of a former name under the present name, with their payloads unchanged: \
                  if the shape or the meaning has changed too, remove `formerly` and route both event types"
             );

@@ -20,6 +20,7 @@ use super::work::{Member, Progress, Runner};
 use crate::clock::Timestamp;
 use crate::engine::{Engine, ReadyLayers, call};
 use crate::error::Error;
+use crate::escaped::Escaped;
 use crate::panics::{dropped, guarded_sync};
 use crate::store::{
     AnyTransaction, Claimed, CommitRequest, Completed, EventStore, LeftSavepoint, RunPart,
@@ -106,7 +107,7 @@ pub(super) async fn run(
             && !engine.store.capabilities().rejects_stray_writes
         {
             tracing::warn!(
-                handler = %spec.id,
+                handler = %Escaped(&spec.id),
                 "a handler's transaction ended early, so a retry repeats any write that has committed without it: \
                  leave the commit to the bus, and return an error if a nested `begin()` or `commit()` is cancelled"
             );

@@ -17,7 +17,7 @@
 
 use std::time::Duration;
 
-use super::outcome::{Ending, Failure};
+use super::outcome::{Ending, Failure, Successor};
 use super::uncharged::Uncharged;
 use crate::clock::Timestamp;
 use crate::engine::{HandlerSpec, Kind};
@@ -73,8 +73,8 @@ pub(crate) enum Trouble {
     LeaseLost,
     /// The handler met a rate limit.
     RateLimited(RateLimit),
-    /// The delivery needs another worker: a newer one, or one on which the handler is not failing.
-    Declined,
+    /// The delivery needs another worker.
+    Declined(Successor),
 }
 
 /// The inputs to a decision. The clocks are functions, so that they are read only when needed.
@@ -138,7 +138,7 @@ impl Judge<'_> {
             return self.waits(claimed, failure.info, wait);
         }
         let free = match failure.fault {
-            _ if failure.left_for.is_some() => failure.left_for,
+            _ if failure.left_for.is_some() => failure.left_for.map(|(_, wait)| wait),
             Some(fault) => self.free_wait(&claimed.lease, fault),
             None => None,
         };
@@ -152,7 +152,9 @@ impl Judge<'_> {
             },
             report: Some((failure.info, Some(wait))),
             attempt: claimed.attempts.saturating_add(1),
-            trouble: failure.left_for.map(|_| Trouble::Declined),
+            trouble: failure
+                .left_for
+                .map(|(successor, _)| Trouble::Declined(successor)),
             is_requested: false,
         }
     }
@@ -383,7 +385,7 @@ mod tests {
                     Some(Trouble::NoTransaction(_)) => ", claims wait",
                     Some(Trouble::LeaseLost) => ", lease lost",
                     Some(Trouble::RateLimited(_)) => ", rate limited",
-                    Some(Trouble::Declined) => ", declined",
+                    Some(Trouble::Declined(_)) => ", declined",
                 };
                 format!("{verdict} {}{trouble}", judgement.attempt)
             }

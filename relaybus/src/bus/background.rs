@@ -12,6 +12,7 @@ use super::reporter::{Reporter, current_reading};
 use super::{subscribing, supervise};
 use crate::engine::{DEFAULT_PURGE_BATCH, Engine};
 use crate::error::Result;
+use crate::escaped::Escaped;
 use crate::observe::{BacklogRead, Interest, Stage};
 use crate::store::{EventStore, PurgeRequest, Purged, Statistics};
 use crate::task::AbortOnDrop;
@@ -80,7 +81,7 @@ impl Reporting {
         let mut reporter = self.reporter.lock().await;
         // A panic must not keep the store from being closed.
         if let Ok(Err(error)) = AssertUnwindSafe(reporter.stop()).catch_unwind().await {
-            tracing::debug!(%error, "could not write the worker's final metrics report to the store during shutdown");
+            tracing::debug!(error = %Escaped(&error), "could not write the worker's final metrics report to the store during shutdown");
         }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::clock::Timestamp;
 use crate::engine::{Engine, HandlerSpec};
 use crate::error::Result;
+use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::reports::{self, ALWAYS, HOUR, MINUTE, MissedEvents, WorkerReport};
@@ -140,10 +141,11 @@ impl MissedEventsCheck {
             }
         };
         tracing::warn!(
-            %handler,
-            event_type = %event.event_type,
+            handler = %Escaped(&handler),
+            event_type = %Escaped(&event.event_type),
             event_id = ?event.id.as_str(),
-            "a handler is missing events, because {first} run the `relaybus backfill` command that `relaybus status` suggests, unless it has handled them under an earlier id or type"
+            "a handler is missing events, because {first} run the `relaybus backfill` command that `relaybus status` suggests, unless it has handled them under an earlier id or type",
+            first = Escaped(&first)
         );
     }
 }

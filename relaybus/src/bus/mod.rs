@@ -53,6 +53,7 @@ use crate::dispatch::{Until, run_manually};
 use crate::engine::Engine;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
+use crate::escaped::Escaped;
 use crate::event::Event;
 use crate::publish::{Draft, EventBatch, Publish, PublishAll};
 use crate::store::{
@@ -283,7 +284,7 @@ impl<S: EventStore> RelayBus<S> {
         match lifecycle.prepare_manual_run().await {
             // Tables that cannot hold subscriptions yet can still be drained.
             Err(error) if error.code() == "RELAYBUS_CONFIGURATION" => {
-                tracing::warn!(%error, "could not subscribe the handlers, so they get only this bus's events");
+                tracing::warn!(error = %Escaped(&error), "could not subscribe the handlers, so they get only this bus's events");
             }
             prepared => prepared?,
         }

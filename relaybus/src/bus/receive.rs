@@ -10,6 +10,7 @@ use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, Known, Origin};
 use crate::envelope::{Envelope, check_storable};
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::observe::{Interest, InvalidMessage, ReceiveFinished};
@@ -217,9 +218,9 @@ impl Engine {
             return;
         }
         if is_kept {
-            tracing::warn!(%event_type, "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it with `durable_subscriptions`, then run `relaybus backfill` for that handler, unless the sender publishes each event in both versions");
+            tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it with `durable_subscriptions`, then run `relaybus backfill` for that handler, unless the sender publishes each event in both versions");
         } else {
-            tracing::warn!(%event_type, "a received event type has no handler: events of this type are acknowledged and not stored");
+            tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler: events of this type are acknowledged and not stored");
         }
     }
 

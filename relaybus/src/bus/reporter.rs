@@ -12,6 +12,7 @@ use crate::clock::Timestamp;
 use crate::dispatch::Shared;
 use crate::engine::{Engine, HandlerSpec, Kind};
 use crate::error::{Error, ErrorInfo, Result};
+use crate::escaped::Escaped;
 use crate::event::TakenType;
 use crate::registry::Order;
 use crate::reports::{
@@ -87,7 +88,7 @@ impl Reporter {
             let result = self.round(store).await;
             if let (Err(error), false) = (&result, has_failed) {
                 let message = ErrorInfo::of(error).message;
-                tracing::warn!(code = error.code(), error = %message, "could not write the worker's report: the built-in metrics will have a gap");
+                tracing::warn!(code = error.code(), error = %Escaped(&message), "could not read or write the workers' reports: the built-in metrics may have a gap");
             }
             has_failed = result.is_err();
             let now = engine.now();

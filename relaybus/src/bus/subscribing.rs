@@ -13,6 +13,7 @@ use crate::admin::Admin;
 use crate::clock::Timestamp;
 use crate::engine::{Engine, Kind};
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::event::TakenType;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
@@ -114,7 +115,7 @@ fn warn_about_default_ids(engine: &Engine) {
     for spec in engine.handlers.by_id.values() {
         if matches!(spec.kind, Kind::Entry { .. }) && spec.id.as_str().contains("::") {
             tracing::warn!(
-                handler = %spec.id,
+                handler = %Escaped(&spec.id),
                 "a subscribed handler uses its Rust path as its id, so renaming or moving it would leave the old subscription behind: set `id = \"..\"` in `#[consumer]`"
             );
         }

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::dispatch::{Assignment, DispatchLoop, Phase, Shared};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
+use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{lock, panic_text};
 use crate::registry::States;
@@ -79,7 +80,7 @@ impl<'a> Supervised<'a> {
             wait_ms = wait.as_millis(),
             panic = text,
             "the {} of the bus panicked",
-            self.what
+            Escaped(&self.what)
         );
         self.engine.observers.failure(self.stage, &error);
         Some((wait, error))

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::escaped::Escaped;
 use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
 use crate::store::operate::Counting;
@@ -14,8 +15,8 @@ use crate::store::{Capabilities, EventStore, HandlerBacklog};
 pub(super) fn log_handlers(engine: &Engine) {
     for handler in engine.handlers.list() {
         tracing::info!(
-            handler = %handler.id,
-            event_type = %handler.event_type,
+            handler = %Escaped(&handler.id),
+            event_type = %Escaped(&handler.event_type),
             transactional = handler.transactional,
             attempts = ?handler.retry.attempts,
             initial_delay = ?handler.retry.initial_delay,
@@ -50,7 +51,8 @@ pub(super) fn warn_about_default_prefixes(engine: &Engine) {
         tracing::warn!(
             prefix,
             "a catalog's handlers have no `prefix`, so renaming their type changes their ids, and another worker's type of the same name would take their events: \
-             set `prefix = \"{prefix}\"` to keep the ids, and give any other such type another prefix"
+             set `prefix = \"{prefix}\"` to keep the ids, and give any other such type another prefix",
+            prefix = Escaped(&prefix)
         );
     }
 }
@@ -71,7 +73,7 @@ pub(super) fn warn_about_copied_type_names(engine: &Engine) {
     }
     for (event_type, rust_types) in claims.into_iter().filter(|(_, names)| names.len() > 1) {
         tracing::warn!(
-            %event_type,
+            event_type = %Escaped(&event_type),
             ?rust_types,
             "several Rust types declare one event type, so publishing any of them runs the handlers of all: \
              if they are different events, give each its own name in `#[event(..)]`"
@@ -93,7 +95,7 @@ pub(super) fn warn_about_copied_former_names(engine: &Engine) {
     }
     for (former_name, event_types) in successors.into_iter().filter(|(_, names)| names.len() > 1) {
         tracing::warn!(
-            %former_name,
+            former_name = %Escaped(&former_name),
             ?event_types,
             "several event types have the same former name, so an event with that name runs the handlers of all: \
              if the attribute was copied, remove `formerly` from the other types"
@@ -106,7 +108,7 @@ pub(super) fn warn_about_parking_without_keys(engine: &Engine) {
     for spec in engine.handlers.by_id.values() {
         if spec.parks() && spec.types.iter().all(|taken| taken.is_keyless) {
             tracing::warn!(
-                handler = %spec.id,
+                handler = %Escaped(&spec.id),
                 "a handler sets `on_dead` to `park`, but none of its event types declares an ordering key, and a dead letter without a key blocks nothing: add `key = ..` to `#[event]`, unless every publisher sets a key itself"
             );
         }
@@ -161,7 +163,7 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
         if !engine.handlers.by_id.contains_key(&backlog.handler) && !is_subscribed(&backlog.handler)
         {
             tracing::warn!(
-                handler = %backlog.handler,
+                handler = %Escaped(&backlog.handler),
                 deliveries = backlog.unfinished,
                 perhaps_now = earlier_id_of(&backlog.handler, engine.handlers.by_id.keys()).map(HandlerId::as_str),
                 "the store has deliveries for a handler that is not registered in this process: they stay pending until a process with that handler runs"
@@ -179,7 +181,11 @@ pub(super) async fn warn_about_the_database(engine: &Engine) {
     // A check that fails must not prevent the start.
     let problems = store.database_problems(engine.now()).await;
     for problem in problems.unwrap_or_default() {
-        tracing::warn!("{}. {}", problem.headline, problem.detail);
+        tracing::warn!(
+            "{}. {}",
+            Escaped(&problem.headline),
+            Escaped(&problem.detail)
+        );
     }
 }
 
@@ -192,10 +198,12 @@ fn warn_about_former_route(engine: &Engine, old: &HandlerId) {
         let names = spec.types.iter().flat_map(TakenType::names);
         if old.is_former_route_of(new, names.map(EventType::as_str)) {
             tracing::warn!(
-                former_route = %old,
-                route = %new,
+                former_route = %Escaped(&old),
+                route = %Escaped(&new),
                 "renaming an event type has changed its route's destination, so this bus does not send the former route's deliveries: \
-                 when the last old worker has stopped, run `relaybus hand-over {old} {new}`"
+                 when the last old worker has stopped, run `relaybus hand-over {old} {new}`",
+                old = Escaped(&old),
+                new = Escaped(&new)
             );
         }
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::{Catalog, EventMeta};
 use crate::engine::{Handlers, Subscription};
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::transport::{ApplyWireTypes, Route, Transport, WireType};
 
@@ -184,9 +185,9 @@ fn warn_about_unread_name(wire: &WireType, handlers: &Handlers, cause: &dyn std:
         return;
     }
     tracing::warn!(
-        event_type = %wire.event_type,
+        event_type = %Escaped(&wire.event_type),
         wire_name = wire.name,
-        %cause,
+        cause = %Escaped(&cause),
         "a receiving transport was not given an event's wire name, so it drops messages with that name unless its codec has it: \
          if senders use the name, receive with a `JsonEnvelope` codec that has `.wire_types(wire_types::<Catalog>())`"
     );
@@ -199,7 +200,7 @@ fn warn_about_unused_names(routes: &[&Route], sent: &[WireType], linked: &[WireT
         let is_its = |wire: &&WireType| wire.event_type == *event_type;
         if let (None, Some(wire)) = (sent.iter().find(is_its), linked.iter().find(is_its)) {
             tracing::warn!(
-                %event_type,
+                event_type = %Escaped(&event_type),
                 wire_name = wire.name,
                 "a route sends an event under its type, although another catalog gives it a wire name: \
                  to send that name, repeat `#[wire(..)]` in the route's catalog, or route `produce::<Parent>().only::<Subset>()`"

@@ -20,6 +20,7 @@ use super::Phase;
 use super::dispatch_loop::DispatchLoop;
 use super::session_list::SessionList;
 use crate::clock::Timestamp;
+use crate::escaped::Escaped;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::store::EventStore;
@@ -43,9 +44,9 @@ impl DispatchLoop {
             && self.stop_warning_at.take_if(|at| now >= *at).is_some()
         {
             tracing::warn!(
-                handler = %spec.id,
+                handler = %Escaped(&spec.id),
                 global_concurrency = spec.global.concurrency,
-                global_rate = spec.global.rate.map(tracing::field::display),
+                global_rate = spec.global.rate.map(Escaped).map(tracing::field::display),
                 "this worker owns the handler's global limit and is shutting down, so no worker starts a call until the running calls end: \
                  lower `shutdown_timeout` or the handler's `timeout` to shorten the wait"
             );

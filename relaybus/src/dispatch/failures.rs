@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::attempt::Successor;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::ErrorInfo;
 use crate::observe::AttemptInfo;
@@ -38,6 +39,8 @@ pub(super) struct PendingFailure {
     pub(super) told_lost: bool,
     /// Whether the handler asked to wait, which is not a failure.
     pub(super) is_requested: bool,
+    /// Set if this worker left the delivery to another one.
+    pub(super) left_to: Option<Successor>,
 }
 
 impl PendingFailure {

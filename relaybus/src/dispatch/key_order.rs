@@ -20,6 +20,7 @@ use super::poison::Suspect;
 use super::work_queue::Work;
 use crate::attempt::{Member, Standing, held_back};
 use crate::error::{Error, ErrorInfo};
+use crate::escaped::Escaped;
 use crate::store::{Claimed, Run, Settlement, Verdict};
 
 impl DispatchLoop {
@@ -231,8 +232,8 @@ impl DispatchLoop {
             let claims: usize = self.assignment.options.claim_limit();
             if self.poison.wait_for(Suspect::of(first), now, claims) {
                 tracing::warn!(
-                    handler = %first.lease.handler,
-                    event = %first.lease.event_id,
+                    handler = %Escaped(&first.lease.handler),
+                    event = %Escaped(&first.lease.event_id),
                     attempts = first.attempts,
                     "possible poison message: worker crashes used up this delivery's attempts, so it gets one last attempt in isolation after the running handlers finish"
                 );
@@ -274,6 +275,7 @@ impl DispatchLoop {
             repeated: false,
             told_lost: false,
             is_requested: false,
+            left_to: None,
         });
     }
 }

@@ -126,7 +126,7 @@ impl DispatchLoop {
     /// Queues a failure until the store has settled it. `rest` holds the later deliveries of the same run.
     fn fail(&mut self, run: usize, claimed: Claimed, judgement: Judgement, rest: Vec<Lease>) {
         let told_lost = matches!(judgement.trouble, Some(Trouble::LeaseLost));
-        let mut rate_limit = None;
+        let (mut rate_limit, mut left_to) = (None, None);
         match judgement.trouble {
             Some(Trouble::RateLimited(limit)) => {
                 self.slots.board.rate_limits.lock().add(&limit);
@@ -134,7 +134,10 @@ impl DispatchLoop {
             }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
             Some(Trouble::NoTransaction(error)) => self.no_transaction(claimed.info(), error),
-            Some(Trouble::Declined) => self.decline(&claimed.lease),
+            Some(Trouble::Declined(successor)) => {
+                self.decline(&claimed.lease);
+                left_to = Some(successor);
+            }
             None => {}
         }
         let mut settlement = Settlement::new(claimed.lease, judgement.verdict);
@@ -149,6 +152,7 @@ impl DispatchLoop {
             repeated: false,
             told_lost,
             is_requested: judgement.is_requested,
+            left_to,
         });
     }
 

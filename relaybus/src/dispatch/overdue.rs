@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use super::in_flight::{InFlight, Running};
 use crate::engine::Engine;
+use crate::escaped::Escaped;
 use crate::observe::{AttemptInfo, HandlerOverdue, Interest, log_attempt};
 
 /// A handler that is still running this long after its timeout must be blocking its thread. Otherwise its future would
@@ -75,7 +76,13 @@ pub(super) fn report(in_flight: &mut InFlight, engine: &Engine, now: Duration) -
             running.told += 1;
             let attempt = AttemptInfo::new(&running.handler, &running.event, running.attempt);
             let message = if blocks { BLOCKING } else { LONG };
-            log_attempt!(warn, attempt, seconds = ran.as_secs(), "{message}");
+            log_attempt!(
+                warn,
+                attempt,
+                seconds = ran.as_secs(),
+                "{message}",
+                message = Escaped(&message)
+            );
             let report = HandlerOverdue {
                 attempt,
                 duration: ran,

@@ -1,7 +1,9 @@
 //! Reports the results of deliveries to observers and the log, once those results are durable.
 
 use super::failures::PendingFailure;
+use crate::attempt::Successor;
 use crate::engine::Engine;
+use crate::escaped::Escaped;
 use crate::observe::{
     AttemptInfo, DeliveryCompleted, DeliveryDead, Interest, LeaseLost, Observers, RetryScheduled,
     log_attempt,
@@ -40,17 +42,26 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
     }
     if let Some(delay) = *delay {
         if failure.is_requested {
-            log_attempt!(info, attempt, ?delay, reason = %error.message, "the handler asked to wait: the attempt does not count toward the attempt limit");
+            log_attempt!(info, attempt, ?delay, reason = %Escaped(&error.message), "the handler asked to wait: the attempt does not count toward the attempt limit");
+        } else if failure.left_to == Some(Successor::Healthy) {
+            log_attempt!(
+                debug,
+                attempt,
+                ?delay,
+                "the handler is failing on this worker, which leaves the retry to another worker"
+            );
+        } else if failure.left_to == Some(Successor::OtherVersion) {
+            log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "the delivery waits for a worker of another version: the attempt does not count toward the attempt limit");
         } else if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
-            log_attempt!(warn, attempt, ?delay, error = %error.message, "attempt failed because of a database error or waits for another worker, and does not count toward the attempt limit: retry scheduled");
+            log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "attempt failed because of a database error and does not count toward the attempt limit: retry scheduled");
         } else if never_gives_up(engine, attempt)
             && engine
                 .failure_streaks
                 .failed(attempt.handler, engine.clock.monotonic())
         {
-            log_attempt!(warn, attempt, ?delay, error = %error.message, "deliveries are failing and will be retried until they succeed");
+            log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "deliveries are failing and will be retried until they succeed");
         } else {
-            log_attempt!(debug, attempt, ?delay, error = %error.message, "retry scheduled");
+            log_attempt!(debug, attempt, ?delay, error = %Escaped(&error.message), "retry scheduled");
         }
         let report = RetryScheduled {
             attempt,
@@ -62,7 +73,7 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
         });
     } else {
         engine.delivery_finished(&attempt.event.id);
-        log_attempt!(warn, attempt, error = %error.message, "delivery dead-lettered");
+        log_attempt!(warn, attempt, error = %Escaped(&error.message), "delivery dead-lettered");
         let report = DeliveryDead { attempt, error };
         observers.call(Interest::DELIVERY, |observer| {
             observer.delivery_dead(&report)

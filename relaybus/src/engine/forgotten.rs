@@ -8,6 +8,7 @@
 
 use super::Engine;
 use crate::error::Error;
+use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::registry::{Entry, linked};
@@ -76,7 +77,7 @@ impl Engine {
                 at = entry.location,
                 event_type = event.name,
                 "a handler is not registered and will miss its events: add it to `.handlers(handlers![..])`, or exclude it with `.leave_out([\"{}\"])` and enable `durable_subscriptions` in the process that runs it, which otherwise gets none of this process's events",
-                entry.id
+                Escaped(&entry.id)
             );
         }
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::envelope::{Envelope, RawPayload};
+use crate::escaped::Escaped;
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 use crate::transport::ROUTE_PREFIX;
@@ -52,12 +53,12 @@ impl<'a> AttemptInfo<'a> {
         tracing::info_span!(
             target: "relaybus::attempt",
             "attempt",
-            handler = %self.handler,
-            event_type = %self.event.event_type,
-            event_id = %self.event.id,
-            key = self.event.key.as_ref().map(tracing::field::display),
+            handler = %Escaped(&self.handler),
+            event_type = %Escaped(&self.event.event_type),
+            event_id = %Escaped(&self.event.id),
+            key = self.event.key.as_ref().map(Escaped).map(tracing::field::display),
             attempt = self.number,
-            correlation_id = %self.event.correlation_id,
+            correlation_id = %Escaped(&self.event.correlation_id),
         )
     }
 }
@@ -82,12 +83,12 @@ macro_rules! log_attempt {
     ($level:ident, $attempt:expr, $($more:tt)+) => {{
         let attempt: $crate::observe::AttemptInfo<'_> = $attempt;
         tracing::$level!(
-            handler = %attempt.handler,
-            event_type = %attempt.event.event_type,
-            event_id = %attempt.event.id,
-            key = attempt.event.key.as_ref().map(tracing::field::display),
+            handler = %$crate::escaped::Escaped(&attempt.handler),
+            event_type = %$crate::escaped::Escaped(&attempt.event.event_type),
+            event_id = %$crate::escaped::Escaped(&attempt.event.id),
+            key = attempt.event.key.as_ref().map($crate::escaped::Escaped).map(tracing::field::display),
             attempt = attempt.number,
-            correlation_id = %attempt.event.correlation_id,
+            correlation_id = %$crate::escaped::Escaped(&attempt.event.correlation_id),
             $($more)+
         );
     }};

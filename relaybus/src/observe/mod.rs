@@ -9,6 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::error::Error;
+use crate::escaped::Escaped;
 
 mod attempt;
 mod reports;
@@ -205,7 +206,7 @@ impl Observers {
                     message: crate::panics::panic_text(panic),
                 };
                 if interest == Interest::FAILURE {
-                    tracing::error!(%error, "observer panicked");
+                    tracing::error!(error = %Escaped(&error), "observer panicked");
                 } else {
                     self.failure(Stage::Observer, &error);
                 }
@@ -215,7 +216,7 @@ impl Observers {
 
     /// Reports and logs an error that the bus caught. The only place where such an error is logged.
     pub(crate) fn failure(&self, stage: Stage, error: &Error) {
-        tracing::warn!(stage = stage.as_str(), code = error.code(), error = %ErrorInfo::of(error).message, "relaybus failure");
+        tracing::warn!(stage = stage.as_str(), code = error.code(), error = %Escaped(&ErrorInfo::of(error).message), "relaybus failure");
         self.tell_failure(&FailureCaught {
             stage,
             error,
@@ -225,7 +226,7 @@ impl Observers {
 
     /// The same for an error that an attempt met and is not to blame for.
     pub(crate) fn failure_of(&self, attempt: AttemptInfo<'_>, stage: Stage, error: &Error) {
-        log_attempt!(warn, attempt, stage = stage.as_str(), code = error.code(), error = %ErrorInfo::of(error).message, "relaybus failure");
+        log_attempt!(warn, attempt, stage = stage.as_str(), code = error.code(), error = %Escaped(&ErrorInfo::of(error).message), "relaybus failure");
         self.tell_failure(&FailureCaught {
             stage,
             error,
@@ -235,7 +236,7 @@ impl Observers {
 
     /// Reports the error of a batch of `size` deliveries that is run again in smaller parts. `attempt` is its first.
     pub(crate) fn batch_failure(&self, attempt: AttemptInfo<'_>, error: &Error, size: usize) {
-        log_attempt!(warn, attempt, size, error = %ErrorInfo::of(error).message, "a batch failed and is split, without counting an attempt");
+        log_attempt!(warn, attempt, size, error = %Escaped(&ErrorInfo::of(error).message), "a batch failed and is split, without counting an attempt");
         self.tell_failure(&FailureCaught {
             stage: Stage::Batch,
             error,

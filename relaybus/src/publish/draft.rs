@@ -3,6 +3,7 @@
 use super::finite::is_finite;
 use crate::envelope::{RawPayload, check_storable, fault_of};
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::event::{Event, EventType, OrderingKey, Scheduling};
 use crate::panics::guarded_sync;
 
@@ -80,8 +81,8 @@ impl Content {
 fn warn_if_undecodable<E: Event>(payload: &str) {
     if let Ok(Some(error)) = guarded_sync(|| Ok(serde_json::from_str::<E>(payload).err())) {
         tracing::warn!(
-            event_type = %E::TYPE,
-            cause = %fault_of(&error),
+            event_type = %Escaped(&E::TYPE),
+            cause = %Escaped(&fault_of(&error)),
             "a published event cannot be decoded as its own type, so it will become a dead letter: \
              check its serde attributes against the documentation of `relaybus::Event`"
         );

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::expression::Cron;
 use crate::clock::Timestamp;
+use crate::escaped::Escaped;
 use crate::event::{Event, EventType};
 use crate::publish::Draft;
 use crate::reports::MINUTE;
@@ -76,7 +77,7 @@ impl Recurring {
             ticks.retain(|tick| now.since(*tick) <= MINUTE);
         }
         if ticks.len() == MAX_CATCH_UP && self.cron.next_after(from).as_ref() != ticks.first() {
-            tracing::warn!(schedule = self.name, since = %from, "a schedule missed more than {MAX_CATCH_UP} ticks, so the oldest are skipped");
+            tracing::warn!(schedule = self.name, since = %Escaped(&from), "a schedule missed more than {MAX_CATCH_UP} ticks, so the oldest are skipped");
         }
         ticks
     }

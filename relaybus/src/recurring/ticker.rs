@@ -14,6 +14,7 @@ use super::schedule::Recurring;
 use crate::clock::Timestamp;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo, Result};
+use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{guarded_sync, lock};
 use crate::publish::{Draft, Publish};
@@ -152,7 +153,7 @@ impl Ticker {
         if let Some(row) = row.filter(|row| row.checked_at > now.after(GAP)) {
             tracing::warn!(
                 schedule = row.name,
-                checked_at = %row.checked_at,
+                checked_at = %Escaped(&row.checked_at),
                 "the clock has moved back since this schedule was checked: ticks that were published early are not published again while their events are retained"
             );
         }
@@ -196,9 +197,9 @@ impl Ticker {
             }) => {
                 tracing::warn!(
                     schedule = self.schedule.name,
-                    %tick,
-                    published = %stored,
-                    skipped = %refused,
+                    tick = %Escaped(&tick),
+                    published = %Escaped(&stored),
+                    skipped = %Escaped(&refused),
                     "a schedule of the same name has published this tick with another event type: rename one of them, unless a deployment is changing the type"
                 );
                 Ok(())

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::subscriptions::SubscriptionStore;
 use crate::clock::Clock;
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 
 /// How long open transactions are waited for.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +33,10 @@ async fn wait_for(
     let mut warn_at = Some(clock.monotonic() + WARN_AFTER);
     while let Some(blocker) = transactions.first() {
         if warn_at.take_if(|at| clock.monotonic() >= *at).is_some() {
-            tracing::warn!("a change of subscriptions is waiting for {blocker} to end");
+            tracing::warn!(
+                "a change of subscriptions is waiting for {blocker} to end",
+                blocker = Escaped(&blocker)
+            );
         }
         if clock.monotonic() >= deadline {
             return Err(Error::store_retryable(

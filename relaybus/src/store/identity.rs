@@ -21,6 +21,7 @@ use super::lease::stable_hash;
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, Identity};
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::event::{EventId, EventType};
 
 /// The header that holds the original id of an event that is stored under an alias.
@@ -115,7 +116,7 @@ impl NewEvent {
             tracing::warn!(
                 event_id = ?event.id.as_str(),
                 source = ?event.source,
-                event_type = %event.event_type,
+                event_type = %Escaped(&event.event_type),
                 "a received event was dropped as a duplicate although its payload differs from the stored one: the sender must give each event its own id"
             );
         }
@@ -183,7 +184,7 @@ fn warn_about_copy(event: &Envelope, stored: &StoredCopy<'_>) {
     {
         tracing::warn!(
             event_id = ?event.id.as_str(),
-            event_type = %event.event_type,
+            event_type = %Escaped(&event.event_type),
             source = ?event.source,
             stored_source = ?stored.source,
             "two sources published the same id, type and payload, and handlers run for both because ids are deduplicated per source: if this is one event, give both publishers the same `source`"

@@ -2,10 +2,10 @@
 
 use relaybus::admin::{Need, NeedKind};
 use relaybus::event::EventType;
-use relaybus::{Envelope, Error, Handler, Route};
+use relaybus::{Envelope, Error, Handler, MemoryStore, Route};
 use tracing::Level;
 
-use crate::kit::{Broker, Logged, Note, memory, note, pass, secs};
+use crate::kit::{Broker, Logged, Note, builder, memory, note, pass, secs};
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_route_is_logged_once_and_so_is_its_recovery() {
@@ -74,5 +74,37 @@ async fn the_inbox_tells_which_types_it_ignores() {
                 .unwrap(),
             is_ignored
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaving_a_retry_to_a_healthy_worker_is_logged_at_debug_level() {
+    for (level, is_logged) in [(Level::DEBUG, true), (Level::INFO, false)] {
+        let (log, store) = (Logged::up_to(level), MemoryStore::new());
+        let broken = Handler::new("notes", |_: Envelope<Note>, _| async {
+            Err::<(), _>("the disk is full")
+        });
+        // The healthy worker is slow, or it would claim every event first.
+        let healthy = Handler::new("notes", |_: Envelope<Note>, _| pass(secs(10))).concurrency(1);
+        let workers = [(1, broken), (2, healthy)].map(|(seed, handler)| {
+            builder(store.clone())
+                .seed(seed)
+                .handler(handler)
+                .build()
+                .unwrap()
+        });
+        for worker in &workers {
+            worker.start().await.unwrap();
+        }
+        for _ in 0..60 {
+            workers[0].publish_detached(note("a")).await.unwrap();
+            pass(secs(1)).await;
+        }
+        let lines: Vec<String> = log.with("leaves the retry to another worker");
+        assert_eq!(!lines.is_empty(), is_logged, "{lines:?}");
+        assert_eq!(log.with("database error"), [""; 0]);
+        for worker in &workers {
+            worker.stop().await.unwrap();
+        }
     }
 }

@@ -6,6 +6,7 @@
 mod budgets;
 mod finding;
 mod imports;
+mod logs;
 mod manifests;
 mod pages;
 mod plain;
@@ -95,6 +96,9 @@ fn check(files: &[File], sources: &[Source]) -> Vec<Finding> {
     for source in sources {
         rust::check(source, &mut findings);
         sleeps::check(source, &mut findings);
+        if let Some(file) = files.iter().find(|file| file.path == source.path) {
+            logs::check(source, &file.text, &mut findings);
+        }
     }
     findings
 }

@@ -14,6 +14,7 @@
 //!   renew, so that an outage is charged to nobody.
 
 use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use relaybus::__private::Escaped;
 use relaybus::store::{AfterCrash, StoreTransaction, TurnRequest, stable_hash};
 use relaybus::{Result, clock::Timestamp};
 
@@ -79,7 +80,7 @@ impl Inner {
                 }
                 Err(error) if !is_conflict(&error) => {
                     // The turn goes on: its own deliveries and its lease do not depend on this.
-                    tracing::warn!(session = dead.owner, %error, "could not take over the deliveries of a dead worker: will try again");
+                    tracing::warn!(session = dead.owner, error = %Escaped(&error), "could not take over the deliveries of a dead worker: will try again");
                     break;
                 }
                 Ok(false) | Err(_) => {}
@@ -181,7 +182,7 @@ impl Inner {
             self.server.call(KILLING, by.limit(), kill).await.map(drop)
         };
         if let Err(error) = killed.await {
-            tracing::debug!(%error, "a dead worker's transactions stay open until the server's limit");
+            tracing::debug!(error = %Escaped(&error), "a dead worker's transactions stay open until the server's limit");
         }
     }
 

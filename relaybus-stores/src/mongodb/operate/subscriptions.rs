@@ -19,6 +19,9 @@ use crate::mongodb::documents::{Row, number_at};
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
 
+const CHANGING: &str = "change the subscriptions";
+const RENEWING: &str = "renew the subscriptions of the worker's handlers";
+
 impl SubscriptionStore for Inner {
     fn version(&self) -> Answer<'_, i64> {
         self.subscriptions_version.read().boxed()
@@ -41,20 +44,20 @@ impl SubscriptionStore for Inner {
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.change_all("update", subscriptions, |one| {
+        self.change_all(CHANGING, "update", subscriptions, |one| {
             let new = doc! { "$setOnInsert": { "ready": false, "seen": one.seen_at.as_micros() } };
             doc! { "u": new, "upsert": true }
         })
     }
 
     fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.change_all("update", subscriptions, |one| {
+        self.change_all(RENEWING, "update", subscriptions, |one| {
             doc! { "u": { "$set": { "ready": true, "seen": one.seen_at.as_micros() } } }
         })
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.change_all("delete", subscriptions, |_| doc! { "limit": 1 })
+        self.change_all(CHANGING, "delete", subscriptions, |_| doc! { "limit": 1 })
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
@@ -103,6 +106,7 @@ impl Inner {
     /// Sends one statement for each subscription. `statement` returns all its fields except the filter.
     fn change_all<'a>(
         &'a self,
+        operation: &'static str,
         command: &'static str,
         subscriptions: &[Subscription],
         statement: impl Fn(&Subscription) -> Document,
@@ -115,7 +119,7 @@ impl Inner {
         });
         let statements: Vec<Document> = statements.collect();
         Box::pin(async move {
-            let mut commands = self.server.to("change the subscriptions");
+            let mut commands = self.server.to(operation);
             commands
                 .each(command, &self.server.meta, statements)
                 .await

@@ -16,6 +16,7 @@ mod json;
 use std::time::Duration;
 
 use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use relaybus::__private::Escaped;
 use relaybus::store::StoreTransaction;
 use relaybus::{Error, Result};
 
@@ -96,7 +97,8 @@ impl Inner {
         if !found.is_empty() {
             tracing::warn!(
                 "`{name}` has deliveries from the TypeScript package but not its index, so they are not migrated and newer events overtake them: \
-                 run `db.getCollection('{name}').createIndex({{ eventId: 1, handler: 1 }})` and restart"
+                 run `db.getCollection('{name}').createIndex({{ eventId: 1, handler: 1 }})` and restart",
+                name = Escaped(&name)
             );
         }
     }

@@ -6,6 +6,7 @@
 //! and are claimed in due order. The dispatcher treats them like deliveries whose publisher did not know queues, so rate
 //! limits still apply. Each search that finds a delivery checks the index again.
 
+use relaybus::__private::Escaped;
 use relaybus::Result;
 use relaybus::clock::Timestamp;
 use relaybus::store::queues::{
@@ -147,7 +148,7 @@ fn entries(
     }
     if session.unindexed.insert(place) {
         tracing::warn!(
-            handler = %session.handlers[place].name,
+            handler = %Escaped(&session.handlers[place].name),
             "the index for scheduling is missing or invalid, so this worker ignores priorities and tenants until it is built: run `relaybus setup` as the owner of the tables"
         );
     }

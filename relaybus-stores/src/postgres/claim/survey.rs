@@ -2,6 +2,7 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
+use relaybus::__private::Escaped;
 use relaybus::clock::Timestamp;
 use relaybus::store::TurnRequest;
 use sqlx::postgres::PgRow;
@@ -28,7 +29,7 @@ impl Inner {
         if (request.sweep || session.marks.as_ref().is_none_or(is_stale))
             && let Err(error) = self.survey(session, request.now).await
         {
-            tracing::warn!(%error, "could not skip the completed deliveries that vacuum cannot remove yet: claims are slower until the next attempt");
+            tracing::warn!(error = %Escaped(&error), "could not skip the completed deliveries that vacuum cannot remove yet: claims are slower until the next attempt");
             session.horizon.pause();
             self.drop_marks(session);
         }

@@ -1,5 +1,6 @@
 //! Warns when sqlx silently connects without TLS to a server that offers it.
 
+use relaybus::__private::Escaped;
 use relaybus::Result;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{ConnectOptions, Connection};
@@ -28,7 +29,8 @@ impl Inner {
         let rows = rows.map_err(|error| store_error("ask whether the server offers TLS", error))?;
         if !rows.is_empty() && (fix != ENABLE_TLS || Box::pin(lacks_tls(&options)).await) {
             tracing::warn!(
-                "the store's connections, which carry the payloads, are not encrypted although the server offers TLS: {fix}; if that is intended, set `sslmode=disable`"
+                "the store's connections, which carry the payloads, are not encrypted although the server offers TLS: {fix}; if that is intended, set `sslmode=disable`",
+                fix = Escaped(&fix)
             );
         }
         Ok(())

@@ -10,6 +10,7 @@
 //! - *A takeover runs at the same time.* It reads the number from the row that it has locked.
 //! - *Another session takes the same number.* The rename fails as a whole.
 
+use relaybus::__private::Escaped;
 use relaybus::Result;
 
 use super::session::PostgresSession;
@@ -55,7 +56,7 @@ impl Inner {
             .rows(&self.sql.rename_session, binds)
             .await
         {
-            tracing::debug!(%error, "could not rename the session's row");
+            tracing::debug!(error = %Escaped(&error), "could not rename the session's row");
         }
         self.sign(session, session.wants).await?;
         if session.unsure {

@@ -24,6 +24,7 @@
 
 use std::time::Duration;
 
+use relaybus::__private::Escaped;
 use relaybus::store::AfterCrash;
 use relaybus::{clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
@@ -213,7 +214,7 @@ impl Inner {
                     let pause = passed_since(began) * PAUSE;
                     session.no_takeover = Some((instant(), pause));
                     let error = store_error(TAKING_OVER, error);
-                    tracing::warn!(%error, ?pause, "could not take over the deliveries of a dead worker: will try again");
+                    tracing::warn!(error = %Escaped(&error), ?pause, "could not take over the deliveries of a dead worker: will try again");
                     break;
                 }
             }

@@ -22,6 +22,7 @@ use crate::statements::Statement;
 
 const READING: &str = "read the subscriptions";
 const CHANGING: &str = "change the subscriptions";
+const RENEWING: &str = "renew the subscriptions of the worker's handlers";
 const PREPARED: &str = "the prepared transaction";
 const SCANNING: &str = "read events";
 
@@ -54,15 +55,15 @@ impl SubscriptionStore for Inner {
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(&self.sql.add_subscriptions, subscriptions))
+        self.answer(self.change_all(CHANGING, &self.sql.add_subscriptions, subscriptions))
     }
 
     fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(&self.sql.confirm_subscriptions, subscriptions))
+        self.answer(self.change_all(RENEWING, &self.sql.confirm_subscriptions, subscriptions))
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(&self.sql.remove_subscriptions, subscriptions))
+        self.answer(self.change_all(CHANGING, &self.sql.remove_subscriptions, subscriptions))
     }
 
     fn prepare_handlers<'a>(&'a self, handlers: &'a [HandlerId]) -> Answer<'a, ()> {
@@ -158,7 +159,12 @@ impl Inner {
         each_row(READING, &self.read(READING, statement).await?, read)
     }
 
-    async fn change_all(&self, statement: &Statement, subscriptions: &[Subscription]) -> Result {
+    async fn change_all(
+        &self,
+        operation: &'static str,
+        statement: &Statement,
+        subscriptions: &[Subscription],
+    ) -> Result {
         if subscriptions.is_empty() {
             return Ok(());
         }
@@ -180,7 +186,7 @@ impl Inner {
             .bind("types", types)
             .bind("handlers", handlers)
             .bind("seen", seen);
-        self.ask(CHANGING, statement, binds).await.map(drop)
+        self.ask(operation, statement, binds).await.map(drop)
     }
 }
 

@@ -22,6 +22,7 @@ use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
 const CHANGING: &str = "change the subscriptions";
+const RENEWING: &str = "renew the subscriptions of the worker's handlers";
 /// The beginning of a subscription's name in `meta`. An event type has no spaces.
 const PREFIX: &str = "subscription ";
 /// The name of the scan in its cursors.
@@ -43,15 +44,23 @@ impl SubscriptionStore for Inner {
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(self.change_all(&self.sql.operate.add_subscriptions, subscriptions))
+        Box::pin(self.change_all(CHANGING, &self.sql.operate.add_subscriptions, subscriptions))
     }
 
     fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(self.change_all(&self.sql.operate.confirm_subscriptions, subscriptions))
+        Box::pin(self.change_all(
+            RENEWING,
+            &self.sql.operate.confirm_subscriptions,
+            subscriptions,
+        ))
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(self.change_all(&self.sql.operate.remove_subscriptions, subscriptions))
+        Box::pin(self.change_all(
+            CHANGING,
+            &self.sql.operate.remove_subscriptions,
+            subscriptions,
+        ))
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
@@ -121,13 +130,18 @@ impl SubscriptionStore for Inner {
 }
 
 impl Inner {
-    async fn change_all(&self, statement: &Statement, subscriptions: &[Subscription]) -> Result {
+    async fn change_all(
+        &self,
+        operation: &'static str,
+        statement: &Statement,
+        subscriptions: &[Subscription],
+    ) -> Result {
         let rows = subscriptions.iter().map(|one| {
             let name = format!("{PREFIX}{} {}", one.event_type, one.handler);
             format!("[{},{}]", JsonText(&name), one.seen_at.as_micros())
         });
         let binds = Binds::default().with("rows", json_array(rows));
-        self.write_one(CHANGING, statement, binds).await.map(drop)
+        self.write_one(operation, statement, binds).await.map(drop)
     }
 }
 
