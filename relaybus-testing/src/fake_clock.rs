@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
+use std::io::{self, Write};
+use std::panic::Location;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -50,6 +52,10 @@ impl PointInTime for &str {
 /// call `bus.drain()` after advancing the clock, or wait for the handler's effect. Alternatively, use the in-memory
 /// store, which responds immediately.
 ///
+/// **The PostgreSQL and MongoDB stores do not follow this clock**, because their server's clock decides when a delivery
+/// is due. The first `start`, `drain` or `run_once` on such a store prints a warning to standard error, even in a passing
+/// test. To skip a delay there, use [`Action::RunNow`](relaybus::admin::Action::RunNow).
+///
 /// ```
 /// use std::time::Duration;
 /// use relaybus::clock::Clock;
@@ -75,6 +81,7 @@ impl PointInTime for &str {
 pub struct FakeClock(Arc<Inner>);
 
 struct Inner {
+    created_at: &'static Location<'static>,
     /// Real time that passes counts too while the timers are real.
     real_since: Option<tokio::time::Instant>,
     state: Mutex<State>,
@@ -103,6 +110,7 @@ impl FakeClock {
     /// # Panics
     /// Panics if `start` is a string that is not an RFC 3339 timestamp in UTC.
     #[must_use]
+    #[track_caller]
     pub fn new(start: impl PointInTime) -> Self {
         Self::starting(start.timestamp(), Some(tokio::time::Instant::now()))
     }
@@ -113,10 +121,12 @@ impl FakeClock {
     /// # Panics
     /// Panics if `start` is a string that is not an RFC 3339 timestamp in UTC.
     #[must_use]
+    #[track_caller]
     pub fn controlling_timers(start: impl PointInTime) -> Self {
         Self::starting(start.timestamp(), None)
     }
 
+    #[track_caller]
     fn starting(wall: Timestamp, real_since: Option<tokio::time::Instant>) -> Self {
         let state = State {
             wall,
@@ -126,6 +136,7 @@ impl FakeClock {
             made: 0,
         };
         Self(Arc::new(Inner {
+            created_at: Location::caller(),
             real_since,
             state: Mutex::new(state),
         }))
@@ -265,6 +276,25 @@ impl Clock for FakeClock {
             deadline,
             number,
         })
+    }
+
+    fn __ignored_by_store(&self, store: &'static str) {
+        // A shared fixture or a simulation creates many clocks on one line, which needs only one warning.
+        static REPORTED: Mutex<BTreeSet<&Location<'_>>> = Mutex::new(BTreeSet::new());
+        let place: &Location<'_> = self.0.created_at;
+        if !REPORTED
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(place)
+        {
+            return;
+        }
+        let warning: String = format!(
+            "warning: the {store} store uses its server's clock, so the `FakeClock` created at {place} does not make delayed events \
+             or retries due: run them with `Action::RunNow` of `bus.admin()`, or test them on `MemoryStore` or SQLite\n"
+        );
+        // The test harness would hide the output of `eprintln!` in a passing test, and most tests have no log subscriber.
+        drop(io::stderr().write_all(warning.as_bytes()));
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! For testing an application:
 //! - [`published()`] returns the events that your code published, without needing a handler.
+//! - [`HandlerContextBuilder`] builds a `HandlerContext`, so that a test can call a handler directly.
 //! - [`Recorder`] is a handler that records its events and can be told to fail. A test can wait until it has handled a
 //!   given number of events.
 //! - [`simulation`] runs your handlers under duplicates, delays and errors, and names the one that gives a wrong result.
@@ -29,6 +30,7 @@ mod catalog_snapshots;
 mod codec_contract;
 mod fake_clock;
 pub mod fault;
+mod handler_context;
 mod handler_search;
 mod in_memory_transport;
 mod linked_handlers;
@@ -45,6 +47,7 @@ pub use catalog_snapshots::check_catalog_snapshot;
 pub use catalog_snapshots::check_catalog_snapshot_strictly;
 pub use codec_contract::{CodecCase, CodecContract, CodecContractError};
 pub use fake_clock::{FakeClock, PointInTime};
+pub use handler_context::HandlerContextBuilder;
 pub use in_memory_transport::{InMemoryBroker, InMemoryTransport, Published};
 pub use linked_handlers::check_linked_handlers;
 pub use published::published;

@@ -148,6 +148,10 @@ pub trait Clock: Send + Sync + 'static {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(duration))
     }
+
+    /// Not public API. Tells the fake clock of `relaybus-testing` that the named store takes due times from its server.
+    #[doc(hidden)]
+    fn __ignored_by_store(&self, _store: &'static str) {}
 }
 
 /// The operating system's clock and tokio's timers.

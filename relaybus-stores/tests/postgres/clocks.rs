@@ -4,16 +4,22 @@
 use std::time::Duration;
 
 use relaybus::{
-    DispatcherOptions, Envelope, HandlerContext, RelayBus, Result, State,
+    DispatcherOptions, Envelope, HandlerContext, MemoryStore, RelayBus, Result, State,
+    admin::{Action, Actor},
     clock::{Clock, SystemClock, Timestamp},
     consumer,
     store::EventStore,
 };
 use relaybus_stores::PostgresStore;
+use relaybus_testing::{
+    FakeClock,
+    fault::{FaultPlan, FaultyStore},
+};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use crate::kit::{Schema, builder};
 
+const START: &str = "2026-01-01T00:00:00Z";
 const HOUR: i64 = 3_600_000_000;
 
 /// A clock that is wrong by so many microseconds.
@@ -328,4 +334,64 @@ async fn a_lease_by_another_clock_is_watched() {
     }
     assert_eq!(heir.claim(1, crate::kit::at(far + 32)).await.len(), 1);
     store.close().await.unwrap();
+}
+
+/// Runs itself as a child process, whose output the test harness captures as it does for a user's passing test.
+#[tokio::test]
+async fn a_fake_clock_is_reported_once_and_its_advice_works() {
+    const NAME: &str = "clocks::a_fake_clock_is_reported_once_and_its_advice_works";
+    const CHILD: &str = "RELAYBUS_TEST_FAKE_CLOCK";
+    if std::env::var_os(CHILD).is_some() {
+        let schema = Schema::new();
+        let store = schema.builder().build().unwrap();
+        assert_eq!(
+            run_delayed(
+                FaultyStore::new(store, FaultPlan::default()),
+                FakeClock::new(START)
+            )
+            .await,
+            (0, 1)
+        );
+        assert_eq!(
+            run_delayed(MemoryStore::new(), FakeClock::new(START)).await,
+            (1, 0)
+        );
+        return;
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child.args(["--exact", NAME]).env(CHILD, "1");
+    let output = child.env_remove("RUST_TEST_NOCAPTURE").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(printed.matches("`FakeClock`").count(), 1, "{printed}");
+    for part in [file!(), "the postgres store", "Action::RunNow"] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+}
+
+/// Returns how many attempts a delayed event gets after the clock has passed its delay, and then after `RunNow`.
+async fn run_delayed(store: impl EventStore, clock: FakeClock) -> (usize, usize) {
+    store.setup().await.unwrap();
+    let builder = RelayBus::builder(store)
+        .clock(clock.clone())
+        .provide(unbounded_channel::<u32>().0);
+    let bus = builder.handlers(relaybus::handlers![hear]).build().unwrap();
+    bus.publish_detached(Ticked { number: 1 })
+        .id("e-1")
+        .delay("11d")
+        .await
+        .unwrap();
+    clock.advance(Duration::from_secs(12 * 86_400)).await;
+    let by_clock: usize = bus.drain().await.unwrap();
+    if by_clock == 0 {
+        let (admin, delivery) = (bus.admin(), "hear#e-1".parse().unwrap());
+        let plan = admin.plan(Action::RunNow { delivery }).await.unwrap();
+        admin
+            .act(plan, &Actor::new("test"), "skip the delay")
+            .await
+            .unwrap();
+    }
+    let by_action: usize = bus.drain().await.unwrap();
+    bus.store().close().await.unwrap();
+    (by_clock, by_action)
 }

@@ -2,6 +2,7 @@
 
 mod fake_clock;
 mod fault;
+mod handler_context;
 mod in_memory_transport;
 mod memory;
 mod memory_details;
