@@ -39,7 +39,7 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 20] = [
+const GATED: [(&str, &str, &str); 22] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     ("mongodb-sharded", "mongodb", "sharded::"),
@@ -57,6 +57,8 @@ const GATED: [(&str, &str, &str); 20] = [
     ("drills", "quickstart", "mongodb::workers_on_one_database_"),
     ("drills", "operate", "the_evening_is_mended_on_mongodb"),
     ("drills", "operate", "the_evening_is_mended_without_"),
+    ("drills", "operate", "every_cause_is_named_on_mongodb"),
+    ("drills", "operate", "a_hung_attempt_is_named_"),
     ("drills", "subscriptions", "::mongodb"),
     ("sizes", "mongodb", "fail_points::"),
     ("behaviour", "regressions", ""),

@@ -207,8 +207,13 @@ async fn handlers(
         .needs
         .iter()
         .filter(|need| need.handler.as_ref() == Some(&id));
-    for remedy in needs.filter_map(|need| need.remedy.as_ref()) {
-        text.toned(Tone::Command, format!("  {}", remedy.command()));
+    for need in needs {
+        text.line("")
+            .toned(Tone::Trouble, need.headline.clone())
+            .line(&need.detail);
+        if let Some(remedy) = views::safe_remedy(need) {
+            text.toned(Tone::Command, format!("  {}", remedy.command()));
+        }
     }
     out.show(view, text)
 }
@@ -253,6 +258,17 @@ pub(super) async fn dead(admin: &Admin, listing: DeadListing, out: &Output) -> R
         if let Some(other) = others.find(|other| other.message != message) {
             text.line(format!("Another one: {}", other.message))
                 .line("If their causes differ, select by text with `--message`.");
+        }
+        let code = kind
+            .newest
+            .error
+            .as_ref()
+            .and_then(|error| error.code.as_deref());
+        if code == Some("RELAYBUS_ATTEMPTS_EXHAUSTED") {
+            text.toned(
+                Tone::Trouble,
+                "Fix the handler first, or a requeue will crash a worker again.",
+            );
         }
         text.line("Requeue a few as a test, then the rest:")
             .toned(

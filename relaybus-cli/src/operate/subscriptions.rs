@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::output::Output;
 use super::tables::Tables;
 use super::text::Column::{Name, Number};
-use super::text::{self, Text, Tone};
+use super::text::{self, Text};
 use crate::outcome::Failure;
 
 #[derive(Serialize)]
@@ -63,8 +63,10 @@ pub(super) fn show_idle_handler(
         text.line("")
             .append(table(views, tables))
             .line("")
-            .line("If the handler was removed, unsubscribe it:")
-            .toned(Tone::Command, format!("  {}", unsubscribe.command()));
+            .line(format!(
+                "Start a worker that has it. Only if it was removed permanently, run `{}`.",
+                unsubscribe.command()
+            ));
     }
     let mut view: Value = json!({
         "state": HandlerState::NoWorker, "policy": null, "workers": [], "running": 0, "slots": 0,

@@ -9,6 +9,7 @@
 
 mod blocker;
 mod browser;
+mod causes;
 mod commands;
 mod evening;
 mod find;

@@ -265,6 +265,7 @@ statements! {
         events_before;
         open_sessions;
         vacuum_holder;
+        lock_holders;
         all_pauses;
         records;
         put_reports;

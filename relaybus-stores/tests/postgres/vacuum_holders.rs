@@ -1,4 +1,4 @@
-//! The overview names what holds back vacuum. Each test has its own server, and reads it as an unprivileged role.
+//! The overview names what holds back vacuum or holds a lock. Each test has its own server, and reads it as an unprivileged role.
 
 use std::time::Duration;
 
@@ -151,6 +151,67 @@ async fn an_old_transaction_is_named_once_it_matters() {
     server
         .run("REVOKE SELECT ON pg_stat_activity FROM PUBLIC")
         .await;
+    assert_eq!(server.kinds().await, [], "the overview still works");
+}
+
+#[tokio::test]
+async fn the_holder_of_a_lock_is_named_if_it_concerns_the_bus() {
+    let server: Server = Server::start().await;
+    server
+        .run("CREATE TABLE invoices (id int); INSERT INTO invoices VALUES (1)")
+        .await;
+    let mut holder: PgConnection = server.run("BEGIN; UPDATE invoices SET id = 2").await;
+    let process: i32 = sqlx::query_scalar("SELECT pg_backend_pid()")
+        .fetch_one(&mut holder)
+        .await
+        .unwrap();
+    // One of them waits for the other, and only through it for the holder.
+    for _ in 0..2 {
+        let url: String = server.cluster.url();
+        tokio::spawn(async move { run(&url, "UPDATE invoices SET id = 3").await });
+    }
+    let mut setup: PgConnection = server.run("").await;
+    let version = sqlx::query_scalar("SELECT current_setting('server_version_num')::int");
+    if version
+        .fetch_one(&mut setup)
+        .await
+        .is_ok_and(|version: i32| version < 140_000)
+    {
+        // Older servers show when a wait began only to a role that sees the waiting session.
+        server.run("GRANT pg_read_all_stats TO app").await;
+    }
+    let expected: String = format!(
+        "A transaction in process {process} holds a lock on table invoices. 2 connections are waiting"
+    );
+    until(&expected, async || {
+        server.problems_after(0).await.starts_with(&expected)
+    })
+    .await;
+    assert_eq!(server.kinds().await, [], "no handler is stalled");
+
+    sqlx::raw_sql("ROLLBACK; BEGIN; LOCK relaybus_deliveries")
+        .execute(&mut holder)
+        .await
+        .unwrap();
+    let url: String = server.cluster.url();
+    tokio::spawn(async move { run(&url, "SELECT FROM relaybus_deliveries").await });
+    let error: String = Admin::over(server.store.clone())
+        .overview()
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains(&format!(
+            "process {process} holds a lock on table relaybus_deliveries"
+        )),
+        "{error}"
+    );
+    sqlx::raw_sql("ROLLBACK")
+        .execute(&mut holder)
+        .await
+        .unwrap();
+
+    server.run("REVOKE SELECT ON pg_locks FROM PUBLIC").await;
     assert_eq!(server.kinds().await, [], "the overview still works");
 }
 

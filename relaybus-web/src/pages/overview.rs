@@ -35,10 +35,9 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
         "problem needs",
         "problems need",
     );
-    let title = match (overview.needs.len(), totals.per_minute) {
-        (0, _) => overview.all_clear(),
-        (_, 0) => format!("{problems} attention"),
-        _ => format!("Deliveries are running, but {problems} attention"),
+    let title = match overview.needs.len() {
+        0 => overview.all_clear(),
+        _ => format!("{problems} attention"),
     };
     let lead = html! {
         (number(totals.per_minute)) " deliveries handled per minute. Store: " (overview.store) "."
@@ -260,6 +259,10 @@ fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -
                     (allow_unknown())
                     datalist id="handlers" { @for other in &overview.handlers { option value=(other.queue.handler) {} } }
                     button.btn { "Hand over…" }
+                }
+                @if overview.totals.workers > 0 {
+                    @let discard = Action::Unsubscribe { handler: id.clone(), event_type: None, discard: true };
+                    p.after { "Only if the handler was removed permanently: " a.btn.danger href=(request.to_plan(&discard)) { "Delete its deliveries…" } }
                 }
             }
         }

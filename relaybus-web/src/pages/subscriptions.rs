@@ -36,7 +36,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             readiness(subscription),
             workers(view),
             cell(time(subscription.seen_at, overview.read_at)),
-            row_action(request, view),
+            html! { @if overview.totals.workers > 0 { (row_action(request, view)) } },
         ]
     });
     let body = html! { div.card { (table("Subscriptions", NO_SUBSCRIPTIONS, columns, rows)) } };

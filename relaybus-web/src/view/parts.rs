@@ -162,7 +162,7 @@ pub(crate) fn needs<'a>(
 fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
     let (colour, icon) = match need.kind {
         NeedKind::Dead => ("dead", icons::DEAD),
-        NeedKind::Missed | NeedKind::Impaired => ("dead", icons::WARNING),
+        NeedKind::Missed | NeedKind::Impaired | NeedKind::Crashing => ("dead", icons::WARNING),
         NeedKind::NoWorker => ("dead", icons::NO_WORKER),
         NeedKind::HeldUp => ("retry", icons::KEY),
         NeedKind::Paused => ("hold", icons::PAUSE),
@@ -181,6 +181,9 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
             }
             div.acts {
                 @match (&need.delivery, &need.handler, &need.remedy) {
+                    (Some(id), _, Some(pause)) if need.kind == NeedKind::Crashing => {
+                        a.btn href=(request.to_delivery(id)) { "Explain" } (button(request, pause))
+                    }
                     (Some(id), ..) => { a.btn href=(request.to_delivery(id)) { "Explain" } }
                     (_, Some(id), _) if need.kind == NeedKind::Dead => {
                         a.btn.main href=(request.to("/dead").with("handler", id)) { "Review" }
@@ -188,8 +191,9 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                     (_, Some(id), Some(remedy)) if matches!(need.kind, NeedKind::Failing | NeedKind::Retrying) => {
                         a.btn href=(request.to_retries(id)) { "View retries" } (button(request, remedy))
                     }
-                    (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
-                    _ if need.kind == NeedKind::Impaired => { a.btn href=(request.to("/workers")) { "View workers" } }
+                    // An action that can lose events is offered only on the handler's page.
+                    (.., Some(remedy)) if request.may_act() && !matches!(remedy, Action::Unsubscribe { .. }) => { (button(request, remedy)) }
+                    _ if need.kind == NeedKind::Impaired || need.command == "relaybus workers" => { a.btn href=(request.to("/workers")) { "View workers" } }
                     _ if need.kind == NeedKind::Database => {}
                     // Only the pause of a backfill has no remedy.
                     (.., None) if need.kind == NeedKind::Paused => { a.btn href=(request.to("/actions")) { "View action" } }

@@ -71,6 +71,17 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
         .await,
         "[]"
     );
+    assert!(
+        !page(router, "/subscriptions")
+            .await
+            .contains("Unsubscribe…"),
+        "every worker may only be down"
+    );
+    let other = RelayBus::builder(store.clone())
+        .handler(Handler::raw("other", ["other.v1"], async |_, _| ()))
+        .build()
+        .unwrap();
+    other.start().await.unwrap();
     for path in ["/subscriptions", "/handlers?id=%3Ci%3Eold"] {
         for who in [TOKEN, LOOK] {
             let html: String = ask(router, path, &[who], "").await.1;
@@ -87,6 +98,16 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
     }
 
     publish_without_handlers(&store).await;
+    let overview: String = page(router, "/").await;
+    assert!(
+        overview.contains("View handler") && !overview.contains("Unsubscribe…"),
+        "{overview}"
+    );
+    assert!(
+        page(router, "/handlers?id=%3Ci%3Eold")
+            .await
+            .contains("Delete its deliveries…")
+    );
     let path: &str = "/plan?unsubscribe=%3Ci%3Eold&type=parcel.shipped.v1";
     assert_eq!(ask(router, path, &[LOOK], "").await.0, 403);
     assert!(

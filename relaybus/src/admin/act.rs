@@ -329,7 +329,7 @@ fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration)
 
 /// The delivery keeps its last error, so that it joins the matching error group.
 pub(super) fn give_up(delivery: Box<Delivery>) -> Change {
-    let untried = || ErrorInfo::of(&Error::non_retryable("an operator gave up on it"));
+    let untried = || ErrorInfo::of(&Error::non_retryable(Delivery::GIVEN_UP));
     let error = delivery.error.clone().unwrap_or_else(untried).to_json();
     Change::GiveUp(delivery, error)
 }

@@ -4,6 +4,8 @@
 //! The contract suite keeps the two consistent: the result is [`Why::Next`] exactly when a free worker would
 //! claim the delivery.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::action::Action;
@@ -18,7 +20,7 @@ use crate::event::Scheduling;
 use crate::handler_id::HandlerId;
 use crate::reports::{HandlerPolicy, worker_of};
 use crate::store::is_erased;
-use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, StoredEvent};
+use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, PauseTarget, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, RateLimits};
 
 /// How many recent admin actions `explain` searches for one that may have removed the delivery.
@@ -39,7 +41,8 @@ pub struct Explanation {
     pub why: Why,
     /// A sentence for operators that explains the delivery's current state, from [`Why::sentence`].
     pub sentence: String,
-    /// The admin actions that an operator can take for this delivery, from [`Why::remedies`].
+    /// The admin actions that an operator can take for this delivery, from [`Why::remedies`]. For a slow attempt, they
+    /// are the steps that stop it, in order.
     pub remedies: Vec<Action>,
     /// The delivery, if it is pending, being processed or dead-lettered. `None` if it has completed or does not
     /// exist.
@@ -136,6 +139,23 @@ impl Admin {
         {
             sentence += ". The handler's owner has stopped responding";
         }
+        let head: Option<(&Delivery, &Why)> = match &why {
+            Why::Behind { first, because, .. } => Some((first, because)),
+            why => delivery.as_ref().map(|delivery| (delivery, why)),
+        };
+        if let Some((head, why)) = head {
+            sentence.extend(self.outside_cause(head, why, &facts).await);
+            if let Why::Running {
+                session,
+                since: Some(_),
+                ..
+            } = why
+            {
+                sentence +=
+                    ". To stop the slow attempt without a repetition, take these steps in order";
+                remedies = facts.steps_to_stop(head, session);
+            }
+        }
         Ok(Explanation {
             id: id.clone(),
             read_at: now,
@@ -149,6 +169,22 @@ impl Admin {
             possibly_removed,
             policy: facts.policy(id.handler()).cloned(),
         })
+    }
+
+    /// A cause outside the delivery's handler, as a further sentence: a lock in the database, or a handler that holds the
+    /// shared slots.
+    async fn outside_cause(&self, head: &Delivery, why: &Why, facts: &Facts) -> Option<String> {
+        let holder: Option<String> = match why {
+            Why::Busy { .. } => facts.holder_of_slots(head.id.handler()),
+            Why::NoWorker { .. }
+            | Why::Next { is_late: true }
+            | Why::Running { since: Some(_), .. } => None,
+            Why::Running { lease_until, .. } if *lease_until <= facts.now => None,
+            _ => return None,
+        };
+        let lock = self.blocking_lock(&facts.workers, facts.now).await;
+        let lock = lock.map(|lock| format!(". {}: see `relaybus status`", lock.headline));
+        Some(holder.into_iter().chain(lock).collect())
     }
 
     /// Returns the reason, and the number of deliveries waiting behind this one.
@@ -334,6 +370,53 @@ impl Facts {
             since: long_run.map(|run| run.since),
             lease_until: session.map_or(self.now, |session| session.expires_at),
         }
+    }
+
+    /// Names the other handler that uses the most slots on the workers of `handler`, unless `handler` is at its own limit.
+    fn holder_of_slots(&self, handler: &HandlerId) -> Option<String> {
+        let mut running: BTreeMap<&HandlerId, u64> = BTreeMap::new();
+        for worker in claiming(&self.workers, handler) {
+            let own = worker
+                .report_of(handler)
+                .filter(|own| own.running < own.slots);
+            let others = own
+                .and(worker.report.as_ref())
+                .into_iter()
+                .flat_map(|report| &report.handlers);
+            // Routes have their own slots, and so has each handler with global limits.
+            let sharing = others.filter(|(id, one)| {
+                id.is_route() == handler.is_route() && one.policy.global_limits().is_none()
+            });
+            for (id, report) in sharing.filter(|(id, _)| *id != handler) {
+                *running.entry(id).or_default() += report.running;
+            }
+        }
+        let (holder, slots) = running.into_iter().max_by_key(|(_, slots)| *slots)?;
+        (slots > 0).then(|| {
+            format!(
+                ". The handlers of a worker share its slots, and {holder} holds {slots} of them"
+            )
+        })
+    }
+
+    /// Ending the session alone would start the same attempt again.
+    fn steps_to_stop(&self, running: &Delivery, session: &str) -> Vec<Action> {
+        let target = PauseTarget {
+            handler: running.id.handler().clone(),
+            key: running.key.clone(),
+        };
+        let is_paused: bool = self.pauses.iter().any(|pause| pause.target == target);
+        let steps = [
+            Action::Pause(target.clone()),
+            Action::EndSession {
+                session: session.to_owned(),
+            },
+            Action::GiveUp {
+                delivery: running.id.clone(),
+            },
+            Action::Resume(target),
+        ];
+        steps.into_iter().skip(is_paused.into()).collect()
     }
 
     fn policy(&self, handler: &HandlerId) -> Option<&HandlerPolicy> {

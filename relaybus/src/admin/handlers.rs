@@ -17,7 +17,7 @@ use crate::store::operate::{Count, Pause, Queue};
 /// Minutes that count as recent.
 const RECENT: usize = 5;
 /// A handler needs at least this many failures within two minutes to count as failing.
-const FAILURES: u64 = 10;
+pub(super) const FAILURES: u64 = 10;
 /// A handler counts as behind when a due delivery has waited longer than this.
 pub(super) const STALE: Duration = Duration::from_secs(300);
 

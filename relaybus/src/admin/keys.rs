@@ -10,9 +10,9 @@ use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
-use crate::store::MAX_PAGE;
-use crate::store::RateLimit;
+use crate::reports::LongRun;
 use crate::store::operate::{Count, Delivery, Listing, Page, Pause, Queue};
+use crate::store::{DeliveryId, MAX_PAGE, RateLimit};
 
 /// How many of a handler's failing deliveries an overview reads.
 const COMPARED: usize = 100;
@@ -25,7 +25,8 @@ const FIRST_FAILING: &str = "#";
 
 /// A blocked ordering key. Its first delivery has failed, and later deliveries with the key must wait for the
 /// retry (head-of-line blocking).
-/// If that delivery is a parked dead letter ([`Delivery::is_parked`]), they wait for an operator instead.
+/// If that delivery is a parked dead letter ([`Delivery::is_parked`]), they wait for an operator instead. If it has been
+/// running for longer than a lease, they wait for that attempt to end.
 #[doc(alias("BlockedKey", "head_of_line_blocking"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -43,7 +44,8 @@ impl Admin {
     /// deliveries must wait for a failed delivery to be retried. Within a page, the key with the most waiting
     /// deliveries comes first. `after` is the [`Page::next`] of the previous page.
     ///
-    /// Keys that are parked by a dead letter are included, and come before all others.
+    /// Keys that are parked by a dead letter are included, and come before all others. The first page also has the keys
+    /// whose events wait for an attempt that has been running for longer than a lease.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -58,7 +60,16 @@ impl Admin {
         limit: usize,
     ) -> Result<Page<HeldKey>> {
         let limit = limit.clamp(1, MAX_PAGE);
+        let mut hung: Vec<HeldKey> = match after {
+            None => self.hung_keys(handler, limit).await?,
+            Some(_) => Vec::new(),
+        };
+        let limit: usize = limit - hung.len();
         let mut page = match after.map(|cursor| cursor.strip_prefix(PARKED)) {
+            None if limit == 0 => Page {
+                items: Vec::new(),
+                next: Some(format!("{PARKED}{FIRST_FAILING}")),
+            },
             None => self.parked_page(handler, None, limit).await?,
             Some(Some(cursor)) => self.parked_page(handler, Some(cursor), limit).await?,
             Some(None) => Page {
@@ -79,10 +90,45 @@ impl Admin {
             page.items.extend(failing.items);
             page.next = failing.next;
         }
-        Ok(Page {
-            items: self.held_by(page.items).await?,
-            next: page.next,
-        })
+        let mut items: Vec<HeldKey> = self.held_by(page.items).await?;
+        items.append(&mut hung);
+        items.sort_by_key(rank);
+        let next: Option<String> = page.next;
+        Ok(Page { items, next })
+    }
+
+    /// Returns up to `limit` keys that are blocked by a slow first attempt. A slow retry is among the failing deliveries.
+    async fn hung_keys(&self, handler: Option<&HandlerId>, limit: usize) -> Result<Vec<HeldKey>> {
+        let reports = self
+            .workers()
+            .await?
+            .into_iter()
+            .filter_map(|worker| worker.report);
+        let mut runs: Vec<LongRun> = reports.flat_map(|report| report.long_runs).collect();
+        runs.retain(|run| handler.is_none_or(|id| run.delivery.handler() == id));
+        runs.sort_by_key(|run| run.since);
+        let mut hung: Vec<HeldKey> = Vec::new();
+        for run in runs.iter().take(COMPARED) {
+            let held: Option<HeldKey> = self.held_by_run(&run.delivery).await?;
+            let is_new = |held: &HeldKey| held.first.attempts == 0 && !hung.contains(held);
+            hung.extend(held.filter(is_new));
+            if hung.len() == limit {
+                break;
+            }
+        }
+        Ok(hung)
+    }
+
+    /// Returns the key of a running delivery, if events are waiting behind it.
+    pub(super) async fn held_by_run(&self, id: &DeliveryId) -> Result<Option<HeldKey>> {
+        let located = self.store()?.locate(id.event_id()).await?;
+        let mut running: Vec<Delivery> = located.map(|found| found.deliveries).unwrap_or_default();
+        running.retain(|one| one.id == *id && one.session.is_some());
+        Ok(self
+            .held_by(running)
+            .await?
+            .pop()
+            .filter(|held| !held.behind.is_zero()))
     }
 
     /// Returns a page of parked dead letters. The last page continues with the failing deliveries.
@@ -133,7 +179,7 @@ impl Admin {
                 });
             }
         }
-        items.sort_by_key(|held| Reverse((held.first.is_parked, held.behind.number())));
+        items.sort_by_key(rank);
         Ok(items)
     }
 
@@ -168,4 +214,9 @@ impl Admin {
         limits.sort();
         Ok(limits)
     }
+}
+
+/// Parked keys come first, and then those with the most waiting deliveries.
+fn rank(held: &HeldKey) -> Reverse<(bool, u64)> {
+    Reverse((held.first.is_parked, held.behind.number()))
 }

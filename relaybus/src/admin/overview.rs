@@ -11,7 +11,7 @@ use super::errors::ErrorKinds;
 use super::figures::Figures;
 use super::handle::{Admin, answers};
 use super::handlers::{HandlerState, HandlerView, RetryCounts, Scene};
-use super::needs::Need;
+use super::problems::Need;
 use super::words::counted;
 use super::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
@@ -35,7 +35,7 @@ pub struct Overview {
     pub services: BTreeSet<String>,
     /// The service versions of the live workers.
     pub versions: BTreeSet<String>,
-    /// The problems that need attention, most severe first.
+    /// The problems that need attention, causes first. A consequence of another problem is left out.
     pub needs: Vec<Need>,
     /// The totals over all handlers.
     pub totals: Totals,
@@ -103,7 +103,10 @@ impl Admin {
     /// This method only reads from the store, so it is safe to cancel.
     #[doc(alias = "status")]
     pub async fn overview(&self) -> Result<Overview> {
-        let (scene, handlers) = self.scene().await?;
+        let (scene, handlers) = match self.scene().await {
+            Ok(read) => read,
+            Err(error) => return Err(self.with_blocking_lock(error).await),
+        };
         let with_dead = handlers.iter().filter(|view| !view.queue.dead.is_zero());
         let glances = with_dead.map(|view| self.glance(Some(&view.queue.handler)));
         let dead_groups = answers(glances.collect()).await?.concat();
@@ -165,7 +168,8 @@ impl Admin {
         self.errors_among(asked.cloned().collect(), places).await
     }
 
-    /// Returns the problems that need an operator's attention, most severe first, each with a suggested fix.
+    /// Returns the problems that need an operator's attention, each with a suggested fix. Causes come first, and
+    /// their consequences are left out.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

@@ -6,6 +6,7 @@ use super::action::DeadLetters;
 use super::deliveries::EVENTS_AT_ONCE;
 use super::handle::Admin;
 use super::plan::Plan;
+use super::problems::has_crashed_workers;
 use super::selection::BATCH;
 use super::words::number;
 use crate::error::Result;
@@ -63,6 +64,15 @@ impl Admin {
                     .into(),
             );
         }
+        Ok(())
+    }
+
+    /// A requeued poison message crashes another worker. Only the first page of the selection is checked.
+    pub(super) async fn warn_of_crashes(&self, plan: &mut Plan, selection: &DeadLetters) -> Result {
+        let page: Page<Delivery> = self.selected(selection, None).await?;
+        plan.warnings.extend(page.items.into_iter().find(has_crashed_workers).map(|letter| {
+            format!("Workers crashed while they ran {}: unless the cause is fixed, it will crash a worker again", letter.id)
+        }));
         Ok(())
     }
 

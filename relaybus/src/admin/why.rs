@@ -184,7 +184,7 @@ impl Why {
             Self::Busy { slots, ahead } => {
                 let ahead = counted(*ahead, "delivery is", "deliveries are");
                 format!(
-                    "The handler cannot start more attempts, because all of its concurrency slots are in use ({slots}); {ahead} due before this one"
+                    "The handler cannot start more attempts, because all the slots that it can use are taken ({slots}); {ahead} due before this one"
                 )
             }
             Self::GlobalLimit { limits, owner } => global_limit(limits, owner.as_deref()),

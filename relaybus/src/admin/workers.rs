@@ -99,6 +99,18 @@ impl Worker {
         }
     }
 
+    /// Whether all the worker's sessions have missed a renewal of their lease.
+    pub(super) fn has_missed_renewal(&self, now: Timestamp) -> bool {
+        let mut sessions = self.sessions.iter();
+        sessions.all(|session| self.is_late(session, now))
+    }
+
+    /// A renewal is due after a third of the lease, and counts as missed after half of it.
+    fn is_late(&self, session: &Session, now: Timestamp) -> bool {
+        let report = self.report.as_ref();
+        report.is_some_and(|report| session.expires_at.since(now) <= report.lease / 2)
+    }
+
     pub(super) fn report_of(&self, handler: &HandlerId) -> Option<&HandlerReport> {
         self.report.as_ref()?.handlers.get(handler)
     }
@@ -193,7 +205,6 @@ pub(super) fn owner(claiming: &[&Worker], handler: &HandlerId) -> Option<String>
 }
 
 /// The owner of the global limits of `handler` and its session, if that session has missed a renewal.
-/// A renewal is due after a third of the lease, and counts as missed after half of it.
 pub(super) fn unresponsive_owner<'w>(
     workers: &'w [Worker],
     handler: &HandlerId,
@@ -201,12 +212,11 @@ pub(super) fn unresponsive_owner<'w>(
 ) -> Option<(&'w Worker, &'w Session)> {
     workers.iter().find_map(|worker| {
         worker.global_limits(handler)?;
-        let lease = worker.report.as_ref()?.lease;
         let session = worker
             .sessions
             .iter()
             .find(|one| one.handlers.contains(handler))?;
-        (session.expires_at.since(now) <= lease / 2).then_some((worker, session))
+        worker.is_late(session, now).then_some((worker, session))
     })
 }
 

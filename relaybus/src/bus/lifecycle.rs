@@ -283,10 +283,9 @@ impl Lifecycle {
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let reports = engine.options.reports && dispatches;
         let mut reporter = reports.then(|| Reporter::new(engine, &self.dispatchers));
-        if let Some(reporter) = &mut reporter
-            && (!engine.options.subscriptions.is_empty() || engine.options.version.is_some())
-        {
-            // Older workers learn from this report which events they must not discard or dead-letter.
+        if let Some(reporter) = &mut reporter {
+            // Older workers learn from this report which events they must not discard or dead-letter. It is also the only
+            // trace of a worker that crashes on its first delivery.
             reporter.introduce().await;
         }
         self.subscribe().await?;

@@ -247,7 +247,7 @@ where
     let answer = match lend(&mut transaction) {
         Ok(handle) => {
             let work = inside(around.as_ref(), engine::within(mark.clone(), work(handle)));
-            within_budget(engine, work).await
+            engine.within_transaction_timeout(work).await
         }
         Err(error) => Err(error),
     };
@@ -308,18 +308,6 @@ async fn open<S: EventStore>(
             contended_keys: contended_keys.to_vec(),
         })
         .await
-}
-
-async fn within_budget<R>(engine: &Engine, work: impl Future<Output = R>) -> Result<R> {
-    let Some(budget) = engine.options.transaction_timeout else {
-        return Ok(work.await);
-    };
-    let timer = engine.clock.sleep(budget);
-    tokio::select! {
-        biased;
-        result = work => Ok(result),
-        () = timer => Err(Error::TransactionTimeout { budget, source: None }),
-    }
 }
 
 /// A transaction opened by [`RelayBus::begin`]. It rolls back if it is dropped without a commit.

@@ -12,6 +12,7 @@ mod forgotten;
 mod handler_health;
 mod handlers;
 mod isolated;
+mod key_wait;
 mod middleware;
 mod options;
 mod other_workers;
@@ -52,6 +53,7 @@ use std::time::Duration;
 
 use crate::clock::{Clock, Timestamp};
 use crate::error::Result;
+use crate::escaped::Escaped;
 use crate::event::{EventId, EventIds, EventType};
 use crate::handler_id::HandlerId;
 use crate::observe::Observers;
@@ -143,6 +145,9 @@ impl Engine {
         {
             self.store_time.learn(sent, told, self.clock.monotonic());
         }
+        if self.store_time.is_known() {
+            self.clock.__ignored_by_store(self.store.name());
+        }
         Ok(self.now())
     }
 
@@ -213,7 +218,7 @@ impl Engine {
         let mut warned = lock(&self.warned_unrouted);
         if warned.insert(event_type.clone()) {
             let forgotten = self.forgotten_handler_of(event_type);
-            tracing::warn!(%event_type, forgotten, "event has no handler and no route: it is stored but will not be delivered; if another process handles it, enable `durable_subscriptions` there, then run `relaybus backfill` for its handler");
+            tracing::warn!(event_type = %Escaped(&event_type), forgotten, "event has no handler and no route: it is stored but will not be delivered; if another process handles it, enable `durable_subscriptions` there, then run `relaybus backfill` for its handler");
         }
     }
 }

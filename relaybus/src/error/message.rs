@@ -27,6 +27,13 @@ impl fmt::Display for Error {
                 f,
                 "the transaction had ended before the bus could commit it, because a nested transaction was cancelled or failed, application code committed or rolled back, or the database rolled back after an error that was ignored: await nested transactions to their end, return errors, and leave the commit to the code that began the transaction"
             ),
+            Self::TransactionTimeout {
+                budget,
+                source: Some(source),
+            } if source.is::<KeyWait>() => write!(
+                f,
+                "the transaction exceeded its timeout of {budget:?} and was rolled back, because it waited for an ordering key: look for another open transaction that has published with that key"
+            ),
             Self::TransactionTimeout { budget, .. } => write!(
                 f,
                 "the transaction exceeded its timeout of {budget:?} and was rolled back: move slow calls out of it"
@@ -78,7 +85,7 @@ impl fmt::Display for Error {
                 max_attempts,
             } => write!(
                 f,
-                "the delivery's workers ended {attempts} times without an answer, which uses up its {max_attempts} attempts"
+                "workers crashed or lost their lease {attempts} times while they ran the delivery, which uses up its {max_attempts} attempts"
             ),
             Self::DrainIncomplete { batches } => write!(
                 f,
@@ -136,4 +143,23 @@ fn listed(types: &[EventType]) -> String {
         text.push(format!("{} more", types.len() - SHOWN));
     }
     text.join(", ")
+}
+
+/// The cause of an [`Error::TransactionTimeout`] that expired while a publish was waiting for its ordering key.
+#[derive(Debug)]
+pub(crate) struct KeyWait {
+    pub(crate) key: String,
+    pub(crate) source: Option<crate::BoxError>,
+}
+
+impl std::fmt::Display for KeyWait {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the key is {:?}", self.key)
+    }
+}
+
+impl std::error::Error for KeyWait {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.source.as_deref()?)
+    }
 }

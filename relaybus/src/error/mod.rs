@@ -6,6 +6,7 @@
 mod message;
 mod steering;
 
+pub(crate) use message::KeyWait;
 use std::time::Duration;
 
 pub(crate) use self::steering::{Steering, Wait};

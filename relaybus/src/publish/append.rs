@@ -12,6 +12,7 @@ pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     mut target: Target<'_, S, H>,
     batch: &mut AppendBatch,
 ) -> Result<Appended> {
+    let _publishing = engine.publishing(batch);
     let mut appending = Appending::published(engine);
     appending.address(batch);
     loop {
@@ -26,6 +27,9 @@ pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         }
         match target.append(batch).await {
             Ok(appended) => return Ok(appending.finish(batch, appended)),
+            Err(error @ Error::TransactionTimeout { .. }) => {
+                return Err(engine.with_key_wait(error));
+            }
             Err(error) => {
                 let read = match error {
                     Error::SubscriptionsChanged { .. } => {

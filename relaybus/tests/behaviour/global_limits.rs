@@ -443,7 +443,7 @@ async fn why_pending(bus: &RelayBus<Probe>) -> String {
 async fn explain_names_the_limit_that_holds_a_delivery() {
     let local: fn(Handler, usize) -> Handler = Handler::concurrency;
     for (slots, takes, reason) in [
-        (local, secs(25), "slots are in use (1)"),
+        (local, secs(25), "are taken (1)"),
         (
             Handler::global_concurrency,
             secs(25),
@@ -484,6 +484,10 @@ async fn an_unresponsive_owner_is_a_problem_until_it_is_replaced() {
     let plan = admin.plan(need.remedy.unwrap()).await.unwrap();
     admin.act(plan, &Actor::new("maria"), "").await.unwrap();
     assert_eq!(workers(&cluster.during(secs(3)).await), [2]);
+    // The former owner's other session lasts until its lease expires.
+    let left = admin.needs().await.unwrap();
+    assert!(left.iter().all(|need| need.handler.is_none()), "{left:?}");
+    pass(secs(15)).await;
     assert_eq!(admin.needs().await.unwrap(), []);
 }
 

@@ -88,7 +88,7 @@ impl Reading {
                     .delivery
                     .clone()
                     .map_or(Detail::Text(text), Detail::Delivery),
-                actions: need.remedy.iter().cloned().collect(),
+                actions: Vec::from_iter(views::safe_remedy(need).cloned()),
             }
         });
         let mut rows: Vec<_> = needs.collect();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use relaybus::store::operate::DatabaseProblem;
+use relaybus::store::operate::{DatabaseProblem, Effect};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::background::{instant, off_the_runtime, passed_since, pause};
@@ -42,14 +42,12 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
             let detail: String = format!(
                 "Process {id} ({name:?}) has held it for at least {} seconds without a commit. Publishers and workers wait for it, \
                  and their writes fail after five seconds. No stored event is lost. \
-                 Fix this first: workers cannot renew their leases or their reports, so they can appear to be gone. \
+                 Workers cannot renew their leases or their reports meanwhile, so they can appear to be gone. \
                  Look for a migration, a slow transactional handler or a `sqlite3` shell, and let its transaction end.",
                 LONG_LOCK.as_secs()
             );
-            return Ok(Some(DatabaseProblem::new(
-                "A transaction is holding the write lock",
-                detail,
-            )));
+            let problem = DatabaseProblem::new("A transaction is holding the write lock", detail);
+            return Ok(Some(problem.with_effect(Effect::StopsWorkers)));
         }
         // The intervals double, because each check briefly blocks the system's other file locks.
         pause(held.max(FIRST_INTERVAL).min(LONG_LOCK - held)).await;

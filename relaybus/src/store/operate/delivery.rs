@@ -55,6 +55,9 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// The error of a delivery that an operator has dead-lettered before any attempt failed.
+    pub(crate) const GIVEN_UP: &str = "an operator gave up on it";
+
     /// Creates a pending delivery. Set the other fields on the returned value.
     #[must_use]
     pub fn new(

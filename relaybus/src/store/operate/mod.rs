@@ -29,6 +29,8 @@ mod step;
 
 pub use count::{COUNTED, Count, Counting};
 pub use database_problem::DatabaseProblem;
+#[doc(hidden)]
+pub use database_problem::Effect;
 pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent};
 #[doc(hidden)]
 pub use edits::{Edit, Edits};

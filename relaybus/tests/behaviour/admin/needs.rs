@@ -140,18 +140,90 @@ async fn a_handler_is_failing_while_most_attempts_fail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_that_hangs_and_its_backlog_are_told_after_five_minutes() {
+async fn a_hung_attempt_is_one_problem_and_the_suggested_steps_stop_it() {
     let shop = Shop::new();
-    shop.publish_many("h#e", 3, "takes 400").await;
-    let _worker = started(shop.bus().handler(shop.handler("h").concurrency(1))).await;
+    shop.publish("h#k:0", "takes 4000").await;
+    shop.publish_many("h#k:1", 2, "").await;
+    let _worker = shop.worker("h").await;
     pass(secs(290)).await;
     assert_eq!(kinds(&shop).await, []);
     pass(secs(20)).await;
-    assert_eq!(kinds(&shop).await, [NeedKind::Overdue, NeedKind::Behind]);
-    assert_eq!(shop.needs().await[0].delivery, Some(id("h#e0000")));
-    shop.mend();
-    pass(secs(110)).await;
-    assert_eq!(kinds(&shop).await, []);
+    assert_eq!(kinds(&shop).await, [NeedKind::Overdue]);
+    assert_eq!(shop.needs().await[0].delivery, Some(id("h#k:0")));
+    for limit in [1, 10] {
+        let page = shop.admin.held_keys(None, None, limit).await.unwrap();
+        assert_eq!(
+            (page.items.len(), page.items[0].behind),
+            (1, Count::Exact(2))
+        );
+        if let Some(next) = &page.next {
+            assert_eq!(
+                shop.admin
+                    .held_keys(None, Some(next), 1)
+                    .await
+                    .unwrap()
+                    .items,
+                []
+            );
+        }
+    }
+    let steps: Vec<Action> = shop.explain("h#k:10000").await.remedies;
+    assert_eq!(
+        Vec::from_iter(steps.iter().map(Action::verb)),
+        ["Pause", "End session", "Give up", "Resume"]
+    );
+    for step in steps {
+        assert_eq!(shop.act(step).await.count, 1);
+    }
+    shop.handled.until(2).await;
+    pass(secs(15)).await;
+    assert_eq!(kinds(&shop).await, [NeedKind::Dead]);
+    assert_eq!(shop.dead().await, ["k:0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_without_a_slot_names_the_handler_that_holds_them() {
+    let shop = Shop::new();
+    shop.publish_many("slow#e", 12, "takes 4000").await;
+    let _worker = started(
+        shop.bus()
+            .handler(shop.handler("slow"))
+            .handler(shop.handler("quick")),
+    )
+    .await;
+    shop.publish("quick#q", "").await;
+    pass(secs(310)).await;
+    says(
+        &shop.explain("quick#q").await.sentence,
+        "slow holds 10 of them",
+    );
+    assert!(!shop.explain("slow#e0011").await.sentence.contains("holds"));
+    assert!(!kinds(&shop).await.contains(&NeedKind::Behind));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
+    let shop = Shop::new();
+    let billing = started(
+        shop.bus()
+            .source("billing")
+            .handler(shop.handler("mail.send")),
+    )
+    .await;
+    billing.stop().await.unwrap();
+    let _other = started(
+        shop.bus()
+            .source("crm")
+            .handler(shop.handler("mail.sender")),
+    )
+    .await;
+    shop.publish("mail.send#e", "").await;
+    let need = shop.needs().await.remove(0);
+    assert_eq!(
+        (&*need.headline, need.remedy),
+        ("No worker of billing is running", None)
+    );
+    assert!(!need.detail.contains("unsubscribe"), "{}", need.detail);
 }
 
 #[tokio::test(start_paused = true)]

@@ -41,10 +41,24 @@ async fn a_removed_handler_is_a_problem_until_it_is_unsubscribed() {
     service.subscribe("h", &[PLACED, SHIPPED]).await;
     api.publish_detached(placed("o", 1)).await.unwrap();
     api.publish_detached(shipped("o")).await.unwrap();
+    let down = api.admin().needs().await.unwrap().remove(0);
+    assert_eq!(
+        (&*down.headline, down.remedy),
+        ("No worker is running", None)
+    );
+    let plan = api.admin().plan(unsubscribe(None, false)).await.unwrap();
+    assert!(plan.warnings[0].contains("only down"), "{plan:?}");
+
+    let other = Handler::new(
+        "other",
+        async |_: relaybus::Envelope<crate::kit::Note>, _| (),
+    );
+    let _worker = started(service.durable().handler(other)).await;
+    pass(secs(1)).await;
     let need = api.admin().needs().await.unwrap().remove(0);
     assert_eq!(
         (need.kind, &*need.command),
-        (NeedKind::NoWorker, "relaybus unsubscribe h")
+        (NeedKind::NoWorker, "relaybus handlers h")
     );
     assert!(need.detail.contains("last seen"), "{need:?}");
 
@@ -56,13 +70,18 @@ async fn a_removed_handler_is_a_problem_until_it_is_unsubscribed() {
     api.publish_detached(shipped("o")).await.unwrap();
     assert_eq!(
         (service.pending().await, service.subscribed().await.len()),
-        (1, 1)
+        (1, 2)
     );
     service.act(need.remedy.unwrap()).await.unwrap();
     api.publish_detached(placed("o", 2)).await.unwrap();
     assert_eq!(
         (service.pending().await, service.subscribed().await.len()),
-        (1, 0)
+        (1, 1)
+    );
+    let left = api.admin().needs().await.unwrap().remove(0);
+    assert!(
+        left.detail.contains("`relaybus unsubscribe h --discard`") && left.remedy.is_none(),
+        "{left:?}"
     );
     service.act(unsubscribe(None, true)).await.unwrap();
     assert_eq!(api.admin().needs().await.unwrap(), []);

@@ -1,0 +1,309 @@
+//! One table of incidents. In each, the only problem in `relaybus status` names the cause, and an operator who runs every suggested
+//! command loses no event.
+
+mod site;
+mod worker;
+
+use relaybus_servers::{mongodb, postgres};
+use serde_json::Value;
+
+use crate::evening::until;
+use site::{Site, Store};
+use worker::{OLD, WORK};
+
+struct Incident {
+    name: &'static str,
+    /// The only store on which it can happen.
+    only_on: Option<Store>,
+    /// Causes the incident, and returns texts that the problem must contain.
+    begin: fn(&mut Site) -> Vec<String>,
+    end: fn(&mut Site),
+}
+
+fn texts<const N: usize>(texts: [&str; N]) -> Vec<String> {
+    texts.map(str::to_owned).into()
+}
+
+const INCIDENTS: [Incident; 11] = [
+    Incident {
+        name: "no worker",
+        only_on: None,
+        begin: |site| {
+            site.start(&[OLD]);
+            site.stop_workers();
+            site.publish(1, None, "");
+            site.publish_for_tomorrow(6);
+            texts([
+                "noWorker No worker is running",
+                "2 deliveries are waiting",
+                "12 are not due yet",
+                "shut down at",
+            ])
+        },
+        end: |site| _ = site.start(&[OLD]),
+    },
+    Incident {
+        name: "a crash loop",
+        only_on: None,
+        begin: |site| {
+            site.start(&["supervised"]);
+            site.set("crash");
+            let poison: String = site.publish(1, Some("acme"), "crash");
+            site.publish(2, Some("acme"), "");
+            texts([
+                "crashing The workers of shop keep crashing",
+                &format!("the delivery {WORK}#{poison},"),
+                "--key acme",
+            ])
+        },
+        end: |site| site.clear("crash"),
+    },
+    Incident {
+        name: "a frozen worker",
+        only_on: None,
+        begin: |site| {
+            let process: u32 = site.start(&[]);
+            site.set("hang");
+            site.publish(6, None, "hang");
+            site.freeze_workers();
+            texts([&format!("rocess {process} ")])
+        },
+        end: |site| {
+            site.clear("hang");
+            site.thaw_workers();
+        },
+    },
+    Incident {
+        name: "a locked table",
+        only_on: Some(Store::Postgres),
+        begin: |site| {
+            site.start(&[]);
+            let process: i32 = site.lock_invoices();
+            site.publish(12, None, "invoice");
+            texts([&format!(
+                "database A transaction in process {process} holds a lock on table invoices"
+            )])
+        },
+        end: Site::release_locks,
+    },
+    Incident {
+        name: "a key that an open transaction holds",
+        only_on: Some(Store::Postgres),
+        begin: |site| {
+            site.start(&[]);
+            site.contend_for_a_key();
+            texts([
+                "database A transaction in process",
+                "holds a lock on an ordering key",
+            ])
+        },
+        end: Site::release_locks,
+    },
+    Incident {
+        name: "a key behind a failing delivery",
+        only_on: None,
+        begin: |site| {
+            site.start(&[]);
+            site.set("fail");
+            site.publish(1, Some("acme"), "fail");
+            site.publish(2, Some("acme"), "");
+            texts(["heldUp Key acme is blocked", "the tax service is down"])
+        },
+        end: |site| site.clear("fail"),
+    },
+    Incident {
+        name: "a held write lock",
+        only_on: Some(Store::Sqlite),
+        begin: |site| {
+            site.start(&[]);
+            site.publish_for_tomorrow(1);
+            site.lock_the_file();
+            until(|| site.says("relaybus workers", "gone"));
+            texts([
+                "database A transaction is holding the write lock",
+                &format!("Process {}", std::process::id()),
+            ])
+        },
+        end: Site::release_locks,
+    },
+    Incident {
+        name: "a dependency that is down",
+        only_on: None,
+        begin: |site| {
+            site.start(&[]);
+            site.set("fail");
+            site.publish(20, None, "fail");
+            texts([
+                "failing Most attempts of shop.work are failing",
+                "the tax service is down",
+            ])
+        },
+        end: |site| site.clear("fail"),
+    },
+    Incident {
+        name: "a broken worker among healthy ones",
+        only_on: None,
+        begin: |site| {
+            site.start(&[]);
+            let process: u32 = site.start(&["broken"]);
+            site.keep_publishing();
+            texts([
+                "impaired Worker shop-",
+                "cannot run shop.work",
+                "the disk is full",
+                &format!("process {process} "),
+            ])
+        },
+        end: Site::kill_the_last_worker,
+    },
+    Incident {
+        name: "a parked key",
+        only_on: None,
+        begin: |site| {
+            site.start(&[]);
+            site.set("reject");
+            site.publish(1, Some("acme"), "reject");
+            site.publish(2, Some("acme"), "");
+            texts([
+                "dead shop.work has 1 dead letter",
+                "the account is closed",
+                "Key acme is parked",
+            ])
+        },
+        end: |site| site.clear("reject"),
+    },
+    Incident {
+        name: "a removed handler with a backlog",
+        only_on: None,
+        begin: |site| {
+            site.start(&[OLD]);
+            site.stop_workers();
+            site.start(&[]);
+            site.publish(3, None, "");
+            texts([
+                "noWorker No worker runs shop.old",
+                "`relaybus unsubscribe shop.old --discard`",
+            ])
+        },
+        // The removal was a mistake, so the handler must still get every event.
+        end: |site| _ = site.start(&[OLD]),
+    },
+];
+
+/// It takes five minutes, so only the release gate runs it. The core's tests have it in virtual time.
+const HUNG: Incident = Incident {
+    name: "a hung attempt",
+    only_on: None,
+    begin: |site| {
+        site.start(&[]);
+        site.set("hang");
+        let hung: String = site.publish(1, Some("acme"), "hang");
+        site.publish(2, Some("acme"), "");
+        // sleep: an attempt counts as hung after five minutes.
+        std::thread::sleep(std::time::Duration::from_secs(305));
+        site.says("relaybus keys", &hung).unwrap();
+        texts([
+            "overdue An attempt of shop.work",
+            "2 events are waiting behind it",
+        ])
+    },
+    end: |site| site.clear("hang"),
+};
+
+fn drill(incident: &Incident, mut site: Site) {
+    let expected: Vec<String> = (incident.begin)(&mut site);
+    let command: String = until(|| {
+        site.keep_going();
+        let problems: Vec<Value> = site.problems();
+        let field = |name: &str| problems[0][name].as_str().unwrap();
+        let text: Option<String> = (problems.len() == 1).then(|| {
+            ["kind", "headline", "detail", "command"]
+                .map(field)
+                .join(" ")
+        });
+        match text.is_some_and(|text| expected.iter().all(|part| text.contains(part))) {
+            true => {
+                let command: String = field("command").to_owned();
+                site.says("relaybus status", &format!("  {command}\n\nhandled"))
+                    .map(|()| command)
+            }
+            false => Err(format!(
+                "expected one problem with {expected:?}: {problems:#?}"
+            )),
+        }
+    });
+    site.follow(&command);
+    (incident.end)(&mut site);
+    site.publish(2, Some("acme"), "");
+    site.publish(2, None, "");
+    until(|| {
+        site.keep_going();
+        if site.has_handled_everything().is_ok() {
+            return Ok(());
+        }
+        let problems: Vec<Value> = site.problems();
+        for problem in &problems {
+            let [command, detail] =
+                ["command", "detail"].map(|name| problem[name].as_str().unwrap());
+            // The problem of a failing handler describes what to run once the cause has ended.
+            let later = detail
+                .split('`')
+                .find(|part| part.starts_with("relaybus run-now"));
+            site.follow(later.unwrap_or(command));
+        }
+        site.run_retries();
+        site.has_handled_everything()
+            .map_err(|missing| format!("{missing}: {problems:#?}"))
+    });
+}
+
+/// Runs the incidents at the same time, each in its own database.
+fn drill_all<'a>(incidents: impl IntoIterator<Item = (&'a Incident, Store)>) {
+    worker::run_if_requested();
+    let test: &str = &std::thread::current().name().unwrap().to_owned();
+    let incidents = incidents
+        .into_iter()
+        .filter(|(incident, store)| incident.only_on.is_none_or(|only| only == *store));
+    std::thread::scope(|scope| {
+        for (incident, store) in incidents {
+            let run = move || {
+                let server = match store {
+                    Store::Sqlite => None,
+                    Store::Postgres => Some(postgres::SERVICE.given_or_started().unwrap()),
+                    Store::MongoDb => Some(mongodb::SERVICE.given_or_started().unwrap()),
+                };
+                drill(
+                    incident,
+                    Site::new(
+                        store,
+                        server.as_ref().map_or("", |server| server.address()),
+                        test,
+                    ),
+                );
+            };
+            let thread =
+                std::thread::Builder::new().name(format!("{} on {store:?}", incident.name));
+            thread.spawn_scoped(scope, run).unwrap();
+        }
+    });
+}
+
+#[test]
+fn every_cause_is_named_on_sqlite() {
+    drill_all(INCIDENTS.iter().map(|incident| (incident, Store::Sqlite)));
+}
+
+#[test]
+fn every_cause_is_named_on_postgres() {
+    drill_all(INCIDENTS.iter().map(|incident| (incident, Store::Postgres)));
+}
+
+#[test]
+fn every_cause_is_named_on_mongodb() {
+    drill_all(INCIDENTS.iter().map(|incident| (incident, Store::MongoDb)));
+}
+
+#[test]
+fn a_hung_attempt_is_named_and_stopped_on_every_store() {
+    drill_all([Store::Sqlite, Store::Postgres, Store::MongoDb].map(|store| (&HUNG, store)));
+}

@@ -1,0 +1,349 @@
+//! The place of one incident: a database, worker processes, a publisher without handlers, and an operator's shell.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use relaybus::observe::ErrorInfo;
+use relaybus::store::{AnyStore, EventStore};
+use relaybus::{Error, RelayBus};
+use relaybus_servers::{Folder, Process};
+use serde_json::Value;
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, PgConnection};
+use tokio::runtime::Runtime;
+
+use super::worker::{self, Job, OLD, ROLE, WORK};
+use crate::evening::until;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Store {
+    Sqlite,
+    Postgres,
+    MongoDb,
+}
+
+/// Ends a transaction that the test holds open.
+type Release = Box<dyn FnOnce(&mut Site)>;
+
+pub(super) struct Site {
+    workers: Vec<Process>,
+    publisher: RelayBus,
+    runtime: Runtime,
+    variables: Vec<(&'static str, String)>,
+    /// The name of the running test, which a worker process is started with.
+    test: String,
+    /// The ids of the events that must be handled.
+    published: Vec<String>,
+    handlers: Vec<&'static str>,
+    is_supervised: bool,
+    keeps_publishing: bool,
+    release: Option<Release>,
+    folder: Folder,
+}
+
+impl Site {
+    pub(super) fn new(store: Store, server: &str, test: &str) -> Self {
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let (folder, runtime) = (Folder::new("incident").unwrap(), Runtime::new().unwrap());
+        let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap();
+        let name: String = format!(
+            "incident_{}_{}",
+            since_epoch.as_micros(),
+            COUNT.fetch_add(1, SeqCst)
+        );
+        let address: String = match store {
+            Store::Sqlite => folder.path().join("shop.db").display().to_string(),
+            Store::MongoDb => server.to_owned(),
+            // A lock wait is reported to every store in its database.
+            Store::Postgres => runtime.block_on(async {
+                let mut connection: PgConnection = PgConnection::connect(server).await.unwrap();
+                connection
+                    .execute(AssertSqlSafe(format!("CREATE DATABASE {name}")))
+                    .await
+                    .unwrap();
+                format!(
+                    "{server}{}dbname={name}",
+                    if server.contains('?') { '&' } else { '?' }
+                )
+            }),
+        };
+        let publisher: RelayBus = runtime.block_on(async {
+            let store: AnyStore = worker::open(&address, &name).await;
+            store.setup().await.unwrap();
+            RelayBus::builder(store)
+                .source("api")
+                .transaction_timeout("10m")
+                .build()
+                .unwrap()
+        });
+        let mut variables = vec![
+            ("RELAYBUS_STORE", address),
+            ("RELAYBUS_ACTOR", "maria".to_owned()),
+        ];
+        variables.extend((store == Store::MongoDb).then_some(("RELAYBUS_SCHEMA", name)));
+        Self {
+            workers: Vec::new(),
+            publisher,
+            runtime,
+            variables,
+            test: test.to_owned(),
+            published: Vec::new(),
+            handlers: vec![WORK],
+            is_supervised: false,
+            keeps_publishing: false,
+            release: None,
+            folder,
+        }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn lines(&self, file: &str) -> Vec<String> {
+        let text: String = std::fs::read_to_string(self.file(file)).unwrap_or_default();
+        text.lines().map(str::to_owned).collect()
+    }
+
+    pub(super) fn set(&self, fault: &str) {
+        std::fs::write(self.file(fault), "").unwrap();
+    }
+
+    pub(super) fn clear(&self, fault: &str) {
+        std::fs::remove_file(self.file(fault)).unwrap();
+    }
+
+    /// Starts a worker with these traits, and returns its process id.
+    pub(super) fn start(&mut self, traits: &[&str]) -> u32 {
+        self.is_supervised |= traits.contains(&"supervised");
+        self.handlers.extend(traits.contains(&OLD).then_some(OLD));
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command
+            .args(["--exact", &self.test, "--nocapture"])
+            .envs(self.variables.clone())
+            .env(ROLE, traits.join(" "));
+        let process: Process = Process::start(command, self.folder.path()).unwrap();
+        let id: u32 = process.id().unwrap();
+        until(|| {
+            self.lines("started")
+                .contains(&id.to_string())
+                .then_some(())
+                .ok_or_else(|| process.output())
+        });
+        self.workers.push(process);
+        id
+    }
+
+    pub(super) fn stop_workers(&mut self) {
+        self.set("stop");
+        for mut worker in std::mem::take(&mut self.workers) {
+            until(|| {
+                (!worker.is_running())
+                    .then_some(())
+                    .ok_or_else(|| worker.output())
+            });
+        }
+        self.clear("stop");
+    }
+
+    pub(super) fn kill_the_last_worker(&mut self) {
+        self.keeps_publishing = false;
+        self.workers.pop().unwrap().kill();
+    }
+
+    pub(super) fn freeze_workers(&self) {
+        self.workers.iter().for_each(|one| one.freeze().unwrap());
+    }
+
+    pub(super) fn thaw_workers(&self) {
+        self.workers.iter().for_each(|one| one.thaw().unwrap());
+    }
+
+    pub(super) fn keep_publishing(&mut self) {
+        self.keeps_publishing = true;
+    }
+
+    /// Does what the supervisor and the application do while the operator works.
+    pub(super) fn keep_going(&mut self) {
+        for worker in &mut self.workers {
+            if self.is_supervised && !worker.is_running() {
+                worker.restart().unwrap();
+            }
+        }
+        if self.keeps_publishing && self.published.len() < 400 {
+            self.publish(10, None, "");
+        }
+        // sleep: a dozen incidents share the machine.
+        std::thread::sleep(std::time::Duration::from_millis(700));
+    }
+
+    /// Returns the id of the last event.
+    pub(super) fn publish(&mut self, count: usize, key: Option<&str>, fault: &str) -> String {
+        for _ in 0..count {
+            let id: String = format!("job-{}", self.published.len());
+            let publish = self
+                .publisher
+                .publish_detached(job(key, fault))
+                .id(id.as_str());
+            self.runtime.block_on(publish.into_future()).unwrap();
+            self.published.push(id);
+        }
+        self.published.last().unwrap().clone()
+    }
+
+    pub(super) fn publish_for_tomorrow(&self, count: usize) {
+        for _ in 0..count {
+            let publish = self.publisher.publish_detached(job(None, "")).delay("1d");
+            self.runtime.block_on(publish.into_future()).unwrap();
+        }
+    }
+
+    /// Locks the application's table, and returns the id of the server process that holds the lock.
+    pub(super) fn lock_invoices(&mut self) -> i32 {
+        let (connection, process) = self.runtime.block_on(async {
+            let mut connection: PgConnection =
+                PgConnection::connect(&self.variables[0].1).await.unwrap();
+            for sql in ["CREATE TABLE invoices (id serial)", "BEGIN; LOCK invoices"] {
+                connection.execute(sql).await.unwrap();
+            }
+            let process = sqlx::query_scalar("SELECT pg_backend_pid()")
+                .fetch_one(&mut connection)
+                .await;
+            (connection, process.unwrap())
+        });
+        self.release = Some(Box::new(|site| {
+            site.runtime.block_on(connection.close()).unwrap()
+        }));
+        process
+    }
+
+    pub(super) fn lock_the_file(&mut self) {
+        let file = SqliteConnectOptions::new().filename(self.file("shop.db"));
+        let mut connection = self.runtime.block_on(file.connect()).unwrap();
+        self.runtime
+            .block_on(connection.execute("BEGIN IMMEDIATE"))
+            .unwrap();
+        self.release = Some(Box::new(|site| {
+            site.runtime.block_on(connection.close()).unwrap()
+        }));
+    }
+
+    /// Leaves a transaction open that has published with a key. One more publisher times out on that key, and another waits.
+    pub(super) fn contend_for_a_key(&mut self) {
+        let publish = |bus: RelayBus, id: &'static str| async move {
+            let inner: RelayBus = bus.clone();
+            bus.transaction(async move |tx| inner.publish(tx, job(Some("acme"), "")).id(id).await)
+                .await
+        };
+        let open = self.runtime.block_on(async {
+            let mut open = self.publisher.begin().await.unwrap();
+            let first = self
+                .publisher
+                .publish(open.store_transaction(), job(Some("acme"), ""));
+            first.id("first").await.unwrap();
+            let impatient =
+                RelayBus::builder(self.publisher.store().clone()).transaction_timeout("2s");
+            let error: Error = publish(impatient.build().unwrap(), "late")
+                .await
+                .unwrap_err();
+            let message: String = ErrorInfo::of(&error).message;
+            assert!(
+                message.contains("waited for an ordering key") && message.contains("\"acme\""),
+                "{message}"
+            );
+            open
+        });
+        let waiting = self
+            .runtime
+            .spawn(publish(self.publisher.clone(), "second"));
+        self.published
+            .extend(["first", "second"].map(str::to_owned));
+        self.release = Some(Box::new(|site| {
+            site.runtime.block_on(open.commit()).unwrap();
+            site.runtime.block_on(waiting).unwrap().unwrap();
+        }));
+    }
+
+    pub(super) fn release_locks(&mut self) {
+        self.release.take().unwrap()(self);
+    }
+
+    /// What a line of a shell prints. The exit code says only whether there is a problem or nothing to do.
+    fn sh(&self, line: &str) -> String {
+        let programs: &Path = Path::new(env!("CARGO_BIN_EXE_relaybus")).parent().unwrap();
+        let mut shell = Command::new("/bin/sh");
+        let output = shell
+            .args(["-c", line])
+            .envs(self.variables.clone())
+            .env("PATH", programs)
+            .output()
+            .unwrap();
+        assert!(
+            matches!(output.status.code(), Some(0 | 1)),
+            "{line}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    pub(super) fn says(&self, line: &str, text: &str) -> Result<(), String> {
+        let printed: String = self.sh(line);
+        printed.contains(text).then_some(()).ok_or(printed)
+    }
+
+    /// The problems as the CLI's JSON has them, without the cost of starting the CLI.
+    pub(super) fn problems(&self) -> Vec<Value> {
+        let problems = self
+            .runtime
+            .block_on(self.publisher.admin().needs())
+            .unwrap();
+        problems
+            .iter()
+            .map(|one| serde_json::to_value(one).unwrap())
+            .collect()
+    }
+
+    /// Runs a suggested command. If it only shows something, also runs every command that it suggests in turn.
+    pub(super) fn follow(&self, line: &str) {
+        match line.split(' ').collect::<Vec<&str>>()[1..] {
+            ["status"] => {}
+            ["workers"] | ["handlers" | "explain" | "dead", _] => {
+                let printed: String = self.sh(line);
+                let suggested = printed
+                    .lines()
+                    .map(str::trim)
+                    .filter(|line| line.starts_with("relaybus "));
+                suggested.for_each(|line| self.follow(line));
+            }
+            _ => _ = self.sh(&format!("{line} --yes")),
+        }
+    }
+
+    /// A few retries are no problem, and would run by themselves with an ordinary retry policy.
+    pub(super) fn run_retries(&self) {
+        let totals = self
+            .runtime
+            .block_on(self.publisher.admin().overview())
+            .unwrap()
+            .totals;
+        if !totals.retrying.is_zero() {
+            self.sh(&format!("relaybus run-now {WORK} --yes"));
+        }
+    }
+
+    pub(super) fn has_handled_everything(&self) -> Result<(), String> {
+        self.handlers.iter().try_for_each(|handler| {
+            let handled: Vec<String> = self.lines(handler);
+            let missing = self.published.iter().find(|id| !handled.contains(id));
+            missing.map_or(Ok(()), |id| Err(format!("{handler} has not handled {id}")))
+        })
+    }
+}
+
+fn job(key: Option<&str>, fault: &str) -> Job {
+    Job {
+        key: key.map(str::to_owned),
+        fault: fault.to_owned(),
+    }
+}

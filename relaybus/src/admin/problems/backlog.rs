@@ -1,0 +1,110 @@
+//! Deliveries that wait too long although nothing fails: a handler is too slow, or an attempt hangs.
+
+use std::time::Duration;
+
+use super::rank::{Cause, Problem};
+use crate::admin::deliveries::waited;
+use crate::admin::handle::Admin;
+use crate::admin::handlers::{HandlerState, HandlerView, Scene};
+use crate::admin::words::{counted, number, rough_span};
+use crate::admin::workers::WorkerState;
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::handler_id::HandlerId;
+use crate::reports::MINUTE;
+use crate::store::operate::Queue;
+
+/// An attempt that has run for this long counts as hung.
+const HUNG_AFTER: Duration = MINUTE.saturating_mul(5);
+
+impl Admin {
+    /// One problem for the longest attempt of each worker.
+    pub(super) async fn hung_attempts(&self, scene: &Scene) -> Result<Vec<Problem>> {
+        let alive = scene
+            .workers
+            .iter()
+            .filter(|worker| worker.state == WorkerState::Alive);
+        let reports: Vec<_> = alive.filter_map(|worker| worker.report.as_ref()).collect();
+        let mut problems: Vec<Problem> = Vec::new();
+        for report in reports {
+            let hung: usize = report
+                .long_runs
+                .partition_point(|run| scene.now.since(run.since) >= HUNG_AFTER);
+            let [run, others @ ..] = &report.long_runs[..hung] else {
+                continue;
+            };
+            let handler: &HandlerId = run.delivery.handler();
+            let headline: String = format!(
+                "An attempt of {handler} has been running for {}",
+                rough_span(scene.now.since(run.since))
+            );
+            let mut detail: String = format!("It occupies a slot of worker {}", report.id);
+            if let Some(held) = self.held_by_run(&run.delivery).await? {
+                let behind: String = counted(held.behind, "event is waiting", "events are waiting");
+                detail += &format!(", and {behind} behind it with the key {}", held.key);
+            }
+            if !others.is_empty() {
+                detail += &format!(
+                    ". At least {} more there have run for five minutes",
+                    others.len()
+                );
+            }
+            detail += ". Stop the attempt, and give the handler a timeout if it can hang.";
+            let problem = Problem::of_handler(Cause::Hung, handler, headline, detail)
+                .explained_by(&run.delivery);
+            // A handler without a running attempt and without a free slot waits for those of the hung handler.
+            let starved = report
+                .handlers
+                .iter()
+                .filter(|(_, one)| one.free + one.running == 0);
+            problems.push(problem.affecting(starved.map(|(id, _)| id).chain([handler])));
+        }
+        Ok(problems)
+    }
+}
+
+pub(super) fn behind(view: &HandlerView, now: Timestamp) -> Option<Problem> {
+    if view.state != HandlerState::Behind {
+        return None;
+    }
+    let handler: &HandlerId = &view.queue.handler;
+    let mut detail: String = format!(
+        "{} The handler completes {} deliveries per minute and is running {} at once, out of a concurrency limit of {}.",
+        waiting(&view.queue, now),
+        number(view.per_minute),
+        view.running,
+        view.slots
+    );
+    if let Some(limits) = view
+        .policy
+        .as_ref()
+        .and_then(|policy| policy.global_limits())
+    {
+        detail +=
+            &format!(" More workers will not help, because it has a global limit ({limits}).");
+    }
+    Some(Problem::of_handler(
+        Cause::Behind,
+        handler,
+        format!("{handler} is falling behind"),
+        detail,
+    ))
+}
+
+/// Describes the due deliveries, and separately those that are not due yet.
+pub(super) fn waiting(queue: &Queue, now: Timestamp) -> String {
+    let due: String = counted(
+        queue.waiting,
+        "delivery is waiting",
+        "deliveries are waiting",
+    );
+    let due: String = match waited(queue.oldest_due_at, now) {
+        _ if queue.waiting.is_zero() => "No delivery is waiting.".to_owned(),
+        oldest if oldest.is_zero() => format!("{due}."),
+        oldest => format!("{due}, the oldest for {}.", rough_span(oldest)),
+    };
+    match queue.later {
+        later if later.is_zero() => due,
+        later => format!("{due} {} not due yet.", counted(later, "is", "are")),
+    }
+}

@@ -1,0 +1,224 @@
+//! Failures inside a handler: many failing attempts, a backlog of retries, dead letters, and the keys that they block.
+
+use std::time::Duration;
+
+use super::backlog::waiting;
+use super::crashes::has_crashed_workers;
+use super::rank::{Cause, Problem};
+use crate::admin::action::{Action, Command, DeadLetters};
+use crate::admin::errors::pattern_in;
+use crate::admin::filters::Retries;
+use crate::admin::handle::Admin;
+use crate::admin::handlers::{HandlerState, HandlerView, Scene};
+use crate::admin::keys::HeldKey;
+use crate::admin::why::failed_times;
+use crate::admin::words::{counted, number, rough_span, span};
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::handler_id::HandlerId;
+use crate::reports::MINUTE;
+use crate::store::operate::{Count, DeadGroup, Delivery, Listing, PauseTarget};
+
+/// After this time without a new dead letter, its error counts as no longer occurring.
+const QUIET: Duration = MINUTE.saturating_mul(5);
+/// Fewer retries than this are normal for a handler whose attempts mostly succeed.
+const MANY_RETRIES: u64 = 100;
+/// How many of a handler's next deliveries are searched for an example of an error.
+const SAMPLE: usize = 200;
+
+impl Admin {
+    pub(super) async fn failures(
+        &self,
+        view: &HandlerView,
+        scene: &Scene,
+        dead: &[DeadGroup],
+    ) -> Result<Vec<Problem>> {
+        let mut problems: Vec<Problem> = Vec::from_iter(self.dead(view, dead, scene.now).await?);
+        match view.state {
+            HandlerState::Failing if scene.is_failing_now(&view.queue.handler) => {
+                problems.push(self.failing(view, scene.now).await?)
+            }
+            HandlerState::Retrying if view.retrying.number() < MANY_RETRIES => {}
+            HandlerState::Failing | HandlerState::Retrying => {
+                problems.push(self.retrying(view).await?)
+            }
+            _ => {}
+        }
+        // The problem about dead letters describes the parked keys.
+        let retrying = view.held_keys.iter().find(|held| !held.first.is_parked);
+        problems.extend(retrying.map(|held| key_blocked(view, held, scene.now)));
+        Ok(problems)
+    }
+
+    /// A sentence that quotes the latest error among the handler's next deliveries, after a space. Empty if none has failed.
+    pub(super) async fn example_error(&self, handler: &HandlerId) -> Result<String> {
+        let dead = Listing::Dead(DeadLetters::of(handler.clone()).range());
+        for listing in [
+            Listing::Unfinished(handler.clone()),
+            Listing::Failing(handler.clone()),
+            dead,
+        ] {
+            let sample: Vec<Delivery> = self.store()?.page(&listing, None, SAMPLE).await?.items;
+            let failed = sample
+                .into_iter()
+                .filter(|one| one.error.is_some() && one.attempts > 0);
+            if let Some(mut latest) =
+                failed.max_by_key(|one| one.failures.last().map(|failure| failure.at))
+            {
+                self.redact(std::slice::from_mut(&mut latest)).await?;
+                return Ok(format!(" One failed with “{}”.", pattern_in(&latest)));
+            }
+        }
+        Ok(String::new())
+    }
+
+    async fn failing(&self, view: &HandlerView, now: Timestamp) -> Result<Problem> {
+        let (handler, recent) = (&view.queue.handler, &view.recent);
+        let detail: String = format!(
+            "In the last five minutes, {} attempts failed and {} succeeded.{} {} \
+             While the cause lasts, pause the handler so that deliveries do not use up their attempts. \
+             Once it is fixed, `{}` runs the retries early.",
+            number(recent.failed + recent.dead),
+            number(recent.handled),
+            self.example_error(handler).await?,
+            if view.retrying.is_zero() {
+                waiting(&view.queue, now)
+            } else {
+                retries(view)
+            },
+            Action::run_retries(Retries::of(handler.clone())).command()
+        );
+        let headline: String = format!("Most attempts of {handler} are failing");
+        let target = PauseTarget {
+            handler: handler.clone(),
+            key: None,
+        };
+        Ok(
+            Problem::of_handler(Cause::Failing, handler, headline, detail)
+                .offering(Action::Pause(target)),
+        )
+    }
+
+    async fn retrying(&self, view: &HandlerView) -> Result<Problem> {
+        let handler: &HandlerId = &view.queue.handler;
+        let (cause, headline) = match view.state {
+            HandlerState::Failing => (
+                Cause::Failing,
+                format!("The latest attempts of {handler} failed"),
+            ),
+            _ => (Cause::Retrying, format!("{handler} has failed deliveries")),
+        };
+        let detail: String = format!(
+            "{}{} Once the cause is fixed, you can run the retries early.",
+            retries(view),
+            self.example_error(handler).await?
+        );
+        let remedy = Action::run_retries(Retries::of(handler.clone()));
+        Ok(Problem::of_handler(cause, handler, headline, detail).fixed_by(remedy))
+    }
+
+    async fn dead(
+        &self,
+        view: &HandlerView,
+        all: &[DeadGroup],
+        now: Timestamp,
+    ) -> Result<Option<Problem>> {
+        let (queue, handler) = (&view.queue, &view.queue.handler);
+        let own = all.iter().filter(|group| group.handler == *handler);
+        let errors = self.errors_among(own.cloned().collect(), 0..2).await?;
+        let Some(kind) = errors.kinds.first() else {
+            return Ok(None);
+        };
+        let headline = format!(
+            "{handler} has {}",
+            counted(queue.dead, "dead letter", "dead letters")
+        );
+        let mut detail = match errors.total {
+            Count::Exact(1) => format!("One error group: “{}”.", kind.pattern),
+            total @ Count::Exact(_) => format!(
+                "{total} error groups; {} failed with “{}”.",
+                kind.count, kind.pattern
+            ),
+            total => format!(
+                "{total} error groups, too many to find the largest; {} failed with “{}”.",
+                kind.count, kind.pattern
+            ),
+        };
+        if let Some(mark) = &kind.after_version {
+            let after = rough_span(kind.first_at.since(mark.at));
+            detail += &format!(
+                " The first was dead-lettered {after} after version {} started.",
+                mark.version
+            );
+        }
+        let quiet = now.since(kind.last_at);
+        if quiet >= QUIET {
+            detail += &format!(
+                " The last was dead-lettered {} ago, so the cause may be fixed.",
+                rough_span(quiet)
+            );
+        }
+        detail.extend(parked(view));
+        if has_crashed_workers(&kind.newest) {
+            detail += " Workers crashed while they ran it, and a requeue can crash another: fix the handler first.";
+        }
+        let selection = DeadLetters::of(handler.clone()).error(kind.id).until(now);
+        let problem = Problem::of_handler(Cause::Dead, handler, headline, detail)
+            .with_command(Command::new("dead").argument(handler));
+        Ok(Some(problem.offering(Action::requeue(selection))))
+    }
+}
+
+fn parked(view: &HandlerView) -> Option<String> {
+    let mut parked = view.held_keys.iter().filter(|held| held.first.is_parked);
+    let held = parked.next()?;
+    let mut text = format!(
+        " Key {} is parked: {} until you requeue or discard {}.",
+        held.key,
+        counted(held.behind, "event is waiting", "events are waiting"),
+        held.first.id
+    );
+    if parked.next().is_some() {
+        text += " Other keys are parked too: `relaybus keys` lists them.";
+    }
+    Some(text)
+}
+
+fn retries(view: &HandlerView) -> String {
+    format!(
+        "{} for a retry.",
+        counted(
+            view.retrying,
+            "delivery is waiting",
+            "deliveries are waiting"
+        )
+    )
+}
+
+fn key_blocked(view: &HandlerView, held: &HeldKey, now: Timestamp) -> Problem {
+    let (handler, first) = (&view.queue.handler, &held.first);
+    let headline: String = format!("Key {} is blocked in {handler}", held.key);
+    let detail: String = format!(
+        "{} behind a delivery that {}.",
+        counted(held.behind, "event is waiting", "events are waiting"),
+        failed_times(
+            first.attempts,
+            view.policy.as_ref().and_then(|policy| policy.attempts)
+        )
+    );
+    let mut problem =
+        Problem::of_handler(Cause::KeyBlocked, handler, headline, detail).explained_by(&first.id);
+    if first.error.is_some() {
+        problem.need.detail += &format!(" It failed with “{}”.", pattern_in(first));
+    }
+    if first.due_at > now {
+        problem.need.detail += &format!(" The next retry is in {}.", span(first.due_at.since(now)));
+        problem = problem.offering(Action::RunNow {
+            delivery: first.id.clone(),
+        });
+    }
+    if view.held_keys.len() > 1 {
+        problem.need.detail += " Other keys are blocked too.";
+    }
+    problem
+}
