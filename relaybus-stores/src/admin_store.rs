@@ -59,6 +59,7 @@ macro_rules! admin_store {
     (pauses $to:tt) => { admin_store!($to pauses() -> Vec<Pause>); };
     (rate_limits $to:tt) => { admin_store!($to rate_limits() -> Vec<RateLimit>); };
     (database_problems $to:tt) => { admin_store!($to database_problems(now: Timestamp) -> Vec<DatabaseProblem>); };
+    (held_locks $to:tt) => { admin_store!($to held_locks(now: Timestamp) -> Vec<(Waiters, DatabaseProblem)>); };
     (records $to:tt) => { admin_store!($to records(before: Option<u64>, limit: usize) -> Vec<Record>); };
     (reports $to:tt) => { admin_store!($to reports(kind: ReportKind, range: Range<Timestamp>, limit: usize) -> Vec<Report>); };
     (put_reports $to:tt) => { admin_store!($to put_reports(reports: &'a [Report], existing: Existing) -> ()); };

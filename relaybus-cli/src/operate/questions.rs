@@ -203,15 +203,12 @@ async fn handlers(
         text.line("")
             .append(subscriptions::table(&subscribed, tables));
     }
-    let needs = overview
-        .needs
-        .iter()
-        .filter(|need| need.handler.as_ref() == Some(&id));
+    let needs = overview.needs.iter().filter(|need| need.concerns(view));
     for need in needs {
         text.line("")
             .toned(Tone::Trouble, need.headline.clone())
             .line(&need.detail);
-        if let Some(remedy) = views::safe_remedy(need) {
+        if let Some(remedy) = need.safe_remedy() {
             text.toned(Tone::Command, format!("  {}", remedy.command()));
         }
     }
@@ -267,7 +264,7 @@ pub(super) async fn dead(admin: &Admin, listing: DeadListing, out: &Output) -> R
         if code == Some("RELAYBUS_ATTEMPTS_EXHAUSTED") {
             text.toned(
                 Tone::Trouble,
-                "Fix the handler first, or a requeue will crash a worker again.",
+                "Fix the handler first, or a requeue may crash a worker again.",
             );
         }
         text.line("Requeue a few as a test, then the rest:")

@@ -2,8 +2,8 @@
 
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
-    Action, ActionRecord, Count, Delivery, DeliveryStatus, Explanation, Found, HandlerState,
-    HandlerView, Need, Overview, Plan, Why,
+    ActionRecord, Count, Delivery, DeliveryStatus, Explanation, Found, HandlerState, HandlerView,
+    Overview, Plan, Why,
 };
 use relaybus::clock::Timestamp;
 use relaybus::store::RateLimit;
@@ -77,12 +77,6 @@ fn rate_limit(limit: &RateLimit, now: Timestamp) -> String {
             format!("tenant {tenant}")
         });
     format!("{what}, until {}", time(limit.until, now))
-}
-
-/// The problem's remedy, unless it can lose events. The description then has the command, with the condition for running it.
-pub(super) fn safe_remedy(need: &Need) -> Option<&Action> {
-    let remedy: Option<&Action> = need.remedy.as_ref();
-    remedy.filter(|remedy| !matches!(remedy, Action::Unsubscribe { .. }))
 }
 
 pub(super) fn status(overview: &Overview, width: usize) -> Text {

@@ -113,6 +113,7 @@ async fn use_features(file: &Path) -> Result {
         Err(Error::non_retryable("the account is closed"))
     });
     let worker = RelayBus::builder(store)
+        .source("orders")
         .durable_subscriptions(true)
         .handler(send)
         .handler(book.on_dead(OnDead::Park))

@@ -184,7 +184,16 @@ async fn the_holder_of_a_lock_is_named_if_it_concerns_the_bus() {
         "A transaction in process {process} holds a lock on table invoices. 2 connections are waiting"
     );
     until(&expected, async || {
-        server.problems_after(0).await.starts_with(&expected)
+        let locks = server
+            .store
+            .operate()
+            .unwrap()
+            .held_locks(Timestamp::EPOCH)
+            .await
+            .unwrap();
+        locks
+            .iter()
+            .any(|(_, lock)| format!("{}. {}", lock.headline, lock.detail).starts_with(&expected))
     })
     .await;
     assert_eq!(server.kinds().await, [], "no handler is stalled");

@@ -64,7 +64,7 @@ async fn a_held_write_lock_is_reported_and_a_busy_one_is_not() {
     let fixture = Fixture::new().await;
     let problems = async || {
         fixture.store.verify().await.unwrap();
-        let problems = fixture.store.operate().unwrap().database_problems(at(0));
+        let problems = fixture.store.operate().unwrap().held_locks(at(0));
         problems.await.unwrap()
     };
     let mut other = connect(fixture.store.path()).await;
@@ -72,7 +72,7 @@ async fn a_held_write_lock_is_reported_and_a_busy_one_is_not() {
         .execute("CREATE TABLE notes (x); BEGIN IMMEDIATE")
         .await
         .unwrap();
-    let [held] = problems().await.try_into().unwrap();
+    let [(_, held)] = problems().await.try_into().unwrap();
     assert!(held.headline.contains("write lock"), "{held:?}");
     let process = format!("Process {} ", std::process::id());
     assert!(held.detail.contains(&process), "{held:?}");

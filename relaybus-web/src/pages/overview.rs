@@ -221,7 +221,7 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
     let all = html! { a.btn.small href=(request.to("/dead").with("handler", &id)) { "All error groups" } };
     let body = html! {
         div.stack {
-            (needs(request, overview.needs.iter().filter(|need| need.handler.as_ref() == Some(&id))))
+            (needs(request, overview.needs.iter().filter(|need| need.concerns(view))))
             @if !view.retrying.is_zero() { (super::bulk::card_for(request, &retries, overview.read_at)) }
             (super::rate_limits::of(request, std::slice::from_ref(view), overview.read_at))
             (totals_card(overview, std::slice::from_ref(view), (view.running, view.slots, view.workers.len())))
@@ -260,8 +260,8 @@ fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -
                     datalist id="handlers" { @for other in &overview.handlers { option value=(other.queue.handler) {} } }
                     button.btn { "Hand over…" }
                 }
-                @if overview.totals.workers > 0 {
-                    @let discard = Action::Unsubscribe { handler: id.clone(), event_type: None, discard: true };
+                @let discard = Action::Unsubscribe { handler: id.clone(), event_type: None, discard: true };
+                @if overview.needs.iter().any(|need| need.detail.contains(&discard.command())) {
                     p.after { "Only if the handler was removed permanently: " a.btn.danger href=(request.to_plan(&discard)) { "Delete its deliveries…" } }
                 }
             }

@@ -180,9 +180,9 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                 p { (prose(&need.detail)) }
             }
             div.acts {
-                @match (&need.delivery, &need.handler, &need.remedy) {
-                    (Some(id), _, Some(pause)) if need.kind == NeedKind::Crashing => {
-                        a.btn href=(request.to_delivery(id)) { "Explain" } (button(request, pause))
+                @match (&need.delivery, &need.handler, need.safe_remedy()) {
+                    (Some(id), _, Some(remedy)) if need.kind == NeedKind::Crashing => {
+                        a.btn href=(request.to_delivery(id)) { "Explain" } (button(request, remedy))
                     }
                     (Some(id), ..) => { a.btn href=(request.to_delivery(id)) { "Explain" } }
                     (_, Some(id), _) if need.kind == NeedKind::Dead => {
@@ -191,8 +191,7 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                     (_, Some(id), Some(remedy)) if matches!(need.kind, NeedKind::Failing | NeedKind::Retrying) => {
                         a.btn href=(request.to_retries(id)) { "View retries" } (button(request, remedy))
                     }
-                    // An action that can lose events is offered only on the handler's page.
-                    (.., Some(remedy)) if request.may_act() && !matches!(remedy, Action::Unsubscribe { .. }) => { (button(request, remedy)) }
+                    (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
                     _ if need.kind == NeedKind::Impaired || need.command == "relaybus workers" => { a.btn href=(request.to("/workers")) { "View workers" } }
                     _ if need.kind == NeedKind::Database => {}
                     // Only the pause of a backfill has no remedy.

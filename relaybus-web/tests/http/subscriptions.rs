@@ -82,6 +82,9 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
         .build()
         .unwrap();
     other.start().await.unwrap();
+    while admin.overview().await.unwrap().totals.workers == 0 {
+        tokio::task::yield_now().await;
+    }
     for path in ["/subscriptions", "/handlers?id=%3Ci%3Eold"] {
         for who in [TOKEN, LOOK] {
             let html: String = ask(router, path, &[who], "").await.1;

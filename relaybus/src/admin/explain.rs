@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::action::Action;
 use super::deliveries::EventView;
 use super::handle::Admin;
+use super::problems::HUNG_AFTER;
 use super::records::ActionRecord;
 use super::why::Why;
 use super::workers::{Worker, claiming, owner, rejects, successor, unresponsive_owner};
@@ -41,8 +42,8 @@ pub struct Explanation {
     pub why: Why,
     /// A sentence for operators that explains the delivery's current state, from [`Why::sentence`].
     pub sentence: String,
-    /// The admin actions that an operator can take for this delivery, from [`Why::remedies`]. For a slow attempt, they
-    /// are the steps that stop it, in order.
+    /// The admin actions that an operator can take for this delivery, from [`Why::remedies`]. For an attempt that has run
+    /// for five minutes, they are the steps that stop it, in order.
     pub remedies: Vec<Action>,
     /// The delivery, if it is pending, being processed or dead-lettered. `None` if it has completed or does not
     /// exist.
@@ -144,15 +145,18 @@ impl Admin {
             why => delivery.as_ref().map(|delivery| (delivery, why)),
         };
         if let Some((head, why)) = head {
-            sentence.extend(self.outside_cause(head, why, &facts).await);
-            if let Why::Running {
+            if let Some(cause) = self.outside_cause(head, why, &facts).await {
+                sentence += &cause;
+            } else if let Why::Running {
                 session,
-                since: Some(_),
+                since: Some(since),
+                lease_until,
                 ..
             } = why
+                && now.since(*since) >= HUNG_AFTER
+                && *lease_until > now
             {
-                sentence +=
-                    ". To stop the slow attempt without a repetition, take these steps in order";
+                sentence += ". Stopping the hung attempt takes all the actions below, in order and a few seconds apart";
                 remedies = facts.steps_to_stop(head, session);
             }
         }
@@ -184,7 +188,10 @@ impl Admin {
         };
         let lock = self.blocking_lock(&facts.workers, facts.now).await;
         let lock = lock.map(|lock| format!(". {}: see `relaybus status`", lock.headline));
-        Some(holder.into_iter().chain(lock).collect())
+        holder
+            .into_iter()
+            .chain(lock)
+            .reduce(|one, other| one + &other)
     }
 
     /// Returns the reason, and the number of deliveries waiting behind this one.

@@ -44,8 +44,8 @@ impl Admin {
     /// deliveries must wait for a failed delivery to be retried. Within a page, the key with the most waiting
     /// deliveries comes first. `after` is the [`Page::next`] of the previous page.
     ///
-    /// Keys that are parked by a dead letter are included, and come before all others. The first page also has the keys
-    /// whose events wait for an attempt that has been running for longer than a lease.
+    /// Keys that are parked by a dead letter are included, and come before the failing ones. The first page also has
+    /// the keys whose events wait for an attempt that has been running for longer than a lease, as far as they fit.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.

@@ -103,9 +103,10 @@ impl Admin {
     /// This method only reads from the store, so it is safe to cancel.
     #[doc(alias = "status")]
     pub async fn overview(&self) -> Result<Overview> {
-        let (scene, handlers) = match self.scene().await {
+        let now: Timestamp = self.now().await?;
+        let (scene, handlers) = match self.scene(now).await {
             Ok(read) => read,
-            Err(error) => return Err(self.with_blocking_lock(error).await),
+            Err(error) => return Err(self.with_blocking_lock(error, now).await),
         };
         let with_dead = handlers.iter().filter(|view| !view.queue.dead.is_zero());
         let glances = with_dead.map(|view| self.glance(Some(&view.queue.handler)));
@@ -189,11 +190,10 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn handlers(&self) -> Result<Vec<HandlerView>> {
-        Ok(self.scene().await?.1)
+        Ok(self.scene(self.now().await?).await?.1)
     }
 
-    async fn scene(&self) -> Result<(Scene, Vec<HandlerView>)> {
-        let now = self.now().await?;
+    async fn scene(&self, now: Timestamp) -> Result<(Scene, Vec<HandlerView>)> {
         let (queues, workers, pauses, rate_limits, figures) = try_join5(
             self.store()?.queues(self.counting, now),
             self.workers_at(now),

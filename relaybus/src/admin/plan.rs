@@ -121,7 +121,6 @@ impl Admin {
             } => {
                 let count = self.plan_selection(&mut plan, selection, *first).await?;
                 plan_spread(&mut plan, count, spread.unwrap_or_default());
-                self.warn_of_crashes(&mut plan, selection).await?;
                 self.warn_of_erased(&mut plan, selection, count).await?;
                 self.warn_of_overtaking(&mut plan, selection, count).await?;
                 self.warn_of_standstill(&mut plan, &selection.handler)
@@ -170,6 +169,7 @@ impl Admin {
                 self.plan_backfill(&mut plan, handler, *since).await?
             }
         }
+        self.warn_of_crashes(&mut plan).await?;
         Ok(plan)
     }
 

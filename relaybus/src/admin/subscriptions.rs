@@ -7,7 +7,7 @@ use super::plan::Plan;
 use super::records::{Progress, Stage};
 use super::selection::BATCH;
 use super::words::counted;
-use super::workers::{Worker, WorkerState};
+use super::workers::Worker;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
@@ -105,14 +105,8 @@ impl Admin {
                 "new events of type {} get no delivery for {handler}",
                 types.join(", ")
             ));
-            if self
-                .workers()
-                .await?
-                .iter()
-                .all(|one| one.state != WorkerState::Alive)
-            {
-                plan.warnings.push("No worker is running at all: if the handler is only down, it will miss those events".into());
-            }
+            plan.warnings
+                .push("If the handler's workers are only down, it will miss those events".into());
         }
         if retired.discard && left > 0 {
             plan.deletes = left;

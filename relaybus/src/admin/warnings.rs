@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::action::DeadLetters;
+use super::action::{Action, DeadLetters};
 use super::deliveries::EVENTS_AT_ONCE;
 use super::handle::Admin;
 use super::plan::Plan;
@@ -12,10 +12,10 @@ use super::words::number;
 use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
-use crate::store::is_erased;
 use crate::store::operate::{
     COUNTED, Delivery, EventSearch, Listing, Page, PauseTarget, StoredEvent,
 };
+use crate::store::{DEFAULT_PAGE, is_erased};
 
 impl Admin {
     pub(super) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
@@ -67,11 +67,21 @@ impl Admin {
         Ok(())
     }
 
-    /// A requeued poison message crashes another worker. Only the first page of the selection is checked.
-    pub(super) async fn warn_of_crashes(&self, plan: &mut Plan, selection: &DeadLetters) -> Result {
-        let page: Page<Delivery> = self.selected(selection, None).await?;
-        plan.warnings.extend(page.items.into_iter().find(has_crashed_workers).map(|letter| {
-            format!("Workers crashed while they ran {}: unless the cause is fixed, it will crash a worker again", letter.id)
+    /// A poison message that is requeued or resumed crashes another worker. Only the first page is checked.
+    pub(super) async fn warn_of_crashes(&self, plan: &mut Plan) -> Result {
+        let page: Page<Delivery> = match &plan.action {
+            Action::Requeue { selection, .. } => self.selected(selection, None).await?,
+            Action::Resume(PauseTarget { handler, key }) => {
+                let listing: Listing = match key {
+                    Some(key) => Listing::Key(handler.clone(), key.clone()),
+                    None => Listing::Unfinished(handler.clone()),
+                };
+                self.store()?.page(&listing, None, DEFAULT_PAGE).await?
+            }
+            _ => return Ok(()),
+        };
+        plan.warnings.extend(page.items.into_iter().find(has_crashed_workers).map(|one| {
+            format!("Workers crashed while they ran {}: unless the cause is fixed, it may crash a worker again", one.id)
         }));
         Ok(())
     }

@@ -2,6 +2,7 @@
 //! reports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -16,6 +17,9 @@ use crate::store::operate::{ReportKind, Session, StoredEvent};
 
 /// The minimum fraction of letter pairs that two handler ids must share to suggest a rename.
 const SIMILAR: f64 = 0.4;
+
+/// How long after a renewal was due a worker counts as unresponsive, at the earliest.
+const MIN_LATENESS: Duration = Duration::from_secs(2);
 
 /// A worker: a bus instance that runs handlers.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -102,7 +106,15 @@ impl Worker {
     /// Whether all the worker's sessions have missed a renewal of their lease.
     pub(super) fn has_missed_renewal(&self, now: Timestamp) -> bool {
         let mut sessions = self.sessions.iter();
-        sessions.all(|session| self.is_late(session, now))
+        // With a short lease, an ordinary delay must not count.
+        let lease: Duration = self
+            .report
+            .as_ref()
+            .map_or(Duration::ZERO, |report| report.lease);
+        sessions.all(|session| {
+            self.is_late(session, now)
+                && session.expires_at.since(now) + MIN_LATENESS <= lease * 2 / 3
+        })
     }
 
     /// A renewal is due after a third of the lease, and counts as missed after half of it.

@@ -20,6 +20,7 @@ use super::verdict::{exhausted, misdirected};
 use super::work::{Member, Progress, Runner};
 use super::{reports, send, transactional};
 use crate::engine::Kind;
+use crate::engine::LEFT_TO_ANOTHER;
 use crate::error::Error;
 use crate::panics::{dropped, guarded_sync, panicked};
 use crate::store::Claimed;
@@ -88,14 +89,13 @@ impl Runner<'_> {
         }
         // The other workers may have begun to fail too.
         engine.compare_health.notify_one();
-        let message: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
         // With a fixed wait, this worker's own poll could always be the first after it.
         let poll: Duration = engine.options.dispatcher.poll_interval.min(SUCCESSOR_WAIT);
         let wait: Duration = MIN_WAIT + poll.mul_f64(2.0 * engine.chance.unit());
         Some(Box::new(Failure::for_another_worker(
             Successor::Healthy,
             wait,
-            message.to_owned(),
+            LEFT_TO_ANOTHER.to_owned(),
         )))
     }
 

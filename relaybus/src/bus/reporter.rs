@@ -16,8 +16,8 @@ use crate::escaped::Escaped;
 use crate::event::TakenType;
 use crate::registry::Order;
 use crate::reports::{
-    self, ALWAYS, ByHandler, Figure, HOUR, HandlerPolicy, HandlerReport, INTERVAL, LongRun, MINUTE,
-    Reading, VersionMark, WorkerReport, floor, report,
+    self, ALWAYS, ByHandler, Figure, HOUR, HandlerPolicy, HandlerReport, INTERVAL, LONG_RUNS,
+    LongRun, MINUTE, Reading, VersionMark, WorkerReport, floor, report,
 };
 use crate::store::operate::{AdminStore, Counting, Existing, Report, ReportKind};
 use crate::store::{DEFAULT_PAGE, DeliveryId, EventStore};
@@ -28,7 +28,6 @@ const MARGIN: Duration = Duration::from_millis(50);
 const READING_SHARE: u32 = 40;
 /// Minutes that are kept while the store takes none.
 const UNSENT: usize = 3;
-const LONG_RUNS: usize = 10;
 /// The least time between two reactions to a change in a handler's health.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 

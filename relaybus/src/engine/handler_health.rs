@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use crate::panics::lock;
 
+/// The error that is stored with a retry which is left to another worker.
+pub(crate) const LEFT_TO_ANOTHER: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
 /// A streak of this many failures always counts as failing, and makes the worker leave every retry.
 const LONG_STREAK: u32 = 20;
 /// A streak of this many counts if the handler has never succeeded here, has failed for [`SHORT_STREAK_TIME`], or a delivery is

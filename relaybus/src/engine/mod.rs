@@ -26,6 +26,7 @@ mod wake;
 pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub(crate) use handler_health::HandlerHealth;
+pub(crate) use handler_health::LEFT_TO_ANOTHER;
 pub use handlers::HandlerInfo;
 pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};
 pub(crate) use isolated::{Announcement, Isolated, within};

@@ -32,7 +32,7 @@ impl fmt::Display for Error {
                 source: Some(source),
             } if source.is::<KeyWait>() => write!(
                 f,
-                "the transaction exceeded its timeout of {budget:?} and was rolled back, because it waited for an ordering key: look for another open transaction that has published with that key"
+                "the transaction exceeded its timeout of {budget:?} and was rolled back, while a publish waited for an ordering key or the database: look for another open transaction that has published with that key"
             ),
             Self::TransactionTimeout { budget, .. } => write!(
                 f,
@@ -85,7 +85,7 @@ impl fmt::Display for Error {
                 max_attempts,
             } => write!(
                 f,
-                "workers crashed or lost their lease {attempts} times while they ran the delivery, which uses up its {max_attempts} attempts"
+                "the delivery's workers ended {attempts} times without an answer, which uses up its {max_attempts} attempts"
             ),
             Self::DrainIncomplete { batches } => write!(
                 f,
@@ -154,7 +154,7 @@ pub(crate) struct KeyWait {
 
 impl std::fmt::Display for KeyWait {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the key is {:?}", self.key)
+        write!(f, "the publish's first key is {:?}", self.key)
     }
 }
 

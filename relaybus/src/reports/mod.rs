@@ -23,4 +23,4 @@ pub(crate) use meter::Meter;
 pub use recurring::RecurringSchedule;
 pub(crate) use stored::{ALWAYS, HOUR, INTERVAL, KEPT, MINUTE, figures, floor, read, report};
 pub use worker::{HandlerPolicy, HandlerReport, LongRun, MissedEvents, VersionMark, WorkerReport};
-pub(crate) use worker::{Reading, session_owner, worker_of};
+pub(crate) use worker::{LONG_RUNS, Reading, session_owner, worker_of};

@@ -14,6 +14,8 @@ use crate::store::operate::Queue;
 
 /// Digits that the owner of a session has behind the id of its worker.
 const SESSION_DIGITS: usize = 24;
+/// How many slow attempts a report lists.
+pub(crate) const LONG_RUNS: usize = 10;
 
 /// The status report that a worker writes to the store every ten seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -94,14 +94,14 @@ async fn attempts_used_up_by_crashes_leave_one_run() {
                 "{error}"
             );
             assert!(
-                error.contains("4 times while they ran the delivery, which uses up its 3 attempts"),
+                error.contains("ended 4 times without an answer, which uses up its 3 attempts"),
                 "{error}"
             );
             let problem = bus.admin().needs().await.unwrap().remove(0);
             assert!(problem.detail.contains("can crash another"), "{problem:?}");
             let plan = bus.admin().plan(problem.remedy.unwrap()).await.unwrap();
             assert!(
-                plan.warnings[0].contains("crash a worker again"),
+                plan.warnings.concat().contains("crash a worker again"),
                 "{plan:?}"
             );
             bus.requeue(&[record.id]).await.unwrap();

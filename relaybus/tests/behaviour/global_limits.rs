@@ -486,7 +486,10 @@ async fn an_unresponsive_owner_is_a_problem_until_it_is_replaced() {
     assert_eq!(workers(&cluster.during(secs(3)).await), [2]);
     // The former owner's other session lasts until its lease expires.
     let left = admin.needs().await.unwrap();
-    assert!(left.iter().all(|need| need.handler.is_none()), "{left:?}");
+    assert!(
+        matches!(&left[..], [need] if need.headline.starts_with("Worker ") && need.headline.ends_with(" stopped responding")),
+        "{left:?}"
+    );
     pass(secs(15)).await;
     assert_eq!(admin.needs().await.unwrap(), []);
 }

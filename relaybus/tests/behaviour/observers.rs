@@ -363,7 +363,7 @@ async fn a_letter_that_died_of_crashes_has_the_number_of_its_last_attempt() {
     assert_eq!(
         seen.all(),
         [
-            "dead notes note.v1 3 false workers crashed or lost their lease 3 times while they ran the delivery, which uses up its 2 attempts \
+            "dead notes note.v1 3 false the delivery's workers ended 3 times without an answer, which uses up its 2 attempts \
           Some(\"RELAYBUS_ATTEMPTS_EXHAUSTED\")"
         ]
     );

@@ -88,7 +88,7 @@ impl Reading {
                     .delivery
                     .clone()
                     .map_or(Detail::Text(text), Detail::Delivery),
-                actions: Vec::from_iter(views::safe_remedy(need).cloned()),
+                actions: Vec::from_iter(need.safe_remedy().cloned()),
             }
         });
         let mut rows: Vec<_> = needs.collect();

@@ -56,7 +56,17 @@ const INCIDENTS: [Incident; 11] = [
                 "--key acme",
             ])
         },
-        end: |site| site.clear("crash"),
+        // The operator follows the advice for the paused delivery before the handler is fixed.
+        end: |site| {
+            until(|| {
+                site.keep_going();
+                site.says("relaybus status", "  relaybus give-up ")?;
+                site.says("relaybus status", "relaybus resume").unwrap_err();
+                site.follow(site.problems()[0]["command"].as_str().unwrap());
+                site.says("relaybus status", "1 dead letter")
+            });
+            site.clear("crash");
+        },
     },
     Incident {
         name: "a frozen worker",
@@ -207,7 +217,10 @@ const HUNG: Incident = Incident {
             "2 events are waiting behind it",
         ])
     },
-    end: |site| site.clear("hang"),
+    end: |site| {
+        site.says("relaybus status", "1 dead letter").unwrap();
+        site.clear("hang");
+    },
 };
 
 fn drill(incident: &Incident, mut site: Site) {

@@ -316,6 +316,11 @@ impl Site {
                     .filter(|line| line.starts_with("relaybus "));
                 suggested.for_each(|line| self.follow(line));
             }
+            ["end-session", _] => {
+                self.sh(&format!("{line} --yes"));
+                // The advice is to wait a few seconds, in which another session takes the deliveries over.
+                until(|| self.says("relaybus list --status processing", "No deliveries"));
+            }
             _ => _ = self.sh(&format!("{line} --yes")),
         }
     }

@@ -35,6 +35,7 @@ mod deliver;
 mod error_ids;
 mod events;
 mod hand_over;
+mod held_locks;
 mod locate;
 mod page;
 mod parked;
@@ -75,6 +76,7 @@ admin_store! {
         pauses: pauses::list,
         rate_limits: pauses::rate_limits,
         database_problems: database_problems::list,
+        held_locks: held_locks::list,
         records: step::records,
         reports: reports::read,
         put_reports: reports::put,

@@ -230,7 +230,7 @@ ORDER BY age(h.id) DESC, h.rank, h.since LIMIT 1
 -- name: lock_holders
 -- The sessions at the start of each chain of long lock waits in this database. It reads none of the store's tables, which may be locked.
 -- Every role sees `pg_locks`. Its `waitstart` exists since version 14, and `query_start` is hidden for other roles.
--- An index build that waits for old transactions, and the application's own advisory locks, are left out.
+-- Left out are index builds and vacuums that wait, the application's own advisory locks, and a holder that has only just begun, as on a hot key.
 WITH RECURSIVE locks AS MATERIALIZED (
   SELECT l.*, CASE WHEN NOT l.granted THEN (to_jsonb(l) ->> 'waitstart')::timestamptz END AS began FROM pg_locks l
   WHERE NOT l.granted OR l.locktype = 'tuple'
@@ -239,7 +239,7 @@ WITH RECURSIVE locks AS MATERIALIZED (
     SELECT l.pid, l.locktype, coalesce(l.began, a.query_start) AS since,
       coalesce(l.relation, (SELECT min(t.relation) FROM locks t WHERE t.pid = l.pid AND t.locktype = 'tuple')) AS relation
     FROM locks l JOIN pg_stat_activity a ON a.pid = l.pid
-    WHERE NOT l.granted AND a.datname = current_database() AND coalesce(l.began, a.query_start) < now() - interval '2 seconds'
+    WHERE NOT l.granted AND l.mode <> 'ShareUpdateExclusiveLock' AND a.datname = current_database() AND coalesce(l.began, a.query_start) < now() - interval '2 seconds'
       AND (l.locktype IN ('relation', 'tuple', 'transactionid') OR (l.locktype = 'advisory' AND l.objsubid = 2 AND l.classid = ({lock_class})::int::oid))
     ORDER BY 3 LIMIT 200) w
 ), chains (pid, blocker) AS (
@@ -252,7 +252,8 @@ WITH RECURSIVE locks AS MATERIALIZED (
   FROM chains c JOIN waits w ON w.pid = c.pid WHERE c.blocker NOT IN (SELECT pid FROM waits) GROUP BY c.blocker
 )
 SELECT h.*, a.usename::text AS role, nullif(a.application_name, '') AS application, NULL::text AS database
-FROM holders h LEFT JOIN pg_stat_activity a ON a.pid = h.blocker ORDER BY h.stops_workers DESC, h.waiting DESC, h.blocker LIMIT 3
+FROM holders h LEFT JOIN pg_stat_activity a ON a.pid = h.blocker
+WHERE coalesce(a.xact_start < now() - interval '2 seconds', true) ORDER BY h.stops_workers DESC, h.waiting DESC, h.blocker LIMIT 3
 
 -- name: all_pauses
 SELECT h.name AS handler, p.name AS key, p.since, p.actor, p.reason FROM {pauses} p JOIN {handlers} h ON h.id = p.handler

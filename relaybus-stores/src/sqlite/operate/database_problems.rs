@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use relaybus::store::operate::{DatabaseProblem, Effect};
+use relaybus::store::operate::{DatabaseProblem, Waiters};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::background::{instant, off_the_runtime, passed_since, pause};
@@ -16,9 +16,18 @@ const LONG_LOCK: Duration = Duration::from_secs(2);
 const FIRST_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
+    Ok(Vec::from_iter(large_log(store).await?))
+}
+
+pub(super) async fn held_locks(
+    store: &Inner,
+    _now: Timestamp,
+) -> Result<Vec<(Waiters, DatabaseProblem)>> {
     let held = held_lock(store).await;
     let held = held.map_err(|error| store.error("check the write lock", error))?;
-    Ok(held.into_iter().chain(large_log(store).await?).collect())
+    Ok(Vec::from_iter(
+        held.map(|problem| (Waiters::Workers, problem)),
+    ))
 }
 
 /// Watches the lock's holder until the lock is free, a transaction commits, or [`LONG_LOCK`] has passed.
@@ -47,7 +56,7 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
                 LONG_LOCK.as_secs()
             );
             let problem = DatabaseProblem::new("A transaction is holding the write lock", detail);
-            return Ok(Some(problem.with_effect(Effect::StopsWorkers)));
+            return Ok(Some(problem));
         }
         // The intervals double, because each check briefly blocks the system's other file locks.
         pause(held.max(FIRST_INTERVAL).min(LONG_LOCK - held)).await;

@@ -70,6 +70,7 @@ admin_store! {
         pauses: pauses::pauses,
         rate_limits: Inner::list_rate_limits,
         database_problems: database_problems::list,
+        held_locks: database_problems::held_locks,
         records: step::records,
         reports: reports::list,
         put_reports: reports::put,

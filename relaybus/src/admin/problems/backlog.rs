@@ -11,11 +11,11 @@ use crate::admin::workers::WorkerState;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
-use crate::reports::MINUTE;
+use crate::reports::{LONG_RUNS, MINUTE};
 use crate::store::operate::Queue;
 
 /// An attempt that has run for this long counts as hung.
-const HUNG_AFTER: Duration = MINUTE.saturating_mul(5);
+pub(in crate::admin) const HUNG_AFTER: Duration = MINUTE.saturating_mul(5);
 
 impl Admin {
     /// One problem for the longest attempt of each worker.
@@ -45,19 +45,23 @@ impl Admin {
             }
             if !others.is_empty() {
                 detail += &format!(
-                    ". At least {} more there have run for five minutes",
+                    ". At least {} more attempts on that worker have run for five minutes",
                     others.len()
                 );
             }
             detail += ". Stop the attempt, and give the handler a timeout if it can hang.";
             let problem = Problem::of_handler(Cause::Hung, handler, headline, detail)
                 .explained_by(&run.delivery);
-            // A handler without a running attempt and without a free slot waits for those of the hung handler.
-            let starved = report
+            // Beside free slots, only a key can make the handler late. Without any, the hung attempts must hold them all.
+            let is_all_hung = |running: u64| running <= hung as u64 || hung == LONG_RUNS;
+            let explained = report
                 .handlers
                 .iter()
-                .filter(|(_, one)| one.free + one.running == 0);
-            problems.push(problem.affecting(starved.map(|(id, _)| id).chain([handler])));
+                .filter(|(id, one)| match *id == handler {
+                    true => one.free > 0 || is_all_hung(one.running),
+                    false => one.free == 0 && is_all_hung(report.running),
+                });
+            problems.push(problem.affecting(explained.map(|(id, _)| id)));
         }
         Ok(problems)
     }

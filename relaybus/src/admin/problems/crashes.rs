@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::rank::{Cause, Problem};
-use crate::admin::action::Action;
+use crate::admin::action::{Action, Command};
 use crate::admin::handle::{Admin, answers};
 use crate::admin::handlers::{HandlerView, Scene};
 use crate::admin::words::{counted, time};
@@ -78,7 +78,10 @@ impl Admin {
         scene: &Scene,
         handlers: &[HandlerView],
     ) -> Result<Option<Problem>> {
-        let [_, .., last] = crashed else {
+        let Some(last) = crashed
+            .last()
+            .filter(|_| in_a_row(crashed.iter().copied()) >= SUSPECT_AFTER as usize)
+        else {
             return Ok(None);
         };
         let own = handlers
@@ -168,24 +171,34 @@ fn name_suspect(mut problem: Problem, suspects: &[Delivery], scene: &Scene) -> P
         handler: handler.clone(),
         key,
     };
-    if scene
+    let give_up = Action::GiveUp {
+        delivery: id.clone(),
+    };
+    if !scene
         .pauses
         .iter()
         .any(|pause| pause.target.covers(handler, target.key.as_ref()))
     {
-        problem.need.detail += "It is paused. ";
-    } else {
-        problem.need.detail += "Pause it to end the crashes. ";
-        problem = problem.fixed_by(Action::Pause(target));
+        let what: &str = if target.key.is_some() {
+            "its key"
+        } else {
+            "its handler"
+        };
+        problem.need.detail += &format!("Pause {what} to end the crashes.");
+        return problem.fixed_by(Action::Pause(target));
     }
-    let give_up: String = Action::GiveUp {
-        delivery: id.clone(),
-    }
-    .command();
+    problem.cause = Cause::PoisonPaused;
+    problem.need.headline = format!("A suspected poison message is paused in {handler}");
     problem.need.detail += &format!(
-        "Before you resume, fix the handler, or dead-letter the delivery with `{give_up}`."
+        "Resuming will probably crash a worker again. First fix the handler, or dead-letter the delivery with `{}`.",
+        give_up.command()
     );
-    problem
+    match others {
+        [] => problem.affecting([handler]).fixed_by(give_up),
+        _ => problem
+            .affecting([handler])
+            .with_command(Command::new("list --handler").argument(handler)),
+    }
 }
 
 /// A lower bound on the attempts that ended in a crash. A takeover counts an attempt, but records no failure.
@@ -202,7 +215,7 @@ fn crashed_attempts(delivery: &Delivery) -> u32 {
     }
 }
 
-/// Whether this dead letter is a suspected poison message, so that a requeue may crash a worker.
+/// Whether this delivery is a suspected poison message, so that running it again may crash a worker.
 pub(in crate::admin) fn has_crashed_workers(letter: &Delivery) -> bool {
     let exhausted = Error::AttemptsExhausted {
         attempts: 0,

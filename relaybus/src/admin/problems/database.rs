@@ -4,22 +4,39 @@ use super::rank::{Cause, Problem};
 use crate::admin::handle::Admin;
 use crate::admin::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::escaped::Escaped;
-use crate::store::operate::{DatabaseProblem, Effect};
+use crate::handler_id::HandlerId;
+use crate::store::operate::{DatabaseProblem, Waiters};
 
 impl Admin {
-    pub(super) async fn database(&self, workers: &[Worker], now: Timestamp) -> Vec<Problem> {
-        let problem = |found: DatabaseProblem| {
-            let cause: Cause = match found.effect {
-                Effect::StopsWorkers => Cause::StoreLocked,
-                Effect::StopsPublishers | Effect::MayStopHandlers => Cause::LockWait,
-                Effect::Slows => Cause::Maintenance,
-            };
+    pub(super) async fn database(
+        &self,
+        workers: &[Worker],
+        now: Timestamp,
+    ) -> Result<Vec<Problem>> {
+        let problem = |cause: Cause, found: DatabaseProblem| {
             Problem::new(cause, found.headline, found.detail, "status")
         };
-        let found: Vec<DatabaseProblem> = self.database_problems(workers, now).await;
-        found.into_iter().map(problem).collect()
+        let locks = self
+            .held_locks(workers, now)
+            .await
+            .into_iter()
+            .map(|(waiters, lock)| match waiters {
+                Waiters::Workers => problem(Cause::StoreLocked, lock),
+                Waiters::Publishers => problem(Cause::KeyLocked, lock),
+                Waiters::Application => {
+                    problem(Cause::TableLocked, lock).affecting(stalled(workers))
+                }
+            });
+        let mut problems: Vec<Problem> = locks.collect();
+        let others: Vec<DatabaseProblem> = or_none(self.store()?.database_problems(now).await);
+        problems.extend(
+            others
+                .into_iter()
+                .map(|found| problem(Cause::Maintenance, found)),
+        );
+        Ok(problems)
     }
 
     /// A lock in the database that keeps deliveries from running.
@@ -28,46 +45,61 @@ impl Admin {
         workers: &[Worker],
         now: Timestamp,
     ) -> Option<DatabaseProblem> {
-        let mut found = self.database_problems(workers, now).await.into_iter();
-        found.find(|one| matches!(one.effect, Effect::StopsWorkers | Effect::MayStopHandlers))
+        let mut locks = self.held_locks(workers, now).await.into_iter();
+        locks.find_map(|(waiters, lock)| (waiters != Waiters::Publishers).then_some(lock))
     }
 
     /// Adds the cause to the error of a query that could not finish because the store's tables are locked.
-    pub(in crate::admin) async fn with_blocking_lock(&self, error: Error) -> Error {
-        let now: Timestamp = self.now().await.unwrap_or_else(|_| self.clock.now());
-        match self.blocking_lock(&[], now).await {
-            Some(lock) => Error::store_retryable(
-                format!(
-                    "could not read the store. {}. {}",
-                    lock.headline,
-                    lock.detail.trim_end_matches('.')
-                ),
-                error,
-            ),
-            None => error,
-        }
+    pub(in crate::admin) async fn with_blocking_lock(&self, error: Error, now: Timestamp) -> Error {
+        let Some(DatabaseProblem { headline, detail }) = self.blocking_lock(&[], now).await else {
+            return error;
+        };
+        let detail: &str = detail.trim_end_matches('.');
+        Error::store_retryable(
+            format!("could not read the store. {headline}. {detail}"),
+            error,
+        )
     }
 
-    async fn database_problems(&self, workers: &[Worker], now: Timestamp) -> Vec<DatabaseProblem> {
+    async fn held_locks(
+        &self,
+        workers: &[Worker],
+        now: Timestamp,
+    ) -> Vec<(Waiters, DatabaseProblem)> {
         let Ok(store) = self.store() else {
             return Vec::new();
         };
-        // A server can deny access to its statistics, which must not hide the other problems.
-        let mut found = store.database_problems(now).await.unwrap_or_else(|error| {
-            tracing::debug!(error = %Escaped(&error), "could not check the database for problems");
-            Vec::new()
-        });
+        let mut locks = or_none(store.held_locks(now).await);
         // The store cannot tell a handler's connection from any other of the application.
-        found.retain(|one| one.effect != Effect::MayStopHandlers || workers.iter().any(is_stalled));
-        found
+        locks.retain(|(waiters, _)| {
+            *waiters != Waiters::Application || !stalled(workers).is_empty()
+        });
+        locks
     }
 }
 
-/// Whether the worker has a slow attempt, or a running handler without a free slot.
-fn is_stalled(worker: &Worker) -> bool {
-    worker.state == WorkerState::Alive
-        && worker.report.as_ref().is_some_and(|report| {
-            let mut handlers = report.handlers.values();
-            !report.long_runs.is_empty() || handlers.any(|one| one.running > 0 && one.free == 0)
-        })
+/// A server can deny access to its statistics, which must not hide the other problems.
+fn or_none<T>(found: Result<Vec<T>>) -> Vec<T> {
+    found.unwrap_or_else(|error| {
+        tracing::debug!(error = %Escaped(&error), "could not check the database for problems");
+        Vec::new()
+    })
+}
+
+/// The handlers that have a slow attempt or no free slot on a live worker.
+fn stalled(workers: &[Worker]) -> Vec<&HandlerId> {
+    let alive = workers
+        .iter()
+        .filter(|worker| worker.state == WorkerState::Alive);
+    let mut stalled: Vec<&HandlerId> = Vec::new();
+    for report in alive.filter_map(|worker| worker.report.as_ref()) {
+        stalled.extend(report.long_runs.iter().map(|run| run.delivery.handler()));
+        stalled.extend(
+            report
+                .handlers
+                .iter()
+                .filter_map(|(id, one)| (one.free == 0).then_some(id)),
+        );
+    }
+    stalled
 }

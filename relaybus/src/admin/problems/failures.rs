@@ -14,6 +14,7 @@ use crate::admin::keys::HeldKey;
 use crate::admin::why::failed_times;
 use crate::admin::words::{counted, number, rough_span, span};
 use crate::clock::Timestamp;
+use crate::engine::LEFT_TO_ANOTHER;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::reports::MINUTE;
@@ -59,9 +60,13 @@ impl Admin {
             dead,
         ] {
             let sample: Vec<Delivery> = self.store()?.page(&listing, None, SAMPLE).await?.items;
-            let failed = sample
-                .into_iter()
-                .filter(|one| one.error.is_some() && one.attempts > 0);
+            let failed = sample.into_iter().filter(|one| {
+                one.attempts > 0
+                    && one
+                        .error
+                        .as_ref()
+                        .is_some_and(|error| !error.message.contains(LEFT_TO_ANOTHER))
+            });
             if let Some(mut latest) =
                 failed.max_by_key(|one| one.failures.last().map(|failure| failure.at))
             {

@@ -3,7 +3,7 @@
 //! Each file detects one family of causes, without regard to the others. `rank` then hides the consequences of each cause
 //! and orders the rest, so that the first problem names the cause of an incident.
 //!
-//! A problem's command must be safe to run even if the diagnosis is wrong. An action that can lose events is
+//! A problem's command must be safe to run even if the diagnosis is wrong. An action that drops events is
 //! therefore only mentioned in the description, together with its condition.
 
 mod actions;
@@ -17,6 +17,7 @@ mod no_worker;
 mod rank;
 mod workers;
 
+pub(super) use backlog::HUNG_AFTER;
 pub(super) use crashes::has_crashed_workers;
 pub use need::{Need, NeedKind};
 
@@ -41,7 +42,7 @@ impl Admin {
             Ok(problems)
         });
         let mut problems: Vec<Problem> = answers(of_handlers.collect()).await?.concat();
-        problems.extend(self.database(&scene.workers, scene.now).await);
+        problems.extend(self.database(&scene.workers, scene.now).await?);
         problems.extend(self.crashes(scene, handlers).await?);
         problems.extend(self.no_worker(scene, handlers).await?);
         problems.extend(workers::impaired(scene));

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::admin::action::Action;
+use crate::admin::handlers::{HandlerState, HandlerView};
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 
@@ -85,5 +86,25 @@ impl NeedKind {
             Self::Database => "database",
             Self::Crashing => "crashing",
         }
+    }
+}
+
+impl Need {
+    /// Not public API. Whether the page of this handler shows the problem.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn concerns(&self, view: &HandlerView) -> bool {
+        match &self.handler {
+            Some(handler) => *handler == view.queue.handler,
+            None => self.kind == NeedKind::NoWorker && view.state == HandlerState::NoWorker,
+        }
+    }
+
+    /// Not public API. The remedy, unless it drops events. The description then has its command, with the condition for running it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn safe_remedy(&self) -> Option<&Action> {
+        let remedy: Option<&Action> = self.remedy.as_ref();
+        remedy.filter(|remedy| !matches!(remedy, Action::Unsubscribe { .. }))
     }
 }

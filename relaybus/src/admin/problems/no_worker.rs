@@ -75,13 +75,26 @@ impl Admin {
         let mut problems: Vec<Problem> = Vec::new();
         let mut down: BTreeMap<Option<&str>, Vec<&Queue>> = BTreeMap::new();
         for (queue, ids) in backlogs {
-            match last_with(&[queue])
+            if alive.is_empty() {
+                down.entry(None).or_default().push(queue);
+                continue;
+            }
+            // Only a delivery from before a rename reveals it, and later deliveries can be due earlier.
+            let events = self
+                .store()?
+                .events(EventSearch::Ids(&ids), ids.len())
+                .await?
+                .items;
+            let new_id = events
+                .iter()
+                .find_map(|event| successor(&scene.workers, &queue.handler, event));
+            let service = last_with(&[queue])
                 .map(|report| report.service.as_str())
-                .filter(is_down)
-            {
-                _ if alive.is_empty() => down.entry(None).or_default().push(queue),
-                Some(service) => down.entry(Some(service)).or_default().push(queue),
-                None => problems.push(self.renamed_or_removed(queue, &ids, scene).await?),
+                .filter(is_down);
+            match (new_id, service) {
+                (Some(to), _) => problems.push(renamed(queue, to, service, scene)),
+                (None, Some(_)) => down.entry(service).or_default().push(queue),
+                (None, None) => problems.push(self.removed(queue, scene).await?),
             }
         }
         let down = down
@@ -90,36 +103,12 @@ impl Admin {
         Ok(problems.into_iter().chain(down).collect())
     }
 
-    /// `next` has the ids of the handler's next events.
-    async fn renamed_or_removed(
-        &self,
-        queue: &Queue,
-        next: &[EventId],
-        scene: &Scene,
-    ) -> Result<Problem> {
+    async fn removed(&self, queue: &Queue, scene: &Scene) -> Result<Problem> {
         let handler: &HandlerId = &queue.handler;
         let (headline, mut detail) = (
             format!("No worker runs {handler}"),
             waiting(queue, scene.now),
         );
-        // Only a delivery from before a rename reveals it, and later deliveries can be due earlier.
-        let events = self
-            .store()?
-            .events(EventSearch::Ids(next), next.len())
-            .await?
-            .items;
-        if let Some(to) = events
-            .iter()
-            .find_map(|event| successor(&scene.workers, handler, event))
-        {
-            detail += &format!(" Workers run {to} instead: was the handler renamed?");
-            let problem = Problem::of_handler(Cause::Renamed, handler, headline, detail)
-                .affecting([handler, &to]);
-            return Ok(problem.fixed_by(Action::HandOver {
-                from: handler.clone(),
-                to,
-            }));
-        }
         detail += " The running workers do not have this handler: start one that registers it.";
         let unsubscribe = |discard: bool| Action::Unsubscribe {
             handler: handler.clone(),
@@ -144,6 +133,31 @@ impl Admin {
         problem.need.remedy = seen_at.map(|_| unsubscribe(false));
         Ok(problem)
     }
+}
+
+/// `down` is the handler's service, if none of its workers is running. The similar id may then be a coincidence.
+fn renamed(queue: &Queue, to: HandlerId, down: Option<&str>, scene: &Scene) -> Problem {
+    let (handler, detail) = (&queue.handler, waiting(queue, scene.now));
+    let mut problem = Problem::of_handler(
+        Cause::Renamed,
+        handler,
+        format!("No worker runs {handler}"),
+        detail,
+    )
+    .affecting([handler, &to]);
+    let hand_over = Action::HandOver {
+        from: handler.clone(),
+        to: to.clone(),
+    };
+    let Some(service) = down else {
+        problem.need.detail += &format!(" Workers run {to} instead: was the handler renamed?");
+        return problem.fixed_by(hand_over);
+    };
+    problem.need.detail += &format!(
+        " No worker of {service} is running: start one. Only if the handler is now {to}, run `{}`.",
+        hand_over.command()
+    );
+    problem
 }
 
 /// The problem of a `service` without workers, or of a store without any. `last` is the latest report of a past worker.

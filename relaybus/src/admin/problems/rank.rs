@@ -13,13 +13,17 @@ pub(super) enum Cause {
     Crashing,
     /// A worker reports a problem of its own.
     Impaired,
-    /// Publishers or handlers wait for a lock in the database.
-    LockWait,
+    /// Handlers probably wait for a lock on one of the application's tables or rows.
+    TableLocked,
+    /// Publishers wait for a transaction that has published with their ordering key.
+    KeyLocked,
     /// No worker is running at all, or none of one service.
     WorkersDown,
     Unresponsive,
     /// A handler fails on some workers and works on the others.
     BrokenWorker,
+    /// A pause holds a suspected poison message.
+    PoisonPaused,
     Missed,
     Failing,
     Hung,
@@ -58,9 +62,12 @@ impl Cause {
             ],
             Self::Crashing => &[WorkersDown, Unresponsive, Renamed, Removed, Behind],
             // A worker that cannot renew its lease looks gone, although it still runs.
-            Self::Impaired => &[WorkersDown, Unresponsive, Renamed, Removed],
+            Self::Impaired => &[WorkersDown, Renamed, Removed],
             Self::BrokenWorker => &[Failing, Retrying],
-            Self::LockWait | Self::Unresponsive | Self::Hung => &[Behind],
+            Self::TableLocked => &[Hung, Behind],
+            // The problem of a pause suggests `resume`, which would restart the crashes.
+            Self::PoisonPaused => &[Self::Paused],
+            Self::Unresponsive | Self::Hung => &[Behind],
             // The events that a renamed handler has missed went to its old id, so a backfill would repeat them.
             Self::Renamed | Self::Backfilling | Self::Interrupted => &[Missed],
             _ => &[],
@@ -69,8 +76,10 @@ impl Cause {
 
     fn kind(self) -> NeedKind {
         match self {
-            Self::StoreLocked | Self::LockWait | Self::Maintenance => NeedKind::Database,
-            Self::Crashing => NeedKind::Crashing,
+            Self::StoreLocked | Self::TableLocked | Self::KeyLocked | Self::Maintenance => {
+                NeedKind::Database
+            }
+            Self::Crashing | Self::PoisonPaused => NeedKind::Crashing,
             Self::Impaired | Self::Unresponsive | Self::BrokenWorker => NeedKind::Impaired,
             Self::WorkersDown | Self::Renamed | Self::Removed => NeedKind::NoWorker,
             Self::Missed => NeedKind::Missed,
@@ -89,7 +98,7 @@ impl Cause {
 /// A problem, with what the ranking needs to know about it.
 #[derive(Clone, Debug)]
 pub(super) struct Problem {
-    cause: Cause,
+    pub(super) cause: Cause,
     /// The handlers that the cause affects, or `None` for all of them.
     affects: Option<Vec<HandlerId>>,
     pub(super) need: Need,

@@ -15,7 +15,7 @@ use crate::reports::{ALWAYS, ByHandler, Figure, MINUTE, floor};
 use crate::store::MAX_PAGE;
 use crate::store::operate::{Report, ReportKind};
 
-/// A worker counts as broken if it has at least this many times the failures of all the other workers.
+/// A worker counts as broken if it has at least this many times the failures of an average other worker.
 const MORE_FAILURES: u64 = 4;
 
 /// One problem for each text that workers report, because the replicas of a service usually share a cause.
@@ -50,6 +50,7 @@ pub(super) fn unresponsive(scene: &Scene, handlers: &[HandlerView]) -> Vec<Probl
     let silent = scene.workers.iter().filter(|worker| {
         worker.state == WorkerState::Alive
             && worker.has_missed_renewal(scene.now)
+            && worker.problems(scene.now).is_empty()
             && !is_owner(worker)
     });
     let silent: Vec<&Worker> = silent.collect();
@@ -127,12 +128,14 @@ impl Admin {
             [&failing, &others].map(|workers| total(&minutes, workers, handler));
         let (failed, failed_elsewhere) =
             (broken.failed + broken.dead, healthy.failed + healthy.dead);
-        if failed < FAILURES.max(MORE_FAILURES * failed_elsewhere) || healthy.handled == 0 {
+        let stands_out: bool =
+            failed / failing.len() as u64 >= MORE_FAILURES * failed_elsewhere / others.len() as u64;
+        if failed < FAILURES || !stands_out || healthy.handled <= failed_elsewhere {
             return Ok(None);
         }
         let headline: String = format!("{} cannot run {handler}", named(&failing));
         let detail: String = format!(
-            "All its recent attempts there have failed ({}), while the other workers handled {}.{} \
+            "All recent attempts of the handler have failed on that worker ({}), while the other workers handled {}.{} \
              Check the disk, configuration and version of process {} on {}, or stop it.",
             number(failed),
             number(healthy.handled),

@@ -8,20 +8,17 @@ pub struct DatabaseProblem {
     pub headline: String,
     /// The effect and the fix, in full sentences, with code between backticks.
     pub detail: String,
-    pub(crate) effect: Effect,
 }
 
-/// Not public API. What a [`DatabaseProblem`] does to the bus, which determines its rank among the other problems.
+/// Not public API. Who waits for a lock that a transaction has held for long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// Workers cannot write to the store's tables.
-    StopsWorkers,
-    /// Publishers wait for an ordering key.
-    StopsPublishers,
-    /// Connections that may belong to handlers wait for one of the application's tables or rows.
-    MayStopHandlers,
-    /// The database works, but is getting larger or slower.
-    Slows,
+pub enum Waiters {
+    /// Workers, which cannot write to the store's tables.
+    Workers,
+    /// The publishers of an ordering key.
+    Publishers,
+    /// Connections that use one of the application's tables or rows, and may belong to handlers.
+    Application,
 }
 
 impl DatabaseProblem {
@@ -31,14 +28,6 @@ impl DatabaseProblem {
         Self {
             headline: headline.into(),
             detail: detail.into(),
-            effect: Effect::Slows,
         }
-    }
-
-    /// Not public API.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_effect(self, effect: Effect) -> Self {
-        Self { effect, ..self }
     }
 }

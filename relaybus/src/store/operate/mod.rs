@@ -30,7 +30,7 @@ mod step;
 pub use count::{COUNTED, Count, Counting};
 pub use database_problem::DatabaseProblem;
 #[doc(hidden)]
-pub use database_problem::Effect;
+pub use database_problem::Waiters;
 pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent};
 #[doc(hidden)]
 pub use edits::{Edit, Edits};
@@ -209,6 +209,13 @@ pub trait AdminStore: Send + Sync {
     /// Returns the conditions of the database itself that need an operator. Every overview calls this method, and
     /// continues without its result if it fails. The default returns none.
     fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
+        let _ = now;
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// Not public API. Describes the transactions whose locks others have been waiting for.
+    #[doc(hidden)]
+    fn held_locks(&self, now: Timestamp) -> Answer<'_, Vec<(Waiters, DatabaseProblem)>> {
         let _ = now;
         Box::pin(std::future::ready(Ok(Vec::new())))
     }

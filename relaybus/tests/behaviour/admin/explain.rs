@@ -112,11 +112,12 @@ async fn a_full_handler_is_busy_until_its_session_is_ended() {
         }
     );
     let mut found = shop.explain("h#e0000").await;
-    let end = shop.plan(found.remedies.remove(1)).await;
-    says(&end.warnings, "The lease has not expired");
+    says(
+        &shop.plan(found.remedies.remove(0)).await.warnings,
+        "The lease has not expired",
+    );
     shop.mend();
-    says(&found.sentence, "since 00:00:00");
-    shop.confirm(&end).await;
+    remedy(&shop, "h#e0000", "since 00:00:00").await;
     pass(secs(60)).await;
     assert_eq!(shop.handled.count(), 5);
 }

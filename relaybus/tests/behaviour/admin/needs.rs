@@ -2,6 +2,8 @@
 
 use relaybus::admin::{Action, Count, NeedKind};
 use relaybus::clock::Timestamp;
+use relaybus::store::EventStore;
+use relaybus::store::operate::{Existing, Report, ReportKind};
 use relaybus::{Envelope, Error, Event, Handler};
 
 use super::shop::{Shop, id, says, started, target};
@@ -220,6 +222,14 @@ async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
     shop.publish("mail.send#e", "").await;
     let need = shop.needs().await.remove(0);
     assert_eq!(
+        (&*need.command, need.remedy),
+        ("relaybus handlers mail.send", None)
+    );
+    says(&need.detail, "No worker of billing is running");
+    // The other service has had this event too, so nothing suggests a rename.
+    shop.publish("mail.sender#e", "").await;
+    let need = shop.needs().await.remove(0);
+    assert_eq!(
         (&*need.headline, need.remedy),
         ("No worker of billing is running", None)
     );
@@ -324,4 +334,38 @@ async fn a_paused_key_does_not_hide_the_backlog_of_other_keys() {
     shop.publish_many("h#e", 20, "takes 20").await;
     pass(secs(310)).await;
     assert_eq!(kinds(&shop).await, [NeedKind::Behind, NeedKind::Paused]);
+}
+
+/// Leaves the report of a worker that started now and never shut down.
+async fn leave_a_crashed_worker(shop: &Shop, number: u32) {
+    let now: Timestamp = shop.admin.now().await.unwrap();
+    let body = serde_json::json!({ "id": format!("shop-{number}"), "service": "shop", "startedAt": now, "seenAt": now, "handlers": { "h": {} } });
+    let report = Report {
+        kind: ReportKind::Worker,
+        at: now,
+        name: number.to_string(),
+        body: body.to_string(),
+    };
+    let store = shop.store.operate().unwrap();
+    store
+        .put_reports(&[report], Existing::Replace)
+        .await
+        .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_workers_that_end_one_after_another_are_a_crash_loop() {
+    let shop = Shop::new();
+    shop.publish("h#e", "").await;
+    for number in 0..5 {
+        leave_a_crashed_worker(&shop, number).await;
+    }
+    for (number, kind) in [(5, NeedKind::NoWorker), (6, NeedKind::Crashing)] {
+        pass(secs(20)).await;
+        leave_a_crashed_worker(&shop, number).await;
+        assert_eq!(kinds(&shop).await, [kind]);
+    }
+    says(&shop.needs().await, "No delivery stands out");
+    let _worker = shop.worker("h").await;
+    assert_eq!(kinds(&shop).await, []);
 }
