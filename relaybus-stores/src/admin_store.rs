@@ -1,7 +1,8 @@
 //! Implements `AdminStore` from a table that names the store's function for each method.
 
-/// Implements `AdminStore` for a store. Each line `method: function` calls an async function with the store and the
-/// method's arguments. The function in front of a group of lines boxes their futures, and can add what they share.
+/// Implements `AdminStore` for a store. Each line `method: function` implements that method by calling the async
+/// `function` with the store and the method's arguments. The lines are grouped in braces, and a wrapper function
+/// precedes each group. The wrapper boxes the futures, and can add common behaviour such as error context.
 ///
 /// The line `step` implements both `step` and `step_each`, with a function that takes `Edits`.
 macro_rules! admin_store {

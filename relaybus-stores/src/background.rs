@@ -1,5 +1,5 @@
-//! Tasks and waits of the stores' own: for real databases and real threads, which no virtual clock
-//! can own. A bus's own time never comes from here.
+//! Spawns the stores' background tasks, and provides their timers. They use real time, because they wait for real
+//! databases and threads, which a virtual test clock cannot control. A bus never takes its own time from this module.
 #![allow(
     clippy::disallowed_methods,
     reason = "the one place of the stores that starts tasks and timers"
@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
 
-/// The first and the longest interval of [`warn_while_slow`].
+/// The delay before the first warning of [`warn_while_slow`]. It doubles after each warning, up to the maximum below.
 const FIRST_WARNING: Duration = Duration::from_secs(3);
 const MAX_WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
-/// A task that ends with its owner.
+/// The handle of a spawned task. Dropping it aborts the task.
 #[derive(Debug)]
 pub(crate) struct AbortOnDrop(JoinHandle<()>);
 
 impl AbortOnDrop {
-    /// Whether it has ended by itself, or with its runtime.
+    /// Whether the task has ended, because it returned or because its runtime shut down.
     #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
     pub(crate) fn is_finished(&self) -> bool {
         self.0.is_finished()
@@ -32,13 +32,13 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Starts a task that its owner ends.
+/// Spawns a task that is aborted when the returned handle is dropped.
 pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) -> AbortOnDrop {
     AbortOnDrop(tokio::spawn(future))
 }
 
-/// Runs `future` to its end even if the caller goes away. `None` when it panicked or
-/// the runtime ends.
+/// Runs `future` to completion in a task of its own, even if the caller is cancelled. Returns `None` if the future
+/// panics or the runtime shuts down.
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 pub(crate) async fn to_its_end<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
@@ -46,7 +46,8 @@ pub(crate) async fn to_its_end<T: Send + 'static>(
     tokio::spawn(future).await.ok()
 }
 
-/// Runs `future` while nobody waits for it, if there is a runtime: for what a `Drop` must send.
+/// Spawns `future` without waiting for it, or does nothing outside a Tokio runtime. `Drop` implementations use this to
+/// send cleanup commands, because they cannot await.
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 pub(crate) fn detach(future: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -54,7 +55,8 @@ pub(crate) fn detach(future: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-/// Runs `work` on a thread that may block, and resumes its panic. Returns `None` if the runtime ends first.
+/// Runs `work` on Tokio's blocking thread pool, and propagates a panic to the caller. Returns `None` if the runtime
+/// shuts down first.
 #[cfg(feature = "diesel-2")]
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -65,7 +67,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     }
 }
 
-/// Starts `work` on a thread that may block. Dropping the handle does not stop it.
+/// Starts `work` on Tokio's blocking thread pool. Dropping the handle does not stop it.
 #[cfg(feature = "sqlite")]
 pub(crate) fn off_the_runtime<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -73,22 +75,22 @@ pub(crate) fn off_the_runtime<T: Send + 'static>(
     tokio::task::spawn_blocking(work)
 }
 
-/// A moment of real time, by a clock that is never set.
+/// The current time on the real monotonic clock.
 pub(crate) fn instant() -> Instant {
     Instant::now()
 }
 
-/// The real time since then.
+/// The real time that has elapsed since `then`.
 pub(crate) fn passed_since(then: Instant) -> Duration {
     then.elapsed()
 }
 
-/// Waits `duration` of real time.
+/// Sleeps for `duration` of real time.
 pub(crate) async fn pause(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// The value of `future`, or `None` when it takes longer than `limit` of real time.
+/// Awaits `future` with a timeout of `limit` in real time. Returns `None` if it times out.
 pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(limit, future).await.ok()
 }

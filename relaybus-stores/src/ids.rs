@@ -1,10 +1,10 @@
-//! Ids as tables of every store hold them.
+//! Encodes event ids and correlation ids for storage.
 //!
-//! An event id is stored as 16 bytes when it is a UUID in its usual spelling, else as a zero byte
-//! and its text. Exact for every text, and half the size of the text for the ids that the bus
-//! makes. Stored, so it never changes.
+//! A UUID in canonical form (lowercase, with hyphens) is stored as its 16 bytes. Any other id is stored as a zero byte
+//! followed by its text. The encoding is lossless for every string, and halves the size of the UUIDs that the bus
+//! generates. Existing databases contain this format, so it must never change.
 
-/// The stored form of an id or of a correlation id.
+/// Encodes an event id or a correlation id as the bytes that are stored.
 #[cfg(any(feature = "postgres", feature = "sqlite", test))]
 pub(crate) fn encode_id(id: &str) -> Vec<u8> {
     if let Some(bytes) = uuid_bytes(id) {
@@ -12,7 +12,7 @@ pub(crate) fn encode_id(id: &str) -> Vec<u8> {
     }
     let mut bytes = Vec::with_capacity(id.len() + 2);
     bytes.push(0);
-    // 16 bytes are a UUID: a second zero byte makes any other text longer.
+    // A value of exactly 16 bytes is decoded as a UUID. An id of 15 bytes gets a second zero byte to avoid that length.
     if id.len() == 15 {
         bytes.push(0);
     }
@@ -20,7 +20,7 @@ pub(crate) fn encode_id(id: &str) -> Vec<u8> {
     bytes
 }
 
-/// The text of a stored id; `None` when another program wrote something else there.
+/// Decodes a stored id. Returns `None` for bytes in another format, which only another program can have written.
 #[cfg(any(feature = "postgres", feature = "sqlite", test))]
 pub(crate) fn decode_id(bytes: &[u8]) -> Option<String> {
     if let Ok(uuid) = <&[u8; 16]>::try_from(bytes) {
@@ -36,9 +36,9 @@ pub(crate) fn decode_id(bytes: &[u8]) -> Option<String> {
 }
 
 const HYPHENS: [usize; 4] = [8, 13, 18, 23];
-/// Where the two digits of each byte begin.
+/// For each of a UUID's 16 bytes, the offset of its two hexadecimal digits in the UUID's text.
 const DIGITS_OF: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
-/// The value of each small hexadecimal digit; 255 for other characters.
+/// Maps each lowercase hexadecimal digit to its value, and every other byte to 255.
 const VALUES: [u8; 256] = {
     let mut values = [255; 256];
     let mut value = 0;

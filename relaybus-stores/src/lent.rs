@@ -20,10 +20,10 @@ fn addresses() -> MutexGuard<'static, BTreeSet<usize>> {
     ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A client's transaction whose connection [`is_lent`] recognizes.
+/// Wraps a database client's transaction, and registers its connection so that [`is_lent`] recognizes it.
 #[derive(Debug)]
 pub(crate) struct Lent<T> {
-    /// Declared first, so that the address is forgotten before its memory can be reused.
+    /// Declared first so that it is dropped first: the address must be unregistered before its memory can be reused.
     _entry: Entry,
     transaction: Box<T>,
 }

@@ -10,7 +10,8 @@ use tokio::sync::oneshot;
 
 use crate::background::{AbortOnDrop, spawn, within};
 
-/// How long `setup` waits, so that a small store is complete even if its process exits soon afterwards.
+/// How long `setup` waits for the optional steps before it returns. On a small store they finish within this time, so
+/// the upgrade is complete even if the process exits soon afterwards.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// When `setup` may return.
@@ -76,7 +77,7 @@ pub(crate) fn listed(missing: &[String]) -> Option<String> {
     (!missing.is_empty()).then(|| missing.join(", "))
 }
 
-/// The problem that `status` shows for these indexes, if there are any.
+/// The problem that `relaybus status` reports for the `missing` indexes, or `None` if the list is empty.
 pub(crate) fn index_problem(missing: &[String]) -> Option<DatabaseProblem> {
     let headline = format!("Missing or invalid indexes: {}", missing.join(", "));
     let detail = "Some queries are slow without them. Run `relaybus setup` as the store's owner. It builds them while \
@@ -84,7 +85,8 @@ pub(crate) fn index_problem(missing: &[String]) -> Option<DatabaseProblem> {
     (!missing.is_empty()).then(|| DatabaseProblem::new(headline, detail))
 }
 
-/// Rejects a finalization while an index is missing, because it may drop the index's predecessor.
+/// Fails if an index is missing. `finalize_upgrade` checks this first, because it may drop the older index that the
+/// missing one replaces.
 pub(crate) fn require_indexes(missing: &[String]) -> Result<()> {
     if missing.is_empty() {
         return Ok(());

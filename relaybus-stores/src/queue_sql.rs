@@ -5,7 +5,7 @@
 
 use relaybus::event::{PRIORITY_HEADER, TENANT_HEADER, TENANT_LENGTH};
 
-/// The name of the queue, given an expression for the headers as JSON.
+/// Returns an SQL expression for the name of the queue. `headers` is an SQL expression for the event's headers as JSON.
 pub(crate) fn queue_of(headers: &str) -> String {
     let (priority, tenant) = (priority(headers), tenant(headers));
     format!(
@@ -13,7 +13,8 @@ pub(crate) fn queue_of(headers: &str) -> String {
     )
 }
 
-/// The tenant of a high-priority delivery, and null for any other. The other queues have their tenant in their name.
+/// Returns an SQL expression for the tenant of a high-priority delivery. It is null for any other delivery, whose queue
+/// name already contains the tenant.
 pub(crate) fn tenant_of(headers: &str) -> String {
     format!(
         "CASE {} WHEN 'high' THEN {} END",

@@ -2,7 +2,8 @@
 
 use relaybus::Error;
 
-/// Whether an append was rejected as a whole, so that the caller's transaction must stay usable.
+/// Whether `error` means that the store rejected a whole batch of events, in which case the caller's transaction must
+/// stay usable.
 pub(crate) fn is_rejected_append(error: &Error) -> bool {
     matches!(
         error,

@@ -16,14 +16,14 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
 use relaybus::{Error, Result};
 
-/// The revision of this code.
+/// The schema revision that this release of the code implements.
 pub(crate) const REVISION: i64 = 5;
 /// The oldest revision of the code that respects every opt-in feature.
 const KNOWS_ALL_FEATURES: i64 = 4;
 /// The minimum reader that `setup` writes. Release 0.2.0 starts only if it finds exactly this number.
 pub(crate) const MINIMUM_READER: i64 = 3;
 
-/// The two numbers that a store keeps.
+/// The two version numbers that a store records in its database: see the module documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) minimum_reader: i64,
@@ -40,7 +40,8 @@ impl Marker {
         }
     }
 
-    /// Rejects a store that code of revision `own` is too old for. `place` names its tables or collections.
+    /// Fails if the store's minimum reader is above `own`, the revision of the running code. `place` names the store's
+    /// tables or collections in the error message.
     pub(crate) fn require_reader(self, own: i64, place: &str) -> Result<()> {
         if self.minimum_reader <= own {
             return Ok(());
@@ -52,14 +53,15 @@ impl Marker {
     }
 }
 
-/// The value of a row of `meta`, in the SQL stores.
+/// Returns the value of the setting `wanted`. `settings` are the rows of an SQL store's `meta` table.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) fn setting(settings: &[(String, i64)], wanted: &str) -> Option<i64> {
     let found = settings.iter().find(|(name, _)| name == wanted);
     found.map(|(_, value)| *value)
 }
 
-/// The revision that each session has recorded in `meta`, by owner, in the SQL stores.
+/// Extracts from the rows of an SQL store's `meta` table the revision that each session has recorded, as pairs of the
+/// session's owner name and the revision.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) fn of_sessions(settings: Vec<(String, i64)>) -> Vec<(String, i64)> {
     let settings = settings.into_iter();
@@ -68,9 +70,10 @@ pub(crate) fn of_sessions(settings: Vec<(String, i64)>) -> Vec<(String, i64)> {
         .collect()
 }
 
-/// Rejects a finalization while a session of older code is alive.
+/// Fails if a worker of an older release has a live session. An upgrade must not be finalized in that case.
 ///
-/// `recorded` reads the revision that each session has recorded, by owner. Releases up to 0.2.0 record none.
+/// `recorded` returns each session's owner name and the revision that it has recorded. Releases up to 0.2.0 record
+/// none.
 pub(crate) async fn require_no_older_session(
     store: &impl EventStore,
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
@@ -85,7 +88,7 @@ pub(crate) async fn require_no_older_session(
     )))
 }
 
-/// Warns if a session of older code is alive, because that code ignores `feature`.
+/// Logs a warning if a live session belongs to a release that is too old to know `feature`, and so ignores it.
 pub(crate) async fn warn_about_older_sessions(
     store: &impl EventStore,
     recorded: impl Future<Output = Result<Vec<(String, i64)>>>,
@@ -101,8 +104,8 @@ pub(crate) async fn warn_about_older_sessions(
     Ok(())
 }
 
-/// Returns whether no older session is alive. A PostgreSQL session records its revision shortly after it has opened, so
-/// this keeps checking for a second.
+/// Returns whether all live sessions belong to releases that know every opt-in feature. A PostgreSQL session records
+/// its revision shortly after it has opened, so this retries for a second before it returns `false`.
 #[cfg(any(feature = "postgres", test))]
 pub(crate) async fn all_prove_current<F: Future<Output = Result<Vec<(String, i64)>>>>(
     store: &impl EventStore,
@@ -132,7 +135,7 @@ async fn older_sessions(
     let now = now.unwrap_or_else(|| SystemClock::default().now());
     let monotonic = Timestamp::EPOCH.after(SystemClock::default().monotonic());
     let sessions = admin.sessions(now, monotonic).await?;
-    // Read second, so that a session which opens in between is not mistaken for an older one.
+    // Read the revisions after the sessions, so that a session which opens in between is not mistaken for an older one.
     let recorded = recorded.await?;
     let is_current = |name: &str| {
         let mut recorded = recorded.iter();

@@ -1,44 +1,45 @@
-//! The statements of a SQL store: texts in `.sql` files, put together and numbered once.
+//! Builds the statements of an SQL store from templates in `.sql` files. Each template is expanded once, and its named
+//! parameters are replaced with numbered ones.
 //!
-//! A file holds the texts of one subject. It is SQL with a few words more, the same in every store:
+//! A file holds the templates for one subject. They are SQL with the following additions, in both SQL stores:
 //!
-//! | in a file | means |
+//! | Syntax | Meaning |
 //! | --- | --- |
-//! | `-- name: claim` | the text `claim` begins here; it ends at the next name |
-//! | `:now` | a parameter |
-//! | `{events}` | a table of this store |
-//! | `{>done}` | the text `done` stands here |
-//! | `{#keyed} .. {/keyed}` | only in statements that have the part `keyed` |
-//! | `{^keyed} .. {/keyed}` | only in statements without it |
-//! | `{#rows ", "} .. {/rows}` | once for each of the rows, with a comma between them |
-//! | `:rows.id` | a parameter that each of the rows has of its own |
-//! | `-- binds: owner rows now` | the order of the binds, where another is wanted than that of the text |
+//! | `-- name: claim` | starts the template `claim`, which ends at the next name |
+//! | `:now` | a named parameter |
+//! | `{events}` | the name of one of the store's tables |
+//! | `{>done}` | includes the template `done` |
+//! | `{#keyed} .. {/keyed}` | a section that is kept only if the statement is built with the *part* (option) `keyed` |
+//! | `{^keyed} .. {/keyed}` | a section that is kept only if the statement is built without that part |
+//! | `{#rows ", "} .. {/rows}` | a section that is repeated once per row, with a comma as the separator |
+//! | `:rows.id` | a parameter in a repeated section, bound separately for each row |
+//! | `-- binds: owner rows now` | the order of the binds, if it differs from their order in the template |
 //!
-//! Comments take whole lines and are not sent. A colon is no parameter in a string, in a cast
-//! (`::int`) or behind a word (`list[first:last]`).
+//! Comments take whole lines and are not sent to the database. A colon does not start a parameter in a string, in a
+//! cast (`::int`) or directly after a word (`list[first:last]`).
 //!
-//! Binds are given in the order in which the text first names its parameters, and by the same
-//! names. Builds with debug assertions compare the two whenever a statement is sent. So a bind that
-//! is missing, additional or misplaced fails the first test that runs the statement, and other
-//! builds pay nothing for it.
+//! The caller binds values by name, in the order in which the parameters first appear in the template, unless a `binds`
+//! line sets another order. Builds with debug assertions compare the names whenever a statement is sent. A missing,
+//! extra or misplaced bind therefore fails the first test that runs the statement, at no cost to release builds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Parts of a statement, and how many times it has each.
+/// The template sections to enable in a statement, each with its name and its number of repetitions.
 pub(crate) type Parts<'a> = &'a [(&'a str, usize)];
 
-/// A text that is ready to be sent.
+/// An expanded SQL statement with numbered parameters, ready to be sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
     name: &'static str,
     text: Arc<str>,
-    /// The names of its binds in their order; known only where they are compared.
+    /// The names of the statement's parameters, in bind order. Empty in builds without debug assertions.
     binds: Arc<[String]>,
 }
 
 impl Statement {
-    /// The text, to be sent with the binds that were given under these names.
+    /// Returns the SQL. With debug assertions, this first checks that the names in `given` match the statement's
+    /// parameters.
     pub(crate) fn sent_with(&self, given: &Given) -> Arc<str> {
         debug_assert!(
             given.fit(&self.binds),
@@ -55,11 +56,12 @@ impl Statement {
     }
 }
 
-/// The names under which binds were given; kept only where they are compared.
+/// The names of the values that a caller has bound, in order. They are recorded only with debug assertions.
 #[derive(Debug, Default)]
 pub(crate) struct Given(Vec<&'static str>);
 
-/// Stands for any bind of a repeated part: a null that fills the room of a row.
+/// The name under which a null is bound to pad an unused row of a repeated section. It matches any parameter of such a
+/// section.
 pub(crate) const FILLER: &str = "";
 
 impl Given {
@@ -77,13 +79,13 @@ impl Given {
     }
 }
 
-/// The texts of a store's files, with the names of its tables.
+/// All SQL templates of a store, by name, with the table names already filled in.
 #[derive(Debug)]
 pub(crate) struct Texts {
     texts: HashMap<&'static str, Text>,
-    /// The parts that every statement has.
+    /// The template sections that are enabled in every statement.
     always: Vec<&'static str>,
-    /// Whether a parameter may be a mere `?`.
+    /// Whether a parameter may be written as an anonymous `?` instead of `$n`.
     may_be_plain: bool,
 }
 
@@ -91,12 +93,12 @@ pub(crate) struct Texts {
 struct Text {
     name: &'static str,
     body: String,
-    /// What its line `binds` names.
+    /// The parameter names on the template's `binds` line, if it has one.
     order: Vec<&'static str>,
 }
 
 impl Texts {
-    /// Reads the files; `table` tells what stands for a word in braces.
+    /// Parses the templates in `files`. `table` returns the replacement for a placeholder such as `{events}`.
     pub(crate) fn new(
         files: &[&'static str],
         always: Vec<&'static str>,
@@ -113,15 +115,15 @@ impl Texts {
         }
     }
 
-    /// For SQLite, where binding a parameter with a number means to walk over all of them: those
-    /// that are used once and in their order get none.
+    /// Writes a parameter as an anonymous `?` if it is used once and appears in bind order. This is for SQLite, where
+    /// binding a numbered parameter requires a linear search through all parameters.
     #[cfg(feature = "sqlite")]
     pub(crate) fn with_plain_parameters(mut self) -> Self {
         self.may_be_plain = true;
         self
     }
 
-    /// The statement of a text with these parts.
+    /// Builds a statement from the template `name`, with the sections in `parts` enabled.
     pub(crate) fn statement(&self, name: &str, parts: Parts<'_>) -> Statement {
         let text = self.texts.get(name);
         let whole = text.and_then(|text| self.expand(&text.body, parts));
@@ -134,7 +136,8 @@ impl Texts {
         self.number(text_name, whole.trim(), order)
     }
 
-    /// The text with its parts and with those that it includes.
+    /// Expands the includes and the optional or repeated sections in `body`. Returns `None` if an included template is
+    /// undefined or a tag is not closed.
     fn expand(&self, body: &str, parts: Parts<'_>) -> Option<String> {
         let mut text = String::with_capacity(body.len());
         let mut rest = body;
@@ -160,7 +163,7 @@ impl Texts {
                     }
                     behind
                 }
-                // An empty array, say.
+                // This brace starts no tag, so it is literal SQL, such as the empty array `'{}'`.
                 _ => {
                     text.push('{');
                     tag
@@ -178,11 +181,11 @@ impl Texts {
         })
     }
 
-    /// The text with numbers for names.
+    /// Replaces the named parameters in `text` with numbered ones. The parameters in `order` get the first numbers.
     fn number(&self, name: &'static str, text: &str, order: &[&str]) -> Statement {
         let found = parameters(text);
         let mut named: Vec<&str> = Vec::new();
-        // The number of each, and how often it is used.
+        // Maps each parameter's name to its number and to how often it is used.
         let mut numbers: HashMap<&str, (usize, usize)> = HashMap::with_capacity(found.len());
         let ordered = order
             .iter()
@@ -222,7 +225,7 @@ impl Texts {
         }
     }
 
-    /// The texts that are neither in one of these statements nor included by another text.
+    /// Returns the names of the templates that none of `statements` was built from, and that no template includes.
     #[cfg(test)]
     pub(crate) fn unused<'s>(
         &self,
@@ -262,7 +265,7 @@ impl Text {
     }
 }
 
-/// Fills the names of tables in.
+/// Replaces each placeholder such as `{events}` with the name that `table` returns for it.
 fn with_tables(body: &str, table: &impl Fn(&str) -> String) -> String {
     let mut text = String::with_capacity(body.len());
     let mut rest = body;
@@ -283,7 +286,8 @@ fn with_tables(body: &str, table: &impl Fn(&str) -> String) -> String {
     text
 }
 
-/// Adds a part so many times; its own parameters get the number of the repetition.
+/// Appends the section `inner` to `text`, `times` times. The parameters of the section get the index of the repetition,
+/// so that `:rows.id` becomes `:rows.0.id`, `:rows.1.id` and so on.
 fn repeat(text: &mut String, inner: &str, part: &str, times: usize, between: &str) {
     let own = format!(":{part}.");
     for index in 0..times {
@@ -294,7 +298,8 @@ fn repeat(text: &mut String, inner: &str, part: &str, times: usize, between: &st
     }
 }
 
-/// Whether `word` of a line `binds` means this parameter: by its name, or by that of its part.
+/// Whether `word`, an entry of a `binds` line, refers to the parameter `name`. An entry names either one parameter, or
+/// a repeated section and thereby all its parameters.
 fn is_named(name: &str, word: &str) -> bool {
     if word.contains('.') {
         without_index(name) == word
@@ -309,7 +314,7 @@ fn without_index(name: &str) -> String {
     words.join(".")
 }
 
-/// Where the parameters of a text are, and their names.
+/// Returns the byte offset and the name of each `:name` parameter in `text`.
 fn parameters(text: &str) -> Vec<(usize, &str)> {
     let bytes = text.as_bytes();
     let length = |from: usize, is_in: &dyn Fn(u8) -> bool| {
@@ -339,8 +344,9 @@ fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
-/// Declares the statements of a store: a field for each, named for its text. Where several
-/// statements are made of one text, `field = text + part + part` says how.
+/// Declares a struct with one field for each statement of a store. A field is built from the template of the same name.
+/// To build several statements from one template, write `field = template + part + part`, where each part is a section
+/// to enable.
 macro_rules! statements {
     ($(#[$doc:meta])* $name:ident { $($field:ident $(= $text:ident $(+ $part:ident)*)?;)* }) => {
         $(#[$doc])*
@@ -359,7 +365,7 @@ macro_rules! statements {
                 }
             }
 
-            /// All of them with the names of their fields.
+            /// Returns every statement together with the name of its field.
             #[allow(dead_code, reason = "some are only asked for in tests")]
             pub(super) fn all(&self) -> Vec<(&'static str, &$crate::statements::Statement)> {
                 vec![$((stringify!($field), &self.$field),)*]

@@ -1,46 +1,46 @@
-//! Which sessions have ended: judged by clocks that only pass, never by wall clocks.
+//! Detects the sessions whose leases have expired, using only monotonic clocks.
 //!
-//! A lease is measured by the clock that only passes of whoever holds it, and its row says by
-//! which. Who reads the same clock (processes of one machine share theirs) sees to the microsecond
-//! when a lease ends. Everybody else goes by what it has seen itself: a session has ended when its
-//! expiry has not moved for as long as the lease lasts, by one's own clock. So a step of the
-//! server's clock, or of any other, neither ends a lease nor stretches one.
+//! A worker measures its lease on its own monotonic clock, and its session's row identifies that clock. An observer
+//! that shares the clock, as the processes of one machine do, compares the expiry with the current time directly. Any
+//! other observer considers the lease expired when the stored expiry has not changed for a whole lease duration,
+//! measured on the observer's own clock. A jump of any wall clock, including the server's, therefore neither ends nor
+//! extends a lease.
 //!
-//! What a process has seen outlives its sessions. A process that has just started has seen nothing,
-//! and waits for as long as the lease lasts; a session that was taken for dead by an old look and
-//! renewed since is found alive when its row is locked.
+//! A process keeps its observations when its own sessions end. A process that has just started has none, so it waits
+//! for a whole lease duration. If a session renews its lease after it was observed as expired, the takeover detects the
+//! renewal when it locks the session's row.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// A lease whose length its row does not tell lasts twice the default.
+/// The lease duration in microseconds that is assumed if a session's row records none: twice the default lease.
 const UNKNOWN_LEASE: i64 = 60_000_000;
 
-/// Another session as its row tells of it. Times in microseconds.
+/// The lease of another session, as stored in that session's row. Times are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Other {
     pub(crate) owner: String,
-    /// When its lease ends, by its clock.
+    /// When the lease expires, on the monotonic clock of the session's own process.
     pub(crate) ends: i64,
     pub(crate) lease: i64,
-    /// The number of that clock's name; 0 when it has none.
+    /// The hash that identifies the monotonic clock of the session's process, or 0 if the row records none.
     pub(crate) clock: i64,
 }
 
-/// What this process has seen of other sessions.
+/// The lease expiry that this process last observed for each other session, by owner name.
 #[derive(Debug, Default)]
 pub(crate) struct Sightings(HashMap<String, Sighting>);
 
 #[derive(Clone, Copy, Debug)]
 struct Sighting {
     ends: i64,
-    /// When this expiry was seen first, by our clock.
+    /// When this process first observed this expiry, on its own monotonic clock.
     since: i64,
 }
 
 impl Sightings {
-    /// Takes in a look at all others at `now` by `clock`. Those whose lease ended at
-    /// least `margin` ago.
+    /// Records the current leases of all other sessions, and returns the sessions whose leases expired at least
+    /// `margin` ago. `clock` identifies this process's monotonic clock, and `now` is its current reading.
     pub(crate) fn look(
         &mut self,
         others: &[Other],
@@ -71,7 +71,8 @@ impl Sightings {
         ended
     }
 
-    /// When the lease of a session from the last look ends, by `clock`.
+    /// Returns when the lease of `other` expires, on the monotonic clock that `clock` identifies. If `other` uses a
+    /// different clock, the result is based on the latest call of [`Self::look`].
     pub(crate) fn end_of(&self, other: &Other, clock: i64) -> i64 {
         if other.clock == clock {
             return other.ends;
@@ -120,7 +121,7 @@ mod tests {
 
     #[test]
     fn others_are_watched_for_as_long_as_the_lease_lasts() {
-        // Whatever their own clock says: it is far behind, or far ahead.
+        // The stored expiry is irrelevant, whether the other session's clock is far behind or far ahead.
         for ends in [-1_000_000, 1_000_000] {
             let mut sightings = Sightings::default();
             for now in 0..31 {
@@ -142,7 +143,7 @@ mod tests {
                 "at {now}"
             );
         }
-        // Last renewed at 290.
+        // The last renewal was observed at second 290.
         assert!(!has_ended(&mut sightings, other(29, THERE), 320));
         assert!(has_ended(&mut sightings, other(29, THERE), 321));
     }

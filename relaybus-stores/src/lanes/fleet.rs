@@ -1,4 +1,5 @@
-//! Simulates a fleet that shares lanes by the rules of `sharing`, in virtual time, with workers of release 0.4.0 among it.
+//! Tests the rules in `sharing` by simulating a fleet of workers in virtual time. Some of the workers can follow the
+//! rules of release 0.4.0, as during a rolling upgrade.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use super::Mask;
 use super::sharing::{Decision, Load, Owned, Rival, Seen, Slots};
 
-/// Times are in milliseconds.
+/// The simulation's time step. All times in this file are in milliseconds.
 const TICK: u64 = 50;
 const SWEEP: u64 = 1_000;
 
@@ -22,7 +23,7 @@ struct Event {
     lasts: u64,
 }
 
-/// A call: its lane, its start and its end.
+/// A running handler call: its lane, its start time and its end time.
 type Call = (u8, u64, u64);
 
 /// A worker with one slot.
@@ -30,7 +31,7 @@ struct Worker<const ALL: usize> {
     release: Release,
     owned: Owned<ALL>,
     reported: Decision,
-    /// For the previous release, the epoch at which it saw free lanes.
+    /// Only for a worker of the previous release: the epoch at its last check, if that check found free lanes.
     free_since: Option<i64>,
     call: Option<Call>,
     is_draining: bool,
@@ -39,7 +40,7 @@ struct Worker<const ALL: usize> {
 
 struct Fleet<const ALL: usize> {
     workers: Vec<Worker<ALL>>,
-    /// The index of each lane's owner, plus one.
+    /// For each lane, the index of the worker that owns it plus one, or 0 if the lane is free.
     owners: Vec<u8>,
     epoch: i64,
     pending: VecDeque<Event>,
@@ -190,7 +191,7 @@ impl<const ALL: usize> Fleet<ALL> {
         self.workers[index].owned.took(mine);
     }
 
-    /// The wait that 95% of the events do not exceed. Events that are still pending count as waiting forever.
+    /// The p95 of the time from publishing an event to starting its handler. Pending events count as waiting forever.
     fn p95(&self) -> u64 {
         let mut waits: Vec<u64> = self.waits.clone();
         waits.extend(self.pending.iter().map(|_| u64::MAX));
@@ -198,7 +199,7 @@ impl<const ALL: usize> Fleet<ALL> {
         waits[waits.len() * 95 / 100]
     }
 
-    /// Starts a call of a minute on the first worker.
+    /// Occupies the first worker's only slot with a handler call that lasts one minute.
     fn occupy_first(&mut self) {
         let lane: u8 = self.lanes_of(0).lanes().next().unwrap();
         self.workers[0].call = Some((lane, self.now, self.now + 60_000));
@@ -206,7 +207,7 @@ impl<const ALL: usize> Fleet<ALL> {
 }
 
 impl<const ALL: usize> Worker<ALL> {
-    /// The rule of release 0.4.0. Returns the lanes to hand back.
+    /// Decides which lanes to take and to release by the rules of release 0.4.0. Returns the lanes to release.
     fn look_as_before(&mut self, seen: &Seen, busy: Mask) -> Mask {
         let (share, own) = (ALL.div_ceil(seen.rivals.len() + 1), seen.mine.count());
         let nobody_came: bool = self.free_since == Some(seen.epoch);
@@ -225,7 +226,8 @@ impl<const ALL: usize> Worker<ALL> {
     }
 }
 
-/// A current worker, followed by `previous` workers of the previous release and current ones.
+/// The releases of a fleet of `workers`: one current worker, then `previous` workers of release 0.4.0, then current
+/// ones.
 fn releases(workers: usize, previous: usize) -> Vec<Release> {
     let release = |index| {
         if (1..=previous).contains(&index) {
@@ -287,7 +289,8 @@ fn events_wait_under_three_seconds_beside_a_full_or_stopping_worker() {
             fleet.workers[0].is_draining = is_draining;
             (0..200).for_each(|_| fleet.publish(0));
             fleet.run(6_000);
-            // The previous release takes more than its share only at its second look.
+            // A worker of the previous release takes more than its share only at its second check, so events wait
+            // longer.
             let limit: u64 = if previous > 0 { 5_000 } else { 2_600 };
             assert!(
                 fleet.p95() <= limit,
@@ -335,7 +338,7 @@ fn lanes_that_return_after_a_long_call_do_not_stay_free_for_a_long_poll() {
 fn lanes_do_not_move_while_all_workers_are_full() {
     for (workers, previous, lasts) in [(2, 0, 5_000), (3, 1, 2_000), (10, 0, 5_000), (10, 5, 8_000)]
     {
-        // The backlog arrives either in a balanced fleet, or after a worker has yielded.
+        // The backlog arrives either in a balanced fleet, or after a busy worker has given away its idle lanes.
         for has_yielded in [false, true] {
             let mut fleet: Fleet<256> = Fleet::of(&releases(workers, previous), 7);
             if has_yielded {

@@ -1,6 +1,6 @@
 //! A set of lanes.
 
-/// A set of lanes, a bit each.
+/// A set of lanes, stored as a bitmap with one bit for each of the 256 lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mask([u8; 32]);
 
@@ -25,7 +25,7 @@ impl Mask {
         (0..=u8::MAX).filter(|&lane| self.has(lane))
     }
 
-    /// As a store sends it: bit `lane % 8` of byte `lane / 8`.
+    /// The bitmap as it is bound to SQL statements: a lane is bit `lane % 8` of byte `lane / 8`.
     #[cfg(feature = "postgres")]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
@@ -39,7 +39,7 @@ impl Mask {
         Self(std::array::from_fn(|at| self.0[at] & !other.0[at]))
     }
 
-    /// The lanes of worker number `no` in a table with the owner of each lane.
+    /// Returns the lanes that the session with the number `no` owns. `owners` holds the owner's number for each lane.
     #[cfg(any(feature = "postgres", test))]
     pub(crate) fn owned(owners: &[u8], no: i16) -> Self {
         let lanes = (0..=u8::MAX).zip(owners);
@@ -49,7 +49,8 @@ impl Mask {
             .collect()
     }
 
-    /// The same table with these lanes free.
+    /// Returns a copy of `owners`, which holds the owner's number for each lane, with this set's lanes marked as free
+    /// (0).
     #[cfg(any(feature = "postgres", test))]
     pub(crate) fn freed_in(&self, owners: &[u8]) -> Vec<u8> {
         let lanes = (0..=u8::MAX).zip(owners);

@@ -1,16 +1,16 @@
-//! Lanes: how the workers of one store share its deliveries. Decisions only; a store brings its
-//! statements.
+//! Decides how the workers of one store divide its deliveries into lanes. This module does no I/O: each store runs the
+//! database operations itself.
 //!
-//! The deliveries of a handler are spread over 256 lanes, by their key or by their event's id
-//! ([`lane_of`](relaybus::store::lane_of)). A worker owns pairs of a handler and a lane, and claims
-//! from these alone. So processes with different handlers on one store strand nothing, and nobody
-//! else claims a follower of what a worker runs.
+//! A handler's deliveries are hashed into 256 lanes, by ordering key or else by event id
+//! ([`lane_of`](relaybus::store::lane_of)). A worker claims only from the lanes that it owns. Ownership is per handler,
+//! so no delivery is assigned to a process that lacks its handler. A key belongs to one lane, so while a worker runs a
+//! delivery, no other worker can claim a later delivery of the same handler and key.
 //!
-//! | decision | file |
+//! | Decision | Module |
 //! | --- | --- |
-//! | how many lanes a worker has, which it takes and which it gives away | `sharing` |
-//! | which workers have ended | `ended_sessions` |
-//! | what an ended worker is charged for | `takeover` |
+//! | how many lanes a worker should own, and which ones it takes or releases | `sharing` |
+//! | which sessions have expired leases | `ended_sessions` |
+//! | which deliveries of a crashed worker may have started an attempt | `takeover` |
 
 pub(crate) mod ended_sessions;
 #[cfg(test)]

@@ -1,27 +1,35 @@
 //! Decides which lanes of a handler a worker takes and which it gives away. This is pure state without I/O.
 //!
-//! **Invariant:** a worker claims from a lane only after the store has confirmed that it took the lane. It stops claiming
-//! when it decides to give the lane away, and hands the lane back only when no delivery of it is in flight. The rules below
-//! read other workers' reports, which may be outdated. An outdated report can delay events, but cannot give a lane two owners.
+//! **Invariant:** a worker claims from a lane only after the store has confirmed that it took the lane. It stops
+//! claiming when it decides to give the lane away, and releases the lane only when no delivery of it is in flight.
+//!
+//! At each *check*, a worker reads from the store who owns the lanes and what the other workers have reported about
+//! their load. Those reports may be outdated. An outdated report can delay events, but cannot give a lane two owners.
 //!
 //! # Rules
 //!
-//! 1. A worker's *share* is the lanes divided by the handler's workers, rounded down, and at least one. A worker with a free
-//!    slot *wants* lanes while it has fewer. The others give it what they have above their shares.
-//! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two looks.
-//! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for [`YIELD_DELAY`] and
-//!    another worker has a slot to spare. It then gives away every lane without a delivery in flight, and takes none.
-//! 4. A worker passes on the lanes whose deliveries need a newer or healthier worker, until the others have twice their shares.
+//! 1. A worker's *share* is the number of lanes divided by the number of the handler's workers, rounded down, and at
+//!    least one. A worker with a free slot *wants* lanes while it owns fewer. The others give it the lanes that exceed
+//!    their shares.
+//! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two
+//!    checks.
+//! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for
+//!    [`YIELD_DELAY`] and another worker has a slot to spare. It then gives away every lane without a delivery in
+//!    flight, and takes none.
+//! 4. A worker gives away the lanes whose deliveries need a newer or healthier worker, until the others have twice
+//!    their shares.
 //!
 //! # Why lanes do not bounce under a backlog
 //!
 //! - *All workers are full.* Each reports that, so none has a slot to spare, and none yields.
-//! - *A slot is free for a moment between two calls.* A worker reports a spare slot only at the second look that finds it.
-//! - *A worker that has yielded gets a free slot.* It wants its share, and does not count as spare until it has looked again
+//! - *A slot is free for a moment between two calls.* A worker reports a spare slot only when two consecutive checks
+//!   find one.
+//! - *A worker that has yielded gets a free slot.* It wants its share, and does not count as spare until its next check
 //!   with that share. By then the backlog has filled its slots.
-//! - *One worker has a spare slot, and many are full.* They wait longer before they yield, so the longest calls go first.
-//! - *A worker of release 0.4.0 reports nothing.* It counts as spare only while it holds no delivery. It rounds its share up,
-//!   and gets more than that only through rule 2.
+//! - *One worker has a spare slot, and many are full.* The full workers wait longer before they yield, so those with
+//!   the longest calls yield first.
+//! - *A worker of release 0.4.0 does not report its slots.* It counts as spare only while it holds no delivery. It
+//!   rounds its share up, and gets more than that only through rule 2.
 
 use std::time::Duration;
 
@@ -30,26 +38,29 @@ use relaybus::store::{LANES, TurnRequest};
 
 use super::Mask;
 
-/// A worker that has yielded needs about this long to get its share back, so shorter calls gain nothing from yielding.
+/// How long all slots of a worker must be occupied before it yields, that is, gives its idle lanes to other workers. It
+/// needs about this long to get its share of the lanes back, so yielding gains nothing for shorter calls.
 const YIELD_DELAY: Duration = Duration::from_millis(1_500);
-/// How often a worker looks that has yielded or is about to get lanes, however long its poll interval is.
+/// The longest time between two checks of the lanes, whatever the poll interval, for a worker that has given its idle
+/// lanes away or expects to get lanes.
 const MAX_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Slots that were filled more recently than this count as free, unless the previous look found them full too.
+/// A worker whose slots have all been occupied for less than this does not count as full, unless its previous check
+/// also found no free slot.
 const BRIEF: Duration = Duration::from_millis(250);
-/// The largest multiple of [`YIELD_DELAY`] that a worker waits when full workers outnumber spare ones.
+/// The largest factor by which [`YIELD_DELAY`] is multiplied when full workers outnumber those with a spare slot.
 const MAX_YIELD_DELAY_FACTOR: usize = 4;
 
-/// What a worker sees of the lanes of a handler.
+/// The ownership of one handler's lanes, as a worker has read it from the store.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
-    /// The lanes that the store says are its own.
+    /// The lanes that this worker owns according to the store.
     pub(crate) mine: Mask,
     pub(crate) free: usize,
     /// Changes whenever a lane changes its owner.
     pub(crate) epoch: i64,
     /// The other live workers of the handler.
     pub(crate) rivals: Vec<Rival>,
-    /// The other sessions of its process, which count as workers before they are open.
+    /// The number of this process's other sessions for the handler. They count as workers even before they have opened.
     pub(crate) siblings: usize,
 }
 
@@ -57,7 +68,8 @@ pub(crate) struct Seen {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rival {
     pub(crate) lanes: usize,
-    /// On PostgreSQL, it may want the lanes of another handler.
+    /// Whether the worker has reported that it wants more lanes. PostgreSQL stores one flag per session, so there the
+    /// report may concern another handler.
     pub(crate) wants: bool,
     pub(crate) slots: Slots,
 }
@@ -71,7 +83,8 @@ pub(crate) enum Slots {
 }
 
 impl Slots {
-    /// `is_full` is `None` for a worker of release 0.4.0 or earlier.
+    /// Interprets a worker's report. `is_full` is `None` for a worker of release 0.4.0 or earlier, which does not
+    /// report it.
     pub(crate) fn reported(is_full: Option<bool>, holds_deliveries: bool) -> Self {
         match is_full {
             Some(true) => Self::Full,
@@ -81,17 +94,19 @@ impl Slots {
     }
 }
 
-/// What keeps the worker itself from running a handler's deliveries.
+/// The conditions that keep this worker from running more of a handler's deliveries: a shutdown, occupied slots, or
+/// deliveries that it cannot handle.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
     pub(crate) is_draining: bool,
     pub(crate) full_for: Option<Duration>,
-    /// The lanes with deliveries that need another worker.
+    /// The lanes in which this worker has recently postponed a delivery that needs a newer or healthier worker.
     pub(crate) declined: Mask,
 }
 
 impl Load {
-    /// `unit_of` maps a lane to the unit in which the store shares lanes out.
+    /// Extracts the load of `handler` from a dispatch cycle's request. `unit_of` maps a lane to the unit that the store
+    /// assigns to workers: the lane itself on PostgreSQL, and its bucket on MongoDB.
     pub(crate) fn of(
         request: &TurnRequest<'_>,
         handler: &HandlerId,
@@ -107,44 +122,49 @@ impl Load {
     }
 }
 
-/// What a worker does after a look.
+/// What a worker must do and report after it has checked the ownership of a handler's lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Decision {
     /// The number of free lanes to take.
     pub(crate) take: usize,
-    /// It reports that it has less than its share.
+    /// Whether the worker reports that it wants lanes, because it has a free slot and owns less than its share.
     pub(crate) wants: bool,
-    /// It reports that it has no slot to spare.
+    /// Whether the worker reports that it has no slot to spare.
     pub(crate) is_full: bool,
-    /// It has lanes that it did not claim from before.
+    /// Whether the check found that the worker owns lanes that it was not claiming from before.
     pub(crate) has_new: bool,
-    /// It must look again after this time: to yield, or to take the lanes that others hand back.
+    /// If set, the worker must check the lanes again within this time, to give away its idle lanes or to take those
+    /// that other workers release.
     pub(crate) looks_in: Option<Duration>,
 }
 
-/// The lanes of a handler that a worker owns, of the `ALL` that the store shares out.
+/// The lanes of one handler that this worker owns. `ALL` is the total number of lanes, or of buckets on MongoDB.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Owned<const ALL: usize = LANES> {
     claimed: Mask,
     leaving: Mask,
     epoch: Option<i64>,
-    /// The number of consecutive looks that have found the same epoch again.
+    /// The number of consecutive checks that have found the epoch unchanged, which means that no lane changed its
+    /// owner.
     unchanged: u8,
-    /// Whether the previous look found no free slot, and whether it counted the worker as full.
+    /// Whether the previous check found all slots occupied. `was_full` is whether it counted the worker as having no
+    /// slot to offer.
     was_occupied: bool,
     was_full: bool,
 }
 
 impl<const ALL: usize> Owned<ALL> {
-    /// The lanes that it claims from.
+    /// The lanes that the worker claims from: those that it owns and is not giving away.
     pub(crate) fn claimed(&self) -> &Mask {
         &self.claimed
     }
 
-    /// Decides after a look. `busy` returns the lanes in which it has deliveries in flight.
+    /// Applies the module's rules to the ownership in `seen`. Stops claiming from the lanes that the worker should give
+    /// away, and returns what it should take and report. `busy` returns the lanes in which it has deliveries in flight.
     pub(crate) fn look(&mut self, seen: &Seen, load: &Load, busy: impl Fn() -> Mask) -> Decision {
         let has_new: bool = self.learn(seen);
-        // A rival that wants lanes in vain will not reach its share, so its free slots are spare now.
+        // If no lane has moved for two checks, a worker that still wants lanes will not reach its share. Its free slots
+        // then count as spare anyway.
         let fleet: Fleet = Fleet::of(seen, ALL, self.unchanged >= 2);
         let left: Option<Duration> = (fleet.patience().zip(load.full_for))
             .map(|(patience, full_for)| patience.saturating_sub(full_for));
@@ -189,7 +209,8 @@ impl<const ALL: usize> Owned<ALL> {
         };
         let wants: bool = has_slot && claimed + self.leaving.count() + take < fleet.share;
         let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
-        // Wake-ups for free lanes reach no worker, so lanes must not stay free for a long poll interval.
+        // A wake-up for a lane without an owner reaches no worker. A worker that expects lanes therefore checks again
+        // soon, so that they do not stay free for a long poll interval.
         let expects_lanes: bool =
             wants && seen.rivals.iter().any(|rival| rival.lanes > fleet.share);
         Decision {
@@ -207,7 +228,8 @@ impl<const ALL: usize> Owned<ALL> {
         }
     }
 
-    /// Adopts what the store says. Returns whether that includes lanes that it did not claim from before.
+    /// Updates the owned lanes to those that the store reports. Returns whether they include lanes that the worker was
+    /// not claiming from before.
     fn learn(&mut self, seen: &Seen) -> bool {
         let is_same: bool = self.epoch.replace(seen.epoch) == Some(seen.epoch);
         self.unchanged = if is_same {
@@ -222,7 +244,8 @@ impl<const ALL: usize> Owned<ALL> {
 
     /// Stops claiming from up to `count` of `lanes`, idle ones first.
     fn leave(&mut self, lanes: Mask, count: usize, busy: Mask) {
-        // From the end, so that what stays is what was taken first.
+        // Give away the highest lanes first. Workers take the lowest free lanes first, so this keeps those taken
+        // earliest.
         let mut lanes: Vec<u8> = lanes.lanes().rev().collect();
         lanes.sort_by_key(|&lane| busy.has(lane));
         for lane in lanes.into_iter().take(count) {
@@ -231,7 +254,8 @@ impl<const ALL: usize> Owned<ALL> {
         self.claimed = self.claimed.without(self.leaving);
     }
 
-    /// Lanes that can be handed back now.
+    /// Returns the lanes that can be released: those that the worker is giving away and that have no delivery in
+    /// flight.
     pub(crate) fn idle_leaving(&self, busy: impl FnOnce() -> Mask) -> Mask {
         if self.leaving.is_empty() {
             return self.leaving;
@@ -239,12 +263,12 @@ impl<const ALL: usize> Owned<ALL> {
         self.leaving.without(busy())
     }
 
-    /// They were handed back.
+    /// Records that the worker has released `lanes` in the store.
     pub(crate) fn handed_back(&mut self, lanes: Mask) {
         self.leaving = self.leaving.without(lanes);
     }
 
-    /// Lanes were taken: now it owns these.
+    /// Records that the worker has taken lanes in the store. `mine` is the complete set that it owns afterwards.
     pub(crate) fn took(&mut self, mine: Mask) {
         self.claimed = mine.without(self.leaving);
     }
@@ -254,11 +278,11 @@ impl<const ALL: usize> Owned<ALL> {
 #[derive(Debug, Default)]
 struct Fleet {
     share: usize,
-    /// The lanes that each worker with a free slot has once the free lanes are divided.
+    /// The number of lanes that each worker with a free slot owns once the free lanes are divided evenly.
     level: usize,
-    /// The lanes that rivals want.
+    /// The total number of lanes that the other workers which want lanes still need to reach their shares.
     wanted: usize,
-    /// The lanes that spare rivals lack to twice their shares.
+    /// The total number of lanes that the workers with a spare slot can accept before they exceed twice their shares.
     room: usize,
     spare: usize,
     full: usize,
@@ -291,7 +315,8 @@ impl Fleet {
         fleet
     }
 
-    /// How long a worker must have been full before it yields. `None` if no rival has a slot to spare.
+    /// How long all of this worker's slots must be occupied before it gives away its idle lanes. Returns `None` if no
+    /// other worker has a slot to spare.
     fn patience(&self) -> Option<Duration> {
         let factor: usize = self
             .full

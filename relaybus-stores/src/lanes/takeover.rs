@@ -1,12 +1,14 @@
-//! What a worker that ended without a word is charged for.
+//! Determines which deliveries of a crashed worker may have started, so that a takeover counts an attempt only for
+//! those.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Which of the deliveries that it had in hand may have started: each without a key, and the first
-/// of each key. What follows in a run starts only when that is done.
+/// Returns, for each delivery that a crashed worker had claimed, whether its handler may have started. That holds for
+/// every delivery without a key, and for the first delivery of each key. The later deliveries of a run start only after
+/// the first has finished.
 ///
-/// Told are the key and the sequence of each. Deliveries that completed are not among them.
+/// `in_hand` holds the ordering key and the sequence number of each claimed delivery that is not completed.
 pub(crate) fn may_have_started<K: Eq + Hash>(in_hand: &[(Option<K>, i64)]) -> Vec<bool> {
     let mut firsts: HashMap<&K, i64> = HashMap::new();
     for (key, sequence) in in_hand {

@@ -103,11 +103,11 @@ impl Inner {
     }
 }
 
-/// A row of a list: its number and the delivery.
+/// Decodes a row of the statement `list` or `list_dead` into the delivery's id, for the page's cursor, and its record.
 fn record(row: &PgRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::Error> {
     let id: i64 = row.try_get("id")?;
     let event: &[u8] = row.try_get_unchecked("event_id")?;
-    // What another program wrote is shown as it is.
+    // An id that another program wrote may not be decodable. Show its raw bytes in that case.
     let event = decode_id(event).unwrap_or_else(|| format!("{event:02x?}"));
     let handler: String = row.try_get_unchecked("name")?;
     let event_type: String = row.try_get_unchecked("type")?;

@@ -8,9 +8,10 @@
 //! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
 //!   unfinished, neither erases the event, and the next purge does.
 //!
-//! A small backlog is scanned. In a large one, each event's deliveries are looked up as in `operate/locate`. A lookup misses
-//! a delivery that release 0.1.0 or a manual `UPDATE` has delayed, so the store checks for those once per pass over all
-//! events, and keeps scanning if it finds one.
+//! To find the events that still need their payloads, the store scans the deliveries table if it is small. Otherwise it
+//! looks up each event's deliveries through indexes, as `operate/locate` does. A lookup misses a delivery that release
+//! 0.1.0 or a manual `UPDATE` has delayed. The store therefore checks for those once per pass over all events, and
+//! falls back to scanning if it finds one.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -28,7 +29,7 @@ use super::sql::{BEGIN, BY_INDEXES};
 use crate::statements::Statement;
 
 const ERASING: &str = "erase payloads";
-/// The number of events that one page looks at.
+/// The number of events that `unerased_events` reads per page, including those that are already erased.
 const PAGE: usize = 2_000;
 
 impl Inner {
@@ -71,7 +72,8 @@ impl Inner {
             if by_lookup {
                 binds = binds.bind("keys", keys);
             }
-            // Not prepared: only a plan for these very ids compares the deliveries with a hash table of them.
+            // The statement is not prepared, because only a custom plan for these ids matches the deliveries against a
+            // hash table of them.
             let erased = query(&erase, binds)
                 .persistent(false)
                 .execute(&mut *tx)

@@ -12,13 +12,14 @@ use super::inner::Inner;
 use super::schema::{SCHEDULING, Step, initial_indexes};
 use crate::optional_steps::listed;
 
-/// The locks that index builds and `ALTER TABLE` hold or request on the store's tables. Every role can read them.
+/// A subquery for the pids of the backends that hold or await the locks of an index build or an `ALTER TABLE` on the
+/// store's tables. It uses `pg_locks`, which every role can read.
 const SCHEMA_LOCKS: &str = "(SELECT pid FROM pg_locks WHERE mode IN ('ShareUpdateExclusiveLock', 'AccessExclusiveLock') \
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
     AND relation IN (to_regclass('{events}'), to_regclass('{deliveries}'), to_regclass('{sessions}'), to_regclass('{completed}')))";
 
 impl Inner {
-    /// The steps whose index is missing or invalid.
+    /// Returns the upgrade steps whose indexes are missing or invalid.
     pub(super) async fn missing_indexes(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::from_iter(initial_indexes(self.builder.history));
         steps.extend(self.builder.revisions.iter().flatten());
@@ -73,7 +74,8 @@ impl Inner {
         );
     }
 
-    /// The value of an SQL expression with placeholders for names. A simple query also works through a pooler.
+    /// Evaluates an SQL expression after filling in its placeholders, such as `{events}`. It uses the simple query
+    /// protocol, which also works through a connection pooler.
     pub(super) async fn select<T: for<'r> Decode<'r, Postgres> + Type<Postgres>>(
         &self,
         on: impl PgExecutor<'_>,

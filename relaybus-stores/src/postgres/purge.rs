@@ -1,18 +1,20 @@
 //! Deletes rows whose retention period has ended, in transactions of bounded size.
 //!
 //! An event is deleted when it has no deliveries left and its last completion is older than the cutoff. To save a
-//! write, a completion that happens soon after the event was stored is not recorded. Such an event counts as
-//! completed at its time of storing plus a slack, which is stored in the database. Workers only omit the record
-//! within less than that slack, so no event is deleted too early.
+//! write, a completion that happens soon after the event was stored is not recorded. Such an event counts as completed
+//! at its `created_at` plus the *slack*, a duration that is stored in the `meta` table. Workers omit the record only
+//! for completions within the slack, so no event is deleted too early.
 //!
-//! The deliveries have no index by event, so a search that meets an expired event scans them once. It therefore finds
-//! the events for many batches, and the store keeps them for the next call with the same cutoff.
+//! The deliveries have no complete index by event, so a search for expired events has to scan the whole deliveries
+//! table if it finds any. One search therefore collects the events for many batches, and the store keeps the remainder
+//! for the next call with the same cutoff.
 //!
 //! Invariant: an event is deleted only if its row is unchanged since a snapshot in which it had no deliveries.
 //!
-//! - *A publish or an operator adds a delivery after the search.* Both update the event's row, so the delete skips it: the
-//!   row is either locked or has another version.
-//! - *Another purge is faster.* The row is locked or gone. If its id is stored again, it has another version.
+//! - *A publish or an operator adds a delivery after the search.* Both update the event's row, so the delete skips it:
+//!   the row is either locked or has another version (`xmin`).
+//! - *Another purge is faster.* The row is locked or deleted. If an event with the same id is stored again, its row has
+//!   another version.
 
 use std::sync::PoisonError;
 
@@ -30,13 +32,14 @@ use super::purge_candidates::{Candidates, MAX_CANDIDATES};
 use crate::revision::setting;
 
 const PURGING: &str = "purge";
-/// Whatever the statistics say, a search must read the B-tree if it exists, not the BRIN index, and scan the deliveries only once.
+/// The planner settings for the search for expired events. Whatever the statistics say, the search must use the B-tree
+/// index on `created_at` if it exists, not the BRIN index, and must scan the deliveries only once.
 const SEARCHING: &str = "SET LOCAL enable_sort = off; SET LOCAL enable_nestloop = off; SET LOCAL enable_mergejoin = off; \
     SET LOCAL jit = off; SET LOCAL plan_cache_mode = force_custom_plan";
 
 impl Inner {
     pub(super) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        // An event whose deliveries are hidden would look completed.
+        // If row-level security hid an event's deliveries, the event would look completed and be deleted.
         self.check_row_security().await?;
         let mut purged = Purged::default();
         let limit = request.limit.max(1);
@@ -51,8 +54,8 @@ impl Inner {
         Ok(purged)
     }
 
-    /// One batch of each kind in a transaction that is open: how many dead letters and events went,
-    /// and whether there may be more.
+    /// Deletes one batch of dead letters and one batch of events in the open transaction of `connection`. Returns the
+    /// total number deleted, and whether more may remain.
     pub(super) async fn purge_in(
         &self,
         connection: &mut SessionConnection,
@@ -85,7 +88,8 @@ impl Inner {
         Ok((dead + events, self.suspend_purge(found) || dead == rows))
     }
 
-    /// Deletes the rows of keys that no transaction holds.
+    /// Deletes the rows of `busy_keys` that no transaction has locked. Those rows serve only as locks on ordering keys:
+    /// see `append/key_locks`.
     async fn purge_keys(&self) -> Result<()> {
         let rows = self.builder.purge_batch;
         let binds = || Binds::default().bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
@@ -157,7 +161,7 @@ impl Inner {
         found.map_err(|error| store_error(PURGING, error))
     }
 
-    /// Takes the events that an earlier call with this cutoff has left.
+    /// Takes the expired events that an earlier call found but did not delete, if that call had the same cutoff.
     fn resume_purge(&self, before: Timestamp) -> Option<Candidates> {
         let mut kept = self
             .purge_candidates
@@ -166,7 +170,7 @@ impl Inner {
         kept.take().filter(|found| found.before == before)
     }
 
-    /// Keeps the remaining events for the next call, and returns whether that call is needed.
+    /// Keeps the expired events that are not deleted yet for the next call. Returns whether another call is needed.
     fn suspend_purge(&self, mut found: Candidates) -> bool {
         let has_more: bool = found.has_more();
         if !found.is_empty() {

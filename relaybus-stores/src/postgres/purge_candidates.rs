@@ -1,4 +1,4 @@
-//! The events that one search of a purge has found, which it deletes in several batches.
+//! The expired events that a purge has found in one search, and then deletes in several batches.
 
 use std::collections::VecDeque;
 
@@ -8,16 +8,17 @@ use sqlx::postgres::PgRow;
 
 use super::args::Binds;
 
-/// The most events that one search returns. They take about 4 MB.
+/// The maximum number of events that one search returns. Their ids take about 4 MB of memory.
 pub(super) const MAX_CANDIDATES: usize = 50_000;
 
 #[derive(Debug)]
 pub(super) struct Candidates {
-    /// The cutoff of the search.
+    /// The retention cutoff that the search used: it found events that were completed before this time.
     pub(super) before: Timestamp,
-    /// The id and the row version of each event.
+    /// The id and the row version (`xmin`) of each event.
     events: VecDeque<(Vec<u8>, i64)>,
-    /// Whether another search could find more, because this one reached its limit or an earlier call made it.
+    /// Whether another search could find more events, because this one reached its limit or was made by an earlier
+    /// purge call.
     pub(super) is_partial: bool,
     has_deleted: bool,
 }
@@ -58,7 +59,8 @@ impl Candidates {
         self.events.is_empty()
     }
 
-    /// Whether the purge should go on. If nothing could be deleted, another search would find the same locked rows.
+    /// Whether the purge should continue. It does not search again if none of these events could be deleted, because it
+    /// would find the same locked rows.
     pub(super) fn has_more(&self) -> bool {
         !self.is_empty() || (self.is_partial && self.has_deleted)
     }

@@ -15,7 +15,8 @@ use super::inner::Inner;
 const CHECKING: &str = "check the tables for row-level security";
 
 impl Inner {
-    /// Fails if row-level security hides a table's rows from this role. Returns whether any table has it.
+    /// Fails if row-level security hides a table's rows from this role. Returns whether row-level security applies to
+    /// this role on any of the store's tables.
     pub(crate) async fn check_row_security(&self) -> Result<bool> {
         let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
         let rows = self.ask(CHECKING, &self.sql.row_security, binds).await?;

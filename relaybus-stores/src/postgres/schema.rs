@@ -16,7 +16,7 @@ const TABLES: &str = include_str!("sql/schema.sql");
 pub(super) const HISTORY: &str = include_str!("sql/history.sql");
 /// The revision that `sql/schema.sql` creates.
 const FIRST_REVISION: i64 = 1;
-/// While a statement waits for a table lock, publishers and workers queue behind it.
+/// Limits how long an upgrade step waits for a table lock, because publishers and workers queue behind it meanwhile.
 const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
 
 /// The steps from one revision to the next.
@@ -43,20 +43,23 @@ pub(super) enum Step {
         /// Fills the indexed column before the build, so a valid index proves that the backfill is complete.
         backfill: Option<Backfill>,
     },
-    /// Records that this revision is applied. Release 0.1.0 can restart until the first revision that is recorded.
+    /// Records in `meta` that this revision is applied. The first such record also raises the minimum reader to a value
+    /// at which release 0.1.0 can no longer start.
     Record(i64),
 }
 
-/// An update of existing rows.
+/// An update of existing rows that must precede an index build, in two equivalent forms.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backfill {
-    /// As one statement.
+    /// The update as a single statement, for a setup that runs in one transaction.
     at_once: &'static str,
-    /// As a `DO` block that commits after each batch, and skips rows that are done or locked.
+    /// The update as a `DO` block for tables in use. It commits after each batch, and skips rows that are locked or
+    /// already updated.
     in_batches: &'static str,
 }
 
-/// Gives delayed deliveries without a key an `updated_at`, by which operators' lookups find them.
+/// Sets `updated_at` on delayed deliveries without a key, so that admin lookups by event find them: see
+/// `operate/locate`.
 const MOVED: Backfill = Backfill {
     at_once: "UPDATE {deliveries} d SET updated_at = e.created_at FROM {events} e \
         WHERE e.id = d.event_id AND d.updated_at IS NULL AND d.key IS NULL AND d.available_at <> e.created_at",
@@ -76,7 +79,8 @@ const fn index(name: &'static str, on: &'static str) -> Step {
     }
 }
 
-/// The indexes that are created together with their tables: those of the statements that begin a line.
+/// The indexes that are created together with their tables. They are parsed from the unindented, one-line
+/// `CREATE INDEX` statements of the schema files.
 pub(super) fn initial_indexes(history: bool) -> impl Iterator<Item = Step> {
     let history = if history { HISTORY } else { "" };
     TABLES.lines().chain(history.lines()).filter_map(|line| {
@@ -95,16 +99,17 @@ pub(super) fn initial_indexes(history: bool) -> impl Iterator<Item = Step> {
 /// Revisions 2 and later.
 pub(super) const REVISIONS: &[&[Step]] = &[
     &[
-        // The memory that a large event takes, in bytes: see `append/texts`.
+        // The size of a large event in memory, in bytes, or null for a small event: see `sql/append.sql`.
         Step::Alter("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS size integer"),
-        // `life` is the key of the session's liveness lock, `clock` identifies the clock that measures its
-        // lease, `ahead` is how far `lease_expires_at` is ahead of that clock in microseconds, and `lease`
-        // is the lease in milliseconds. Every turn rewrites the row, so the columns are narrow.
+        // `life` is the key of the session's liveness lock, `clock` identifies the monotonic clock that measures its
+        // lease, `ahead` is how far `lease_expires_at` is ahead of that clock in microseconds, and `lease` is the lease
+        // duration in milliseconds. Every dispatch cycle rewrites the row, so the columns are narrow.
         Step::Alter(
             "ALTER TABLE {sessions} ADD COLUMN IF NOT EXISTS life bigint, ADD COLUMN IF NOT EXISTS clock integer, \
              ADD COLUMN IF NOT EXISTS ahead bigint NOT NULL DEFAULT 0, ADD COLUMN IF NOT EXISTS lease integer",
         ),
-        // Unlogged, because the keys of open transactions mean nothing after a crash.
+        // The rows serve as locks on ordering keys: see `append/key_locks`. The table is unlogged, because locks mean
+        // nothing after a server crash.
         Step::Alter(
             "CREATE UNLOGGED TABLE IF NOT EXISTS {busy_keys} (slot integer PRIMARY KEY, owner xid8 NOT NULL)",
         ),
@@ -121,9 +126,11 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
         Step::Addition(include_str!("sql/publish_function.sql").trim_ascii_end()),
         Step::Addition(include_str!("sql/complete_function.sql").trim_ascii_end()),
-        // The last addition: its sequence shows that all of them are applied.
+        // This must be the last addition, because the store takes the existence of its sequence as proof that all
+        // additions are applied.
         Step::Addition(include_str!("sql/subscriptions_schema.sql").trim_ascii_end()),
-        // Before the backfill, whose updates a publication would reject.
+        // This must precede the backfill, because PostgreSQL rejects updates of a table that is published for logical
+        // replication and has no primary key.
         Step::PrimaryKey,
         // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.
         // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
@@ -152,10 +159,12 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         ),
     ],
     &[
-        // Replaces the BRIN index, whose ranges all match a purge once new events reuse the pages of purged ones.
+        // Replaces the BRIN index on `created_at`. Once new events reuse the pages of purged ones, every block range of
+        // that index matches a purge's cutoff.
         index("{events_age}", "{events} (created_at)"),
         index("{sessions_expiry}", "{sessions} (lease_expires_at)"),
-        // Deliveries that may be older than a completed one of their key: see `claim/key_marks`.
+        // Indexes the keyed deliveries that were retried, released, requeued or added later, and so may precede a
+        // completed delivery of their key: see `claim/key_marks`.
         index(
             "{returned}",
             "{deliveries} (handler, key, sequence) WHERE dead < true AND key IS NOT NULL AND (claims > 0 OR updated_at IS NOT NULL)",
@@ -163,7 +172,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
     ],
 ];
 
-/// Drops the BRIN index that revision 5 has replaced. Only a finalization runs it.
+/// Drops the BRIN index that revision 5 has replaced. Only `finalize_upgrade` runs it.
 pub(super) const DROP_REPLACED: &str =
     "DROP INDEX CONCURRENTLY IF EXISTS {schema}.{events_created}";
 
@@ -178,7 +187,7 @@ pub(super) const SCHEDULING: [Step; 3] = [
         "{queued}",
         "{deliveries} (handler, queue, available_at, id) WHERE dead < true AND key IS NULL",
     ),
-    // The last step: its table shows that the columns exist.
+    // This must be the last step, because the store takes the existence of its table as proof that the columns exist.
     Step::Alter(include_str!("sql/rate_limits_schema.sql").trim_ascii_end()),
 ];
 
@@ -306,7 +315,8 @@ fn primary_key(manner: &str) -> [String; 3] {
     ]
 }
 
-/// An interrupted concurrent build leaves an invalid index, which `IF NOT EXISTS` would accept.
+/// Returns SQL that drops the index `name` if it is invalid. An interrupted concurrent build leaves an invalid index,
+/// which `CREATE INDEX IF NOT EXISTS` would accept.
 fn drop_invalid_index(name: &str) -> String {
     let is_invalid = index_exists(name, "NOT indisvalid");
     format!("DO $$ BEGIN IF {is_invalid} THEN DROP INDEX {{schema}}.{name}; END IF; END $$")
@@ -325,18 +335,19 @@ fn record_sql(revision: i64) -> String {
     )
 }
 
-/// Each revision with its number.
+/// Pairs each entry of `revisions` with its revision number, starting at 2.
 pub(super) fn numbered(revisions: &[Revision]) -> impl Iterator<Item = (i64, &Revision)> {
     (FIRST_REVISION + 1..).zip(revisions)
 }
 
-/// The revision of code that knows these revisions.
+/// The number of the last revision in `revisions`.
 pub(super) fn latest(revisions: &[Revision]) -> i64 {
     let last = numbered(revisions).last();
     last.map_or(FIRST_REVISION, |(number, _)| number)
 }
 
-/// The oldest revision of the tables that such code runs on.
+/// The oldest schema revision that the code can run on: the last one in `revisions` that has a mandatory
+/// [`Step::Alter`].
 pub(super) fn required(revisions: &[Revision]) -> i64 {
     let alters = |steps: &Revision| steps.iter().any(|step| matches!(step, Step::Alter(_)));
     let last = numbered(revisions)
@@ -345,7 +356,7 @@ pub(super) fn required(revisions: &[Revision]) -> i64 {
     last.map_or(FIRST_REVISION, |(number, _)| number)
 }
 
-/// All online steps from revision 1 on.
+/// All steps that upgrade tables of revision 1 while they are in use, followed by the `optional` ones.
 pub(super) fn upgrade_steps(
     names: &Names,
     revisions: &[Revision],

@@ -19,7 +19,8 @@ const FUNCTIONS: [&str; 2] = [
     include_str!("sql/complete_function.sql"),
 ];
 
-/// The columns of the statement `functions`.
+/// The result of the statement `functions`: whether this role may call the function that completes deliveries, and
+/// whether any function uses the tables of another schema.
 type Functions = (bool, bool);
 
 impl Inner {

@@ -1,7 +1,7 @@
 //! Repairs sequences that lag behind the stored rows.
 //!
-//! Logical replication copies rows but not the values of sequences. On the copy, a new event would get a lower position
-//! than the waiting events of its key, and would run before them.
+//! Logical replication copies rows but not the values of sequences. On the copy, a new event would get a lower sequence
+//! number than the waiting events of its key, and would run before them.
 
 use relaybus::{Error, Result};
 use sqlx::Row;
@@ -13,7 +13,8 @@ use super::inner::Inner;
 const CHECKING: &str = "compare the sequences with the stored rows";
 
 impl Inner {
-    /// Advances each sequence that lags, or fails with the statement that does. A read-only role checks nothing.
+    /// Advances each sequence that is behind the stored rows. If the role lacks the privilege, the error contains the
+    /// `setval` statement for an operator to run. On a read-only connection, nothing is checked.
     pub(super) async fn advance_sequences(&self) -> Result<()> {
         let lagging = match self.read(CHECKING, &self.sql.lagging_sequences).await {
             // A role that only publishes need not be able to read the tables.

@@ -20,7 +20,8 @@ use crate::background::warn_while_slow;
 use crate::optional_steps::Goal;
 use crate::revision::{Marker, setting};
 
-/// The first key of the advisory lock under which tables are created.
+/// The first of the two keys of the advisory lock under which tables are created. The second is a hash of the schema's
+/// name.
 const SETUP_LOCK: i32 = 0x7262_7573;
 /// The encodings that can store any text. `SQL_ASCII` stores the bytes unchanged.
 const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
@@ -52,7 +53,7 @@ impl Inner {
         ended.ok_or_else(|| Error::store("the runtime shut down during `setup`", None))?
     }
 
-    /// Begins a transaction that no other `setup` of this schema runs beside.
+    /// Begins a transaction and takes the advisory lock that excludes every other `setup` of this schema.
     pub(super) async fn begin_setup(&self) -> Result<sqlx::Transaction<'static, sqlx::Postgres>> {
         let failed = |error| store_error("set the store up", error);
         let mut tx = self.work().await?.begin().await.map_err(failed)?;
@@ -116,7 +117,8 @@ impl Inner {
         )))
     }
 
-    /// Whether the tables have the objects that optional features need. Selects the statements accordingly.
+    /// Checks whether the schema has the objects that optional features need (`Step::Addition`), and switches to the
+    /// matching set of statements.
     pub(super) async fn look_for_additions(&self) -> Result<bool> {
         self.look_for_additions_and(false).await
     }
@@ -131,7 +133,8 @@ impl Inner {
         Ok(has_additions)
     }
 
-    /// Whether the tables have scheduling. A store without the option then fills the queues too, as the CLI must.
+    /// Checks whether the schema has the objects for scheduling. If so, the store assigns deliveries to their queues
+    /// even if it was built without `scheduling(true)`, which the CLI relies on.
     pub(super) async fn look_for_queues(&self) -> Result<bool> {
         if !self.sql.has_queues() && self.has_table("rate_limits").await? {
             self.sql.use_queues(&self.names, self.builder.history);
@@ -169,7 +172,8 @@ impl Inner {
         )))
     }
 
-    /// The revision of the tables, if they exist. Fails if this code is too old for them.
+    /// Reads the schema's revision and minimum reader, or returns `None` if the tables are not set up. Fails if this
+    /// code is too old for them.
     async fn marker(&self) -> Result<Option<Marker>> {
         // Checked first, so that a new installation leaves no error in the server's log.
         if !self.has_table("meta").await? {
@@ -188,7 +192,7 @@ impl Inner {
         Ok(Some(marker))
     }
 
-    /// The rows of `meta`.
+    /// Reads all settings from the `meta` table, as pairs of name and value.
     pub(super) async fn settings(&self) -> Result<Vec<(String, i64)>> {
         self.settings_to("read the version of the tables").await
     }

@@ -13,26 +13,28 @@ use super::append::limits::MAX_EVENT_BYTES;
 use crate::queue_sql;
 use crate::statements::{Texts, statements};
 
-/// Opens a transaction on a connection whose settings may be anybody's.
+/// Begins a transaction with an explicit isolation level, because the connection may have any default.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
-/// Leaves the planner nothing but the indexes that a text is written for.
+/// Disables the planner's alternatives to plain index scans and nested loops, so that a statement uses the indexes that
+/// it was written for, whatever the statistics say.
 pub(super) const BY_INDEXES: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL jit = off; \
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
     SET LOCAL enable_incremental_sort = off; SET LOCAL enable_hashjoin = off; \
     SET LOCAL enable_mergejoin = off; SET LOCAL max_parallel_workers_per_gather = 0";
-/// Keys of a transaction that get a lock of the server's table each; see `append/key_locks`.
+/// The maximum number of ordering keys that one transaction locks with advisory locks, each of which takes an entry in
+/// the server's lock table. See `append/key_locks`.
 pub(super) const MAX_KEY_LOCKS: usize = 128;
-/// Longest name of a table or an index behind its prefix.
+/// The length of the longest table or index name, without the store's prefix.
 pub(super) const MAX_SUFFIX: usize = "deliveries_dead_listed".len();
 
-/// The names of the tables, qualified and quoted.
+/// The store's schema and table prefix, from which the qualified and quoted names of its objects are built.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     pub(super) schema: String,
     pub(super) prefix: String,
 }
 
-/// Suffixes of tables, sequences and functions by the word the texts use.
+/// Maps each placeholder in the SQL templates to the name of its table, sequence or function, without the prefix.
 const TABLES: [(&str, &str); 19] = [
     ("complete", "complete"),
     ("rate_limits", "rate_limits"),
@@ -55,7 +57,8 @@ const TABLES: [(&str, &str); 19] = [
     ("reports", "reports"),
 ];
 
-/// Suffixes of indexes; an index has no schema of its own.
+/// Maps each placeholder for an index to its name, without the prefix. These names are not schema-qualified, because
+/// `CREATE INDEX` always uses the table's schema.
 const INDEXES: [(&str, &str); 17] = [
     ("returned", "deliveries_returned"),
     ("events_age", "events_age"),
@@ -89,7 +92,7 @@ impl Names {
             .collect()
     }
 
-    /// The text with the names of this store in it.
+    /// Replaces the placeholders in `text`, such as `{events}`, with this store's object names and constants.
     pub(super) fn fill(&self, text: &str) -> String {
         let mut filled = text.replace("{schema}", &format!("\"{}\"", self.schema));
         for (word, suffix) in TABLES {
@@ -115,8 +118,8 @@ impl Names {
             .replace("{tenant_of_headers}", &queue_sql::tenant_of("headers"))
     }
 
-    /// The channel of wake-ups. A name has at most 63 bytes, and PostgreSQL cuts longer
-    /// ones without a word.
+    /// The `LISTEN`/`NOTIFY` channel for wake-ups. A name of more than 63 bytes is replaced with a hash, because
+    /// PostgreSQL silently truncates longer identifiers.
     pub(super) fn channel(&self) -> String {
         let name = format!("{}.{}deliveries", self.schema, self.prefix);
         if name.len() <= 63 {
@@ -129,7 +132,8 @@ impl Names {
         }
     }
 
-    /// The first number of this store's advisory locks.
+    /// The first of the two keys of the advisory locks that this store's publishers take. It is a hash of the schema
+    /// and the table prefix, so that stores in one database do not block each other.
     pub(super) fn lock_class(&self) -> i32 {
         super::args::key_slot(super::args::key_number(&format!(
             "relaybus keys {}.{}",
@@ -155,8 +159,8 @@ const FILES: [&str; 13] = [
 ];
 
 statements! {
-    /// The statements that the store sends. Those that store events go through the application's
-    /// clients too.
+    /// All statements that the store sends. Those that store events are also sent through the application's own
+    /// database clients.
     Sql {
         append_one;
         append_one_fresh = append_one + fresh;
@@ -306,7 +310,7 @@ statements! {
     }
 }
 
-/// The statements for the tables as they are. It dereferences to the current set.
+/// The variants of the statements for each state of the schema. It dereferences to the set that matches the schema.
 ///
 /// The tables of release 0.2.0 lack the objects that [`Step::Addition`](super::schema::Step) creates. The set for those
 /// tables works on upgraded tables too, so it is used until the additions have been seen. The set can change at any
@@ -314,9 +318,10 @@ statements! {
 #[derive(Debug)]
 pub(super) struct Statements {
     plain: Sql,
-    /// With the part `revised`.
+    /// The statements with the template sections `revised` enabled, for a schema that has the additions.
     revised: Sql,
-    /// With the parts `revised` and `queues`. It is built when the tables are found to have scheduling.
+    /// The statements with the template sections `revised` and `queues` enabled. They are built when the schema is
+    /// found to have the objects for scheduling.
     queued: OnceLock<Sql>,
     has_additions: AtomicBool,
     has_looked: AtomicBool,
@@ -370,7 +375,7 @@ impl Deref for Statements {
     }
 }
 
-/// The texts of the files, with the names of a store.
+/// Loads the SQL templates and fills in the store's names. The sections in `parts` are enabled in every statement.
 pub(super) fn texts(names: &Names, history: bool, parts: &[&'static str]) -> Texts {
     Texts::new(
         &FILES,

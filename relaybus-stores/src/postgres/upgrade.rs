@@ -1,7 +1,8 @@
 //! Upgrading tables that are in use.
 //!
-//! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a start
-//! waits only for the steps that its code cannot run without. The catalog decides which other steps are missing.
+//! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a starting
+//! process waits only for the steps that its code cannot run without. Which other steps are missing is read from
+//! PostgreSQL's system catalog.
 //!
 //! Interleavings:
 //! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind
@@ -39,18 +40,22 @@ use crate::optional_steps::{Goal, require_indexes};
 use crate::revision::{REVISION, of_sessions};
 
 const UPGRADING: &str = "upgrade the tables";
-/// The first key of the upgrade lock. It differs from that of `setup`, for which older releases block.
+/// The first key of the advisory lock that an upgrade holds. It differs from the key of the lock for creating tables,
+/// because older releases wait for that lock in a blocking statement.
 const UPGRADE_LOCK: i32 = 0x7262_7570;
-/// Replaces it for adding only the objects of scheduling, which must not wait for another process's index builds.
+/// Used instead of [`UPGRADE_LOCK`] when only the objects for scheduling are added, because that must not wait for
+/// another process's index builds.
 const SCHEDULING_LOCK: i32 = 0x7262_7571;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// How long one step is retried before `setup` fails.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
-/// A lock timeout, a deadlock, a serialization failure, and a table that another session created first.
+/// The SQLSTATEs after which a step is retried: a lock timeout, a deadlock, a serialization failure, and the unique
+/// violation that occurs when another connection creates the same table first.
 const RETRYABLE: [&str; 4] = ["55P03", "40P01", "40001", "23505"];
 
-/// How far an upgrade goes.
+/// The stages of an upgrade, in order: the changes that the code requires, the objects for optional features, and the
+/// indexes.
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     Required,
@@ -187,7 +192,8 @@ impl Inner {
         tx.commit().await.map(|()| None).map_err(failed)
     }
 
-    /// A connection without timeouts.
+    /// Returns a dedicated connection for upgrade steps. Its timeouts are disabled if the connection supports session
+    /// settings.
     async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
         // Detached, so that the settings below never return to the pool.
@@ -262,17 +268,20 @@ impl Inner {
         Ok(())
     }
 
-    /// A worker tells its deliveries apart by their ids, so it could complete the wrong one.
+    /// Fails if two deliveries have the same id. A worker identifies its deliveries by id, so it could complete the
+    /// wrong one.
     async fn reject_duplicate_ids(&self) -> Result<()> {
         let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
-        // A role may be unable to read the table, or may time out. The build of the primary key then finds them.
+        // The check can fail for lack of a privilege or by a timeout. Building the primary key then detects any
+        // duplicates.
         match self.select(self.work().await?, duplicates).await {
             Ok(true) => Err(self.duplicate_ids()),
             _ => Ok(()),
         }
     }
 
-    /// The next `setup` advances the sequence past the ids that the repair assigns.
+    /// The error for duplicate delivery ids, with a statement that assigns new ones. The next `setup` advances the
+    /// sequence past those ids.
     fn duplicate_ids(&self) -> Error {
         let repair: String = self.names.fill(
             "UPDATE {deliveries} d SET id = n.id FROM (SELECT ctid AS address, \
@@ -299,7 +308,7 @@ impl Inner {
         }
     }
 
-    /// The revision that each session has recorded, by owner.
+    /// Returns each session's owner name and the schema revision that the session has recorded.
     pub(super) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
         let recorded: Vec<(String, i64)> = of_sessions(self.settings().await?);
         let by_name =
@@ -315,7 +324,8 @@ impl Inner {
         require_indexes(&self.missing_index_names().await?)
     }
 
-    /// Raises the minimum reader, and then drops what only older code needs.
+    /// Finalizes the upgrade: raises the minimum reader so that older releases cannot start, and then drops the index
+    /// that only they need.
     pub(super) async fn finalize(&self) -> Result<()> {
         let binds = Binds::default().bind("revision", REVISION);
         let statement = &self.sql.raise_minimum_reader;
@@ -323,7 +333,7 @@ impl Inner {
         let mut connection: PgConnection = self.upgrade_connection().await?;
         let text: String = self.names.fill(DROP_REPLACED);
         let dropping = connection.execute(sqlx::raw_sql(AssertSqlSafe(text)));
-        // A role that does not own the tables may finalize too.
+        // A role that does not own the tables may finalize but cannot drop the index, so a failure is only logged.
         if let Err(error) = warn_while_slow(dropping, || self.warn_about_wait()).await {
             tracing::warn!(%error, "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");
         }

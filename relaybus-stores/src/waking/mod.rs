@@ -2,12 +2,13 @@
 //!
 //! **Invariant:** after a wake-up for a handler and a lane, the session that claims from that lane scans the handler.
 //!
-//! A session lists its lanes at the end of each dispatch cycle, so the list can be behind.
+//! A session registers its lanes here at the end of each dispatch cycle, so the registered lanes can be outdated:
 //!
-//! - *The session takes a lane, scans it, and a commit follows before the lane is listed.* Listing a new lane wakes the
-//!   session for that handler.
-//! - *The lane is free or leaving at the commit.* No worker is woken, and the same rule makes the next owner scan it.
-//! - *The session has given the lane away.* It makes one claim in vain.
+//! - *The session takes a lane and scans it, and a publisher commits before the lane is registered.* Registering a new
+//!   lane wakes the session for that handler.
+//! - *At the commit, the lane has no owner or is being given away.* No worker is woken. The next owner scans the lane,
+//!   because registering it wakes that owner.
+//! - *The session has given the lane away.* It is woken needlessly, which costs one empty claim.
 
 mod targets;
 
@@ -20,18 +21,19 @@ pub(crate) use self::targets::Targets;
 use self::targets::hash_of;
 use crate::lanes::Mask;
 
-/// The watchers and the sessions of one store.
+/// The recipients of one store's wake-ups in this process: plain callbacks (`watchers`), and sessions that are woken
+/// only for their own lanes.
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
     pub(crate) watchers: Watchers,
     sessions: Mutex<Vec<Weak<Listener>>>,
 }
 
-/// A session that takes wake-ups by name, until this is dropped.
+/// A session's registration for the wake-ups of its own handlers and lanes. Dropping it ends the registration.
 #[derive(Debug)]
 pub(crate) struct Listener {
     waker: SessionWaker,
-    /// Each handler with its hash, and the lanes that the session claims from.
+    /// For each handler of the session: its id, the hash of that id, and the lanes that the session claims from.
     lanes: Mutex<Vec<(HandlerId, u32, Mask)>>,
 }
 
@@ -47,7 +49,8 @@ impl Listeners {
         Some(listener)
     }
 
-    /// Wakes the sessions that own the targets, and the watchers that no session stands for.
+    /// Wakes the sessions that own lanes in `targets`, and calls every watcher whose bus has no session registered
+    /// here. If the targets are everything, this calls all watchers instead.
     pub(crate) fn wake(&self, targets: &Targets) {
         if targets.is_everything() {
             return self.watchers.wake();
@@ -57,7 +60,7 @@ impl Listeners {
             .wake_others(sessions.iter().map(|session| &session.waker));
     }
 
-    /// Wakes only the sessions that own the targets. Returns all sessions.
+    /// Wakes the sessions that own lanes in `targets`, but no watchers. Returns all registered sessions, woken or not.
     pub(crate) fn wake_sessions(&self, targets: &Targets) -> Vec<Arc<Listener>> {
         let sessions: Vec<_> = lock(&self.sessions)
             .iter()
@@ -75,7 +78,8 @@ impl Listeners {
 }
 
 impl Listener {
-    /// Lists the lanes that the session claims from. The handlers must always come in the same order.
+    /// Registers the lanes that the session claims from, and wakes it for each handler that has gained a lane. Every
+    /// call must pass the handlers in the same order.
     pub(crate) fn claims_from<'a>(&self, owned: impl Iterator<Item = (&'a HandlerId, &'a Mask)>) {
         let mut listed = lock(&self.lanes);
         for (place, (handler, lanes)) in owned.enumerate() {

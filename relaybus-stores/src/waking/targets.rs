@@ -1,7 +1,7 @@
-//! What a wake-up is for: some lanes of some handlers, or everything.
+//! The targets of a wake-up: the handlers and lanes that have new deliveries, or *everything*, which wakes all workers.
 //!
-//! Targets may include too much, which costs an empty claim. All their handlers share one set of lanes, and a handler
-//! is known only by a hash of its id.
+//! The targets may include too much, because all their handlers share one set of lanes, and a handler is identified
+//! only by a hash of its id. A needless wake-up only costs an empty claim.
 
 use relaybus::store::stable_hash;
 #[cfg(feature = "postgres")]
@@ -9,14 +9,14 @@ use relaybus::store::{AppendBatch, AppendOutcome, NewEvent, lane_of};
 
 use crate::lanes::Mask;
 
-/// More handlers than this stand for everything. The text of the targets then stays below 3 kB.
+/// With more handlers than this, a wake-up targets everything. This keeps the serialized targets below 3 kB.
 const MAX_HANDLERS: usize = 256;
 
-/// The default is empty.
+/// The handlers and lanes that a wake-up is for. The default value targets nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Targets {
     is_everything: bool,
-    /// Sorted hashes.
+    /// The hashes of the handlers' ids, sorted.
     handlers: Vec<u32>,
     lanes: Mask,
 }
@@ -57,7 +57,8 @@ impl Targets {
 
 #[cfg(feature = "postgres")]
 impl Targets {
-    /// The deliveries of a batch that are due at once. `outcomes` is empty if they are unknown.
+    /// Returns the targets for those deliveries of `batch` that are due immediately. `outcomes` holds the result of
+    /// storing each event, or is empty if the results are unknown.
     pub(crate) fn of(batch: &AppendBatch, outcomes: &[AppendOutcome]) -> Self {
         let mut targets = Self::default();
         for (place, event) in batch.events.iter().enumerate() {
@@ -69,7 +70,8 @@ impl Targets {
             };
             targets.add_event(event);
             if let Some(key) = event.envelope.key.as_ref().filter(|_| is_known) {
-                // The stored copy decides whether the event is in its key's order.
+                // The event may be a duplicate. Its stored copy then determines whether the deliveries are ordered by
+                // key, and thus their lane, so target both possible lanes.
                 targets.lanes.add(lane_of(key.as_str()));
                 targets.lanes.add(lane_of(event.envelope.id.as_str()));
             }
@@ -81,7 +83,7 @@ impl Targets {
         !self.is_everything && self.handlers.is_empty()
     }
 
-    /// Adds the deliveries of a new event.
+    /// Adds the handlers and the lane of a new event's deliveries.
     pub(crate) fn add_event(&mut self, event: &NewEvent) {
         let key = event.order_key().map(|key| key.as_str());
         self.lanes
@@ -97,8 +99,8 @@ impl Targets {
         other.handlers.iter().for_each(|&one| self.add_handler(one));
     }
 
-    /// The hashes of the handlers with eight hexadecimal digits each, a colon, and the lanes with two each. Everything
-    /// is the empty text.
+    /// Serializes the targets for a `NOTIFY` payload: eight hexadecimal digits for each handler's hash, a colon, and
+    /// two hexadecimal digits for each lane. The empty string means everything.
     pub(crate) fn to_text(&self) -> String {
         if self.is_everything {
             return String::new();
@@ -108,7 +110,7 @@ impl Targets {
         handlers.chain([":".to_owned()]).chain(lanes).collect()
     }
 
-    /// Any text that [`to_text`](Self::to_text) has not made stands for everything.
+    /// Parses the output of [`to_text`](Self::to_text). Any other string is treated as a wake-up for everything.
     pub(crate) fn from_text(text: &str) -> Self {
         let read = || {
             let (handlers, lanes) = text.split_once(':')?;

@@ -20,19 +20,19 @@ use crate::postgres::sql::BEGIN;
 use crate::postgres::sql::BY_INDEXES;
 use crate::statements::Statement;
 
-/// The time limit of a statement that reads a page,
+/// The timeout of a query that reads one page or a bounded number of rows.
 pub(super) const SHORT: Duration = Duration::from_secs(10);
-/// and of one that may read everything.
+/// The timeout of a query that may read a whole table.
 pub(super) const LONG: Duration = Duration::from_secs(300);
 
-/// A statement of an operator.
+/// A statement of the admin API, with its bind parameters and its timeout.
 pub(super) struct AdminQuery<'a> {
-    /// What it does, for messages.
+    /// Describes the operation in error messages, such as "list pauses".
     what: &'static str,
     statement: &'a Statement,
     binds: Binds,
     limit: Duration,
-    /// Planner settings that follow [`BY_INDEXES`].
+    /// Additional planner settings, which are applied after [`BY_INDEXES`] and so override it.
     settings: &'static str,
 }
 
@@ -53,7 +53,7 @@ impl<'a> AdminQuery<'a> {
         Self { settings, ..self }
     }
 
-    /// Gives it the time to read that far.
+    /// Chooses the timeout for `counting`: an exact count may read a whole table, so it gets the long one.
     pub(super) fn reading(self, counting: Counting) -> Self {
         let limit = match counting {
             Counting::Bounded | Counting::Any => SHORT,
@@ -62,7 +62,7 @@ impl<'a> AdminQuery<'a> {
         Self { limit, ..self }
     }
 
-    /// What `read` makes of each row of the answer.
+    /// Runs the query, and decodes each row of the result with `read`.
     pub(super) async fn ask<T>(
         self,
         store: &Inner,
@@ -83,7 +83,7 @@ impl<'a> AdminQuery<'a> {
         let query = query(self.statement, self.binds).persistent(false);
         let patience = self.limit + SERVER_TIMEOUT;
         let ended = to_its_end(async move {
-            // Kept while the server works, also when nobody waits for the answer any more.
+            // The task holds the permit for as long as the query runs, even if the caller has been cancelled.
             let _seat = seat;
             let mut connection = pool.acquire().await?;
             let asked = async {
@@ -96,7 +96,7 @@ impl<'a> AdminQuery<'a> {
             };
             let answer = within(patience, asked).await.unwrap_or_else(timed_out);
             if answer.is_err() {
-                // What is open ends with the connection.
+                // Close the connection instead of returning it to the pool, which also ends its open transaction.
                 drop(connection.detach());
             }
             answer
@@ -106,7 +106,8 @@ impl<'a> AdminQuery<'a> {
     }
 }
 
-/// Waits until one of the few that may be at the server at once is through.
+/// Acquires a permit from `seats`, the semaphore that limits concurrent admin calls. Fails with a retryable error if
+/// none becomes available within [`SHORT`].
 pub(super) async fn seat(seats: &Arc<Semaphore>, what: &str) -> Result<OwnedSemaphorePermit> {
     match within(SHORT, Arc::clone(seats).acquire_owned()).await {
         Some(Ok(seat)) => Ok(seat),

@@ -1,8 +1,8 @@
 //! Reports missing indexes, and the transaction, replication slot or standby that has held back vacuum for long
 //! enough to matter.
 //!
-//! Only the oldest holder is reported, because ending a younger one frees nothing. Its query is never read, because that
-//! can contain the application's data.
+//! Only the holder of the oldest transaction id is reported, because ending a younger one lets vacuum remove nothing
+//! more. Its query text is never read, because that can contain the application's data.
 
 use std::time::Duration;
 
@@ -17,12 +17,14 @@ use crate::optional_steps::index_problem;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
-/// With fewer dead rows in the deliveries table, the store is not affected yet.
+/// A held-back vacuum is reported only when the deliveries table has at least this many dead tuples.
 const MIN_DEAD_ROWS: u64 = 10_000;
 const MIN_DURATION: Duration = Duration::from_secs(300);
-/// A long `READ COMMITTED` transaction whose current snapshot is younger than this does no harm.
+/// The minimum age, in transaction ids, of a snapshot that is reported. A long `READ COMMITTED` transaction whose
+/// current snapshot is younger does no harm.
 const MIN_TRANSACTIONS: u64 = 1_000;
-/// The server has no start time for a slot or a standby, and hides that of another role's transaction.
+/// The minimum age, in transaction ids, if the holder's start time is unknown. The server has no start time for a
+/// replication slot or a standby, and hides that of another role's transaction.
 const MIN_TRANSACTIONS_WITHOUT_TIME: u64 = 100_000;
 
 const STANDBY_FIX: &str =

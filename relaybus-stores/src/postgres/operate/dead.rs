@@ -21,7 +21,7 @@ pub(super) async fn groups(
         .bind("handler", handler.map(HandlerId::as_str))
         .bind("first_kind", i32::MIN)
         .bind("last_kind", i32::MAX)
-        // The first one tells when the kind began.
+        // Read at least one dead letter per error group, because the oldest one provides the group's `first_at`.
         .bind("counted", rows::bigint(counted.max(1)))
         .bind("limit", rows::bigint(limit));
     let groups = AdminQuery::new(COUNTING, &store.sql.dead_groups, binds).ask(store, |row| {
@@ -44,7 +44,8 @@ pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) 
     Ok(counts.await?.pop().unwrap_or_default())
 }
 
-/// The binds of a range. One of all kinds begins at `first_kind`.
+/// The bind parameters that select the dead letters in `range`. If the range is not limited to one error group, it
+/// covers all error fingerprints from `first_kind` upwards.
 pub(super) fn range_binds(range: &DeadRange, first_kind: i32) -> Binds {
     Binds::default()
         .bind("handler", range.handler.as_str())

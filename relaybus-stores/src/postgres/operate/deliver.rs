@@ -9,7 +9,8 @@ use crate::postgres::args::{Binds, Time, decode_id, encode_id, key_number};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::sql::Sql;
 
-/// Skips erased events, and returns the number of added deliveries.
+/// Adds a delivery for `handler` to each of `events`, except those whose payloads are erased. Returns the number of
+/// added deliveries.
 pub(super) async fn deliver(
     sql: &Sql,
     connection: &mut SessionConnection,

@@ -14,14 +14,16 @@ use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
 const NAMING: &str = "compute the error fingerprints of dead letters";
-/// Dead letters of one statement.
+/// The maximum number of dead letters that one statement reads or updates.
 const ROWS: i64 = 1_000;
 
 impl Inner {
-    /// Ends when none is left, or when somebody else does the same and was faster.
+    /// Computes and stores the missing error fingerprints in batches. Stops when none is missing, or when a batch
+    /// updates no row because another process has changed those rows first.
     pub(crate) async fn name_errors(&self) -> Result<()> {
         loop {
-            // Nearly always there is none: to learn that, a purge waits behind no question.
+            // Usually no fingerprint is missing. This check bypasses `AdminQuery`, so that a purge does not have to
+            // wait for running admin queries.
             let binds = Binds::default().bind("limit", ROWS);
             let found = self.ask(NAMING, &self.sql.unnamed_errors, binds).await?;
             if found.is_empty() {

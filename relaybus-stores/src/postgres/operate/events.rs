@@ -12,7 +12,7 @@ use crate::postgres::args::{Binds, encode_id};
 use crate::postgres::event_columns::envelope;
 use crate::postgres::inner::Inner;
 
-/// Behind every stored id.
+/// An upper bound that sorts after every stored event id.
 const END: [u8; 17] = [0xff; 17];
 
 pub(super) async fn search(
@@ -54,7 +54,8 @@ pub(super) async fn search(
     })
 }
 
-/// The stored id, and the event unless another program wrote what cannot be read.
+/// Decodes a row into the stored id and the event. The event is `None` if another program wrote a row that cannot be
+/// decoded.
 fn read(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<StoredEvent>)> {
     let handlers = rows::handlers(row)?;
     let event = envelope(row, 0).map(|(envelope, stored_at)| StoredEvent {
@@ -65,7 +66,8 @@ fn read(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<StoredEvent>)> {
     Ok((row.try_get("id")?, event.ok()))
 }
 
-/// Where ids that begin so lie, in each of the three forms in which ids are stored.
+/// Binds the ranges of stored ids that can start with `prefix`. There is one range for each encoding in `crate::ids`: a
+/// UUID, text after one zero byte, and text after two zero bytes.
 fn ranges_of(prefix: &str) -> Binds {
     let filled = |rest: &str| uuid_bytes(&format!("{prefix}{}", rest.get(prefix.len()..)?));
     let first = filled("00000000-0000-0000-0000-000000000000");
@@ -77,7 +79,8 @@ fn ranges_of(prefix: &str) -> Binds {
         (first, last, false)
     };
     let padded = (!prefix.is_empty()).then(|| texts(&[0, 0]));
-    // No id has this character, and it would be taken for the padding.
+    // No id contains a NUL character. A prefix that starts with one would wrongly match the ids that are padded with a
+    // second zero byte.
     let plain = (!prefix.starts_with('\0')).then(|| texts(&[0]));
     let (firsts, lasts, uuids): (Vec<_>, Vec<_>, Vec<_>) =
         [uuids, plain, padded].into_iter().flatten().collect();

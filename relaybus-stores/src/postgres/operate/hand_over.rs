@@ -8,8 +8,11 @@ use crate::postgres::args::{Binds, Tid};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::sql::Sql;
 
-/// How many `from` has lost; `None` while a session has it. Each lock is a statement of its own, so that
-/// the next one sees all that was committed before it.
+/// Reassigns up to `limit` deliveries from the handler `from` to the handler `to`, and returns how many it removed from
+/// `from`. Returns `None` without changes while a session runs the handler `from`.
+///
+/// Each lock is taken in a separate statement, so that the next statement's snapshot includes everything that was
+/// committed before the lock was granted.
 pub(super) async fn hand_over(
     sql: &Sql,
     connection: &mut SessionConnection,
@@ -17,7 +20,7 @@ pub(super) async fn hand_over(
     limit: usize,
 ) -> sqlx::Result<Option<usize>> {
     if from == to {
-        // Each event has had `to`: all would be deleted.
+        // `hand_over` deletes a delivery whose event already lists `to` as a handler, so here it would delete them all.
         return Ok(Some(0));
     }
     let of_from = || Binds::default().bind("from", from);

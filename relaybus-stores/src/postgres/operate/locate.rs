@@ -2,13 +2,13 @@
 //!
 //! A delivery can be found in one of three ways:
 //!
-//! 1. If it has `updated_at`, through an index by event. That column is set when a delivery is dead-lettered, or
-//!    when a delivery without a key gets a due time that differs from its event's time of storing. The causes are a
-//!    delay, a handler added later, a retry, a takeover, a backward clock jump, or an admin action. The column is
-//!    never cleared.
-//! 2. If it has a key, through the key's order, at the sequence number of its event.
-//! 3. Otherwise, among the deliveries whose due time equals the event's time of storing. These are scanned one by
-//!    one. With the server's clock, they are only the deliveries that one statement published for that handler.
+//! 1. If it has `updated_at`, through a partial index on `event_id`. That column is set when a delivery is
+//!    dead-lettered, or when a delivery without a key gets a due time that differs from its event's `created_at`. The
+//!    causes are a delay, a handler added later, a retry, a takeover, a backward clock jump, or an admin action. The
+//!    column is never cleared.
+//! 2. If it has a key, through the index on handler, key and sequence number, using its event's sequence number.
+//! 3. Otherwise, among the handler's deliveries whose due time equals the event's `created_at`. These are scanned one
+//!    by one. With the server's clock, they are only the deliveries that one statement published for that handler.
 
 use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId, event::OrderingKey};

@@ -2,8 +2,10 @@
 //!
 //! # Invariant
 //!
-//! A step locks its audit log row before it makes its change, and holds the lock until it commits. It changes a
-//! delivery only if no session's row lists the delivery as claimed, and it increments the delivery's `claims`.
+//! An admin action consists of one or more *steps*, each of which is one transaction. A step locks the action's audit
+//! log row before it makes its change, and holds the lock until it commits. It changes a delivery only if no session's
+//! row lists the delivery as claimed. It also increments the delivery's `claims` counter, which invalidates its fencing
+//! tokens.
 //!
 //! # Races
 //!
@@ -13,11 +15,12 @@
 //!   old value of `claims`, with which the worker can no longer complete or settle the delivery.
 //! - *A worker for the old handler starts during a hand-over.* The step locks the handler's lanes before it checks
 //!   for sessions. Either it sees the new session, or that session cannot acquire a lane until the step commits.
-//! - *A settlement, a takeover or another action.* These also increment `claims`. A step that waited for such a row
-//!   compares `claims` again and skips the row.
-//! - *A session continues a key after a sequence number*, while a step inserts deliveries before and after that
-//!   number. The turn claims a delivery with nonzero `claims` only if it is the first of its key. The next sweep
-//!   finds any delivery that a cursor has already passed.
+//! - *A retry, a dead-lettering, a release, a takeover or another action.* These also increment `claims`. A step that
+//!   waited for such a row compares `claims` again and skips the row.
+//! - *A session resumes claiming a key after the last sequence number that it ran*, while a step requeues or reassigns
+//!   deliveries before and after that number. The step has incremented their `claims`, and a dispatch cycle claims such
+//!   a delivery only if it is the first of its key. The next sweep finds any delivery that lies before the position
+//!   where the session's scans continue.
 //! - *A publish with the same key.* A step assigns no sequence numbers, so it does not need the key's lock.
 //! - *A publish of the same event.* Both lock the event's row to add a handler, so the second sees the first one's
 //!   change.

@@ -62,11 +62,12 @@ fn statement<'s>(sql: &'s Sql, listing: &Listing, after: Option<Place>) -> (&'s 
     }
 }
 
-/// Where a delivery is in each index.
+/// A pagination cursor: the last delivery's values for the sort columns of all listings. `kind` is its error
+/// fingerprint.
 #[derive(Clone, Copy)]
 struct Place {
     kind: i32,
-    /// When it died, or else when it is due.
+    /// When the delivery was dead-lettered, or its due time if it is not a dead letter.
     at: Timestamp,
     sequence: i64,
     id: i64,

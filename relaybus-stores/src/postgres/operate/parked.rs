@@ -1,4 +1,5 @@
-//! Lists the dead letters that park their keys. A cursor holds the key's number and the sequence number.
+//! Lists the dead letters that park their keys. A page's cursor holds the key's hash and the sequence number of the
+//! last one.
 
 use relaybus::store::operate::{Delivery, Page, invalid_cursor};
 use relaybus::{Result, registry::HandlerId};

@@ -1,5 +1,5 @@
-//! Pauses, each stored as one row for a handler or for one of its keys. Every check of the lanes also reports
-//! whether any pauses exist, and a session only reads them if so.
+//! Reads pauses. Each is stored as one row, for a whole handler or for one of its keys. The statement that reads lane
+//! ownership also returns whether any pauses exist, and a session loads them only if so.
 
 use relaybus::Result;
 use relaybus::store::operate::{Pause, PauseTarget};
@@ -62,7 +62,8 @@ pub(super) fn target_binds(target: &PauseTarget) -> Binds {
 }
 
 impl Inner {
-    /// Lets a session know what is paused; `shares` is a row of that statement.
+    /// Reloads the session's set of paused handlers and keys. `shares` is a result row of the statement `shares`, which
+    /// says whether any pauses exist.
     pub(crate) async fn learn_pauses(
         &self,
         session: &mut PostgresSession,
@@ -81,7 +82,7 @@ impl Inner {
         }
         let earlier = std::mem::take(&mut session.paused);
         for resumed in paused.resumed_since(&earlier) {
-            // What has waited lies behind the cursors.
+            // The session's scans have moved past the deliveries that were paused, so restart them from the beginning.
             if let Some(place) = session.place_of(resumed) {
                 session.search.begin_anew(place);
             }

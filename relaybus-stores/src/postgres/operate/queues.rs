@@ -31,7 +31,8 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
     Ok(queues.await?.into_iter().flatten().collect())
 }
 
-/// Surveys all handlers, if a session of this process has found that vacuum is held back.
+/// Advances and returns the low-water marks of all handlers: the due times from which a count can start, to skip dead
+/// index entries. There are marks only if a session of this process has found that vacuum is held back.
 async fn current_marks(store: &Inner, now: Timestamp) -> Result<Marks> {
     let Some(mut marks) = store.count_marks().clone() else {
         return Ok(Marks::default());

@@ -11,7 +11,7 @@ use super::rows;
 use crate::postgres::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
-/// It is a worker's statement, and waits behind no question.
+/// Writes reports. Workers call this, so it bypasses `AdminQuery` and does not wait for running admin queries.
 pub(super) async fn put(store: &Inner, reports: &[Report], existing: Existing) -> Result<()> {
     let (kinds, times, names, bodies): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = reports
         .iter()

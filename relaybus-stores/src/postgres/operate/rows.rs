@@ -10,10 +10,10 @@ use sqlx::postgres::PgRow;
 use crate::postgres::args::{Time, decode_id};
 use crate::postgres::lease::rename::session_name;
 
-/// A row of the text `shown`.
+/// Decodes a delivery from a row with the columns of the SQL fragment `shown` in `queries.sql`.
 pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
     let event: &[u8] = row.try_get("event_id")?;
-    // What another program wrote is shown as it is.
+    // An id that another program wrote may not be decodable. Show its raw bytes in that case.
     let event = decode_id(event).unwrap_or_else(|| format!("{event:02x?}"));
     let mut delivery = Delivery::new(
         DeliveryId::new(handler(row, "handler")?, EventId::stored(event)),
@@ -66,7 +66,7 @@ pub(super) fn number(row: &PgRow, column: &str) -> sqlx::Result<u64> {
     row.try_get(column).map(i64::unsigned_abs)
 }
 
-/// A count that went no further than `counted`.
+/// Decodes a count that the query capped at `counted`. A count that reaches the cap is only a lower bound.
 pub(super) fn count(row: &PgRow, column: &str, counted: u64) -> sqlx::Result<Count> {
     Ok(Count::up_to(number(row, column)?, counted))
 }
@@ -75,7 +75,7 @@ pub(super) fn bigint(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
 
-/// What somebody typed, without the one character that the server takes in no text.
+/// Replaces NUL characters in user input, because PostgreSQL rejects them in `text` values.
 pub(super) fn storable(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
 }

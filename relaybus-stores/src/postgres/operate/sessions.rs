@@ -18,8 +18,9 @@ pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Re
     let question = AdminQuery::new("list sessions", &store.sql.open_sessions, Binds::default());
     let sessions = question.ask(store, |row| {
         let mut ends = rows::time(row, "lease_expires_at")?.as_micros();
-        // The column is by the server's clock as it was at the opening. Whether that was set since
-        // is known only where the lease is measured by the clock of this machine.
+        // The stored expiry is a monotonic time plus `ahead`, the offset of the wall clock when the session opened.
+        // Correct it for any jump of the wall clock since then, which is possible only if the session shares this
+        // process's monotonic clock.
         if row.try_get::<Option<i32>, _>("clock")? == Some(clock_number()) {
             ends = ends.saturating_add(ahead.saturating_sub(row.try_get("ahead")?));
         }
@@ -32,15 +33,17 @@ pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Re
     sessions.await
 }
 
-/// How many were ended; `None` while a delivery of it is being completed. An operator knows no
-/// handler's waits, so what it held is due as before.
+/// Ends the session of `owner` as if its worker had crashed. Returns the number of ended sessions (0 or 1), or `None`
+/// while another transaction has locked one of its deliveries, for example to complete it.
+///
+/// An admin process does not know the handlers' backoff settings, so the session's deliveries keep their due times.
 pub(super) async fn end(
     store: &Inner,
     connection: &mut SessionConnection,
     owner: &str,
     now: Timestamp,
 ) -> sqlx::Result<Option<usize>> {
-    // A takeover looks for many ids among all that are due.
+    // A takeover matches many claimed ids against all due deliveries, which needs a hash join to be fast.
     connection.set("SET LOCAL enable_hashjoin = on").await?;
     let binds = Binds::default().bind("owner", rows::storable(owner));
     let Some(row) = connection.rows(&store.sql.lock_session, binds).await?.pop() else {

@@ -25,7 +25,7 @@ use crate::postgres::inner::Inner;
 use crate::postgres::sql::BY_INDEXES;
 
 const ACTING: &str = "apply an admin action";
-/// The timeouts release the locks of an operator's process that freezes in the middle of a step.
+/// Begins a step's transaction. The timeouts release its locks if the operator's process freezes in the middle of it.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL statement_timeout = '10s'; SET LOCAL lock_timeout = '250ms'; \
     SET LOCAL idle_in_transaction_session_timeout = '5s'";
@@ -90,14 +90,15 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     ))
 }
 
-/// A step, with everything that it must read through other connections. It reads that first, because it must not wait
-/// for a connection while it holds locks.
+/// A step together with its connection and the data that it needs from other connections. That data is read before the
+/// transaction begins, because a step must not wait for a pooled connection while it holds locks.
 struct PreparedStep<'a> {
     store: &'a Inner,
     edits: Edits<'a>,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
-    /// The purge's slack in seconds, if the step is a purge.
+    /// Set only if the step is a purge: the seconds after an event's creation within which its completion may have gone
+    /// unrecorded. See `postgres::purge`.
     slack: Option<f64>,
 }
 
@@ -121,15 +122,16 @@ impl<'a> PreparedStep<'a> {
             }
         }
         if !named.is_empty() || resumes {
-            // Scheduling may have been added since this process started.
+            // Another process may have added the scheduling tables and columns since this one started.
             store.look_for_queues().await?;
         }
         if !named.is_empty() {
-            // A dashboard may have been open since before the tables were restored.
+            // Clear the cache of handler numbers. A long-running dashboard may have cached them before the tables were
+            // restored from a backup.
             store.forget_handlers();
         }
         let limit: Duration = slack.map_or(SHORT, |_| LONG);
-        // A purge needs a connection with its longer limit.
+        // A purge cannot reuse the spare connection, because it needs one with a longer timeout.
         let spare: Option<SessionConnection> = slack.map_or_else(|| store.spare.take(), |_| None);
         let open = || SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.way));
         Ok(Self {
@@ -170,7 +172,7 @@ impl<'a> PreparedStep<'a> {
     /// Returns the number of affected rows and whether work is left for another step, or `None` if a row is locked.
     async fn apply(&mut self) -> sqlx::Result<Option<(usize, bool)>> {
         let (store, sql, connection) = (self.store, &self.store.sql, &mut self.connection);
-        // No handler has the number 0.
+        // An unknown handler maps to 0, which no stored handler has as its number.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
         let (mut hits, mut has_more): (usize, bool) = (0, false);
         for &(edit, now) in &self.edits.list {

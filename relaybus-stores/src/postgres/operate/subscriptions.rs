@@ -145,7 +145,8 @@ impl SubscriptionStore for Inner {
 }
 
 impl Inner {
-    /// Another process may have upgraded the tables since this one last looked.
+    /// Whether the subscriptions table exists. A negative result is not cached, because another process may upgrade the
+    /// schema at any time.
     async fn has_subscriptions_table(&self) -> Result<bool> {
         Ok(self.sql.has_additions() || self.look_for_additions().await?)
     }
@@ -194,7 +195,8 @@ fn subscription(row: &PgRow) -> sqlx::Result<Subscription> {
     Ok(subscription)
 }
 
-/// The stored id, and the event unless another program wrote an id that cannot be decoded.
+/// Decodes a row into the stored id and the event's summary. The summary is `None` if another program wrote an id that
+/// cannot be decoded.
 fn summary(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<EventSummary>)> {
     let id: Vec<u8> = row.try_get("id")?;
     let event_type = EventType::stored(row.try_get::<String, _>("type")?);

@@ -1,7 +1,7 @@
--- The lists of deliveries and events.
+-- Statements that list deliveries and events, for `postgres/admin.rs`.
 
 -- name: list
--- A page of deliveries behind a number. What is null does not matter.
+-- A page of the deliveries whose ids are greater than `after`. A filter parameter that is null matches every row.
 -- binds: after limit handler type key_number key pending processing completed dead
 WITH held AS MATERIALIZED (SELECT unnest(in_flight) AS id, epoch FROM {sessions}),
 l AS (
@@ -18,7 +18,7 @@ WHERE (:type::text IS NULL OR e.type = :type) AND (:key::text IS NULL OR e.key =
 ORDER BY l.id LIMIT :limit
 
 -- name: list_dead
--- A page of the dead, by their own index.
+-- Like `list`, but only for dead letters, so that it can use their partial index.
 -- binds: after limit handler type key_number key
 SELECT d.id, d.event_id, d.handler, d.attempts, d.claims, d.lane, d.available_at, d.dead, d.updated_at AS ended, d.last_error,
   NULL::bigint AS epoch, false AS completed, {>shown_parked}, n.name,

@@ -1,4 +1,4 @@
--- Deleting what is past its retention, and what is told of the tables.
+-- Statements that delete expired rows, erase payloads, and read the store's metadata.
 
 -- name: is_expired
 -- Whether the last completion of the event `e` is before the cutoff. The planner can turn each subquery into a hash table.
@@ -7,14 +7,16 @@ CASE WHEN e.created_at + make_interval(secs => :slack::float8) < :before
   ELSE EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at < :before) END
 
 -- name: purge_candidates
--- `purge.rs` has the settings for its plan.
+-- Finds the expired events that have no deliveries left, with their row versions. `SEARCHING` in `purge.rs` holds the
+-- planner settings for this statement.
 -- binds: before slack limit
 SELECT e.id, e.version::text::bigint FROM (
   SELECT e.id, e.xmin AS version FROM {events} e WHERE e.created_at < :before AND {>is_expired} ORDER BY e.created_at) e
 WHERE NOT EXISTS (SELECT FROM {deliveries} d WHERE d.event_id = e.id) LIMIT :limit
 
 -- name: purge_delete
--- Deletes the candidates that are unchanged.
+-- Deletes the events that `purge_candidates` found, with their completion records. It skips an event whose row is
+-- locked or has changed since that search.
 -- binds: ids versions
 WITH e AS (
   DELETE FROM {events} WHERE ctid = ANY(ARRAY(
@@ -33,10 +35,12 @@ DELETE FROM {deliveries} t USING (
 WHERE t.ctid = x.tid AND t.dead RETURNING 1
 
 -- name: lock_unerased
+-- Locks those of the given events that still have their payloads, and skips rows that are already locked.
 SELECT id, key FROM {events} WHERE id = ANY(:ids::bytea[]) AND NOT {>is_erased} ORDER BY id FOR UPDATE SKIP LOCKED
 
 -- name: erase
--- Runs after `lock_unerased`, in a snapshot that has every delivery which was added before the locks were taken.
+-- Erases the payloads of the given events, except those that a delivery still needs. It runs after `lock_unerased`, so
+-- its snapshot includes every delivery that was added before the events were locked.
 -- binds: ids payload headers keeps_dead
 UPDATE {events} e SET payload = :payload::text::json, headers = :headers::text::json WHERE e.id = ANY(:ids::bytea[])
   AND e.id NOT IN (
@@ -44,10 +48,13 @@ UPDATE {events} e SET payload = :payload::text::json, headers = :headers::text::
     WHERE d.event_id = ANY(:ids::bytea[]) AND {>needs_payload})
 
 -- name: needs_payload
+-- Whether the delivery `d` needs its event's payload: it is unfinished, it parks its key, or dead letters keep
+-- payloads.
 (:keeps_dead::boolean OR NOT d.dead{#revised} OR d.parked{/revised})
 
 -- name: erase_by_lookup
--- Like `erase`, but it looks only in the three places of `operate/locate.rs`.
+-- Like `erase`, but instead of scanning all deliveries it uses the three index lookups that `operate/locate.rs`
+-- describes.
 -- binds: ids payload headers keeps_dead keys
 WITH wanted AS MATERIALIZED (
   SELECT w.key, e.* FROM unnest(:ids::bytea[], :keys::bigint[]) AS w(id, key)
@@ -67,11 +74,13 @@ UPDATE {events} SET payload = :payload::text::json, headers = :headers::text::js
 WHERE id = ANY(ARRAY(SELECT unnest(:ids) EXCEPT SELECT event_id FROM needed))
 
 -- name: prefers_lookup
--- Whether the deliveries are too many to scan, and have the index that a lookup needs.
+-- Whether to use `erase_by_lookup`: the deliveries table is too large to scan, and the index for lookups by event is
+-- valid.
 SELECT pg_relation_size('{deliveries}') > 1000000
   AND EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{schema}.{moved}') AND indisvalid)
 
 -- name: lookup_finds_all
+-- Whether the index lookups of `erase_by_lookup` can find every existing delivery.
 SELECT count(*) = 0 FROM {deliveries} d JOIN {events} e ON e.id = d.event_id
 WHERE d.updated_at IS NULL AND (d.dead OR d.handler <> ALL(e.handlers) OR d.sequence IS DISTINCT FROM e.sequence
   OR d.key IS NULL AND d.available_at <> e.created_at)
@@ -98,7 +107,7 @@ SELECT 1::bigint WHERE has_table_privilege('{handlers}', 'SELECT')
 SELECT id::bigint, name::text FROM {handlers}
 
 -- name: database_identity
--- Tells one running database from every other, including its replicas.
+-- A string that distinguishes this running database from every other, including its replicas.
 SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint || ' ' || current_database()
 
 -- name: add_handler_names
@@ -106,7 +115,7 @@ INSERT INTO {handlers} (id, name, owners) SELECT n.id, n.name, decode(repeat('00
 FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) DO NOTHING
 
 -- name: table_there
--- And whether the database holds every text.
+-- Returns whether the table exists, and the database's encoding, so that the caller can check that it supports Unicode.
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
 -- name: functions

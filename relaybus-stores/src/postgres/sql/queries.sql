@@ -1,19 +1,22 @@
--- The questions of `operate`. They are planned without sorts and with no join but the nested loop: so each ORDER BY names an index,
--- and rows stay in its order. BETWEEN stands for `=` where that would make the order vanish.
--- `version_3.sql` tells of `dead > false`.
+-- The admin queries of `operate/`. They run with sorts, hash joins and merge joins disabled. Each ORDER BY therefore
+-- selects an index, and rows stay in that index's order. `BETWEEN x AND x` replaces `= x` where an equality would let
+-- the planner drop the column from the ORDER BY and choose another index.
+-- `dead > false` and `dead < true` mean `dead` and `NOT dead`, but select specific partial indexes: see `schema.rs`.
 
 -- name: handler_number
 (SELECT id FROM {handlers} WHERE name = :handler::text)
 
 -- name: all_sessions
--- Through an index, because the table stays large after vacuum was held back.
+-- All sessions. The condition is always true and makes the scan use an index, because the table stays bloated after
+-- vacuum was held back.
 {sessions} s WHERE s.lease_expires_at >= '-infinity'
 
 -- name: is_not_held
 d.id NOT IN (SELECT unnest(in_flight) FROM {>all_sessions})
 
 -- name: shown
--- The deliveries `found`, as operators see them.
+-- Selects the columns that the admin API shows for each delivery in the CTE `found`, which the including statement
+-- defines.
 live AS MATERIALIZED (SELECT owner, in_flight FROM {>all_sessions})
 SELECT d.id, d.event_id, d.attempts, d.claims, d.available_at, d.dead, d.updated_at, d.last_error, d.failures,
   coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence, d.key AS key_number, {>shown_parked},
@@ -36,6 +39,8 @@ d.key IS NULL AND d.available_at >= {>unkeyed_mark}
 d.key IS NOT NULL AND d.available_at >= {>keyed_mark}
 
 -- name: queues
+-- Counts each handler's due, future, claimed and dead deliveries. Scans for due deliveries start at the handler's
+-- low-water marks, before which none is pending: see `marks.rs`.
 -- binds: now counted exact marked unkeyed_marks keyed_marks sessions_mark
 WITH live AS MATERIALIZED (SELECT handlers, in_flight FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz)
 SELECT h.name, w.waiting, w.oldest,
@@ -60,7 +65,8 @@ FROM {handlers} h CROSS JOIN LATERAL (
 d.handler = {>handler_number} AND d.available_at > :after::timestamptz ORDER BY d.available_at LIMIT :counted::bigint
 
 -- name: count_retries
--- Only retries with a key have an index of their own.
+-- Counts a handler's retries that are due after the given time. Only retries with a key have their own index, so those
+-- without one are counted among the next `counted` unkeyed deliveries.
 -- binds: handler after counted
 SELECT count(*) AS read, count(*) FILTER (WHERE x.attempts > 0) AS unkeyed, (
   SELECT count(*) FROM (SELECT 1 FROM {deliveries} d WHERE d.attempts > 0 AND d.dead < true AND d.key IS NOT NULL AND {>due_after}) y) AS keyed
@@ -90,6 +96,8 @@ FROM {deliveries} d WHERE d.handler = {>handler_number} AND d.key = :key::bigint
 WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.sequence LIMIT :limit), {>shown}
 
 -- name: chain
+-- Returns the first delivery in the queue of a handler and key, and counts the deliveries ahead of and behind the given
+-- event.
 -- binds: handler key event counted
 WITH own AS (SELECT sequence FROM {events} WHERE id = :event)
 SELECT f.*,
@@ -105,7 +113,8 @@ FROM (
   ), {>shown}) f
 
 -- name: kinds
--- The kinds of the dead letters of handler `h`, by jumping from each to the next, and only as far as they are read.
+-- The distinct error fingerprints among the dead letters of the handler `h`. This is a loose index scan: it jumps from
+-- each fingerprint to the next, and only as far as the outer query reads.
 WITH RECURSIVE kinds(kind) AS (
   (SELECT coalesce(d.error_id, 0) FROM {deliveries} d
    WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) BETWEEN :first_kind::int AND :last_kind::int ORDER BY 1 LIMIT 1)
@@ -134,7 +143,8 @@ SELECT count(*) AS letters FROM (
   WHERE h.name = :handler LIMIT :counted) y
 
 -- name: page_dead
--- The first kind goes on behind `at` and `id`.
+-- A page of dead letters by error group, newest first within each group. In the first group, it continues after the
+-- cursor's `at` and `id`.
 -- binds: handler first_kind last_kind from to at id limit
 WITH found AS (
   SELECT x.* FROM {handlers} h CROSS JOIN LATERAL ({>kinds}) k CROSS JOIN LATERAL (
@@ -146,7 +156,8 @@ WITH found AS (
 ), {>shown}
 
 -- name: page_dead_in_order
--- Not by their own numbers: a delivery that was added to its event later has a higher one than those behind it.
+-- A page of dead letters in the order of their events' sequence numbers. Delivery ids would give the wrong order,
+-- because a delivery that was added to its event later has a higher id than the deliveries that follow it in its key.
 -- binds: handler first_kind last_kind from to sequence id limit
 WITH found AS (
   SELECT d.* FROM {deliveries} d
@@ -159,7 +170,7 @@ WITH found AS (
 SELECT {#history}(SELECT count(*) FROM {completed}){/history}{^history}0::bigint{/history} AS completed
 
 -- name: deliveries_of
--- The three places of `operate/locate.rs`.
+-- Finds the deliveries of the given events, with the three index lookups that `operate/locate.rs` describes.
 -- binds: events keys
 WITH moved AS MATERIALIZED (
   SELECT x.* FROM unnest(:events::bytea[]) AS w(id)
@@ -188,7 +199,8 @@ SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation
 {>stored_event} FROM {events} e WHERE e.id = ANY(:ids::bytea[]) LIMIT :limit
 
 -- name: events_between
--- Backwards: the ids that are no UUIDs lie among the lowest that are.
+-- Finds events in the given id ranges. It scans backwards, because ids that are not UUIDs start with a zero byte and
+-- sort among the lowest UUIDs, where they could use up the row limit of a search for UUIDs.
 -- binds: firsts lasts uuids counted limit
 {>stored_event} FROM unnest(:firsts::bytea[], :lasts::bytea[], :uuids::boolean[]) AS r(first, last, uuid)
 CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id BETWEEN r.first AND r.last ORDER BY f.id DESC LIMIT :counted) e
@@ -202,9 +214,10 @@ SELECT s.owner, s.lease_expires_at, s.ahead, s.clock, ARRAY(SELECT h.name FROM {
 FROM {>all_sessions}
 
 -- name: vacuum_holder
--- What holds the oldest transaction id that vacuum must respect. Every snapshot on the server inherits the id of the oldest
--- writer, so writers count in all databases, and come first among equals. A standby's sender has no database. A logical slot
--- holds back only the catalogs, and has no `xmin`. Every role sees these columns, except for other roles' `xact_start`.
+-- Finds the backend, prepared transaction or replication slot that holds the oldest transaction id that vacuum must
+-- respect. Every snapshot on the server inherits the id of the oldest writing transaction, so writers count in all
+-- databases, and win a tie. A WAL sender for a standby has no database. A logical slot holds back only the catalogs,
+-- and has no `xmin`. Every role sees these columns, except for other roles' `xact_start`.
 SELECT h.kind, h.name, quote_literal(h.name) AS literal, h.role, h.database, nullif(h.application, '') AS application, h.since,
     age(h.id)::bigint AS transactions,
     (SELECT pg_stat_get_dead_tuples(typrelid) FROM pg_type WHERE oid = pg_typeof(NULL::{deliveries})) AS dead_rows
@@ -230,7 +243,7 @@ SELECT h.name AS handler, p.name AS key, p.since, p.actor, p.reason FROM {pauses
 SELECT number, body, steps, hits, finished FROM {actions} WHERE number < :before ORDER BY number DESC LIMIT :limit
 
 -- name: put_reports
--- In one order, so that two who write the same ones do not wait for each other in a circle.
+-- Inserts the reports in sorted order, so that two workers that write the same reports cannot deadlock.
 -- binds: kinds times names bodies
 INSERT INTO {reports} (kind, at, name, body)
 SELECT DISTINCT ON (kind, at, name) kind, at, name, body

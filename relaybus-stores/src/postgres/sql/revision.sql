@@ -1,7 +1,8 @@
--- The rows of `meta` that say which code may use the tables, and the checks before their use.
+-- Statements that record schema revisions in `meta`, and that check row-level security and the sequences.
 
 -- name: record_session
--- A record is written after its session's row, so a record without a session belongs to one that has ended.
+-- Records the revision of a session's code, and deletes the records of ended sessions. A record is written after its
+-- session's row, so a record without such a row belongs to a session that has ended.
 WITH ended AS (
   DELETE FROM {meta} WHERE name IN (
     SELECT m.name FROM {meta} m WHERE starts_with(m.name, 'session:')
@@ -13,8 +14,8 @@ INSERT INTO {meta} (name, value) VALUES ('session:' || :owner::text, :revision) 
 UPDATE {meta} SET value = :revision WHERE name = 'version' AND value < :revision
 
 -- name: row_security
--- The tables on which row-level security applies to this role, whether its policies can show rows to all four commands,
--- and whether they certainly show every row.
+-- Lists the tables on which row-level security applies to this role. `shows_some` is whether the policies can allow
+-- rows for each of SELECT, INSERT, UPDATE and DELETE, and `shows_all` is whether they allow every row unconditionally.
 SELECT c.oid::regclass::text, x.shows_some, x.shows_all
 FROM unnest(string_to_array(:tables::text, ' ')) name JOIN pg_class c ON c.oid = to_regclass(name) CROSS JOIN LATERAL (
   SELECT count(DISTINCT command) FILTER (WHERE p.polpermissive AND condition <> 'false') = 4
@@ -27,8 +28,9 @@ FROM unnest(string_to_array(:tables::text, ' ')) name JOIN pg_class c ON c.oid =
 WHERE c.relrowsecurity AND row_security_active(c.oid)
 
 -- name: lagging_sequences
--- Each sequence is read after the snapshot was taken, so a concurrent publish cannot make it look behind. Only a
--- sequence that is unused or behind is compared with the events, which have no index for that.
+-- Lists the sequences that are behind the stored rows, each with the highest value in use. Each sequence is read after
+-- the snapshot was taken, so a concurrent publish cannot make it look behind. The events have no index on their
+-- sequence numbers, so they are scanned only if the sequence is unused or already known to be behind.
 WITH numbers AS MATERIALIZED (
   SELECT pg_sequence_last_value({numbers_literal}) AS last,
     greatest((SELECT max(id) FROM {deliveries}), (SELECT max(epoch) FROM {sessions})) AS used
@@ -47,7 +49,8 @@ SELECT s::text, 1 FROM to_regclass('{subscriptions_version}') s
 WHERE CASE WHEN has_sequence_privilege(s, 'UPDATE') AND current_setting('transaction_read_only') = 'off' THEN pg_sequence_last_value(s) IS NULL END
 
 -- name: advance_sequence
--- The lock keeps a second process from setting the sequence back. The margin covers numbers that are drawn meanwhile.
+-- Advances a sequence past `highest`. The advisory lock keeps a second process from setting the sequence back, and the
+-- margin covers values that publishers draw meanwhile.
 WITH locked AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock_class}::bigint))
 SELECT setval(:sequence::text::regclass, :highest::bigint + 100000) FROM locked
 WHERE coalesce(pg_sequence_last_value(:sequence::text::regclass), 0) < :highest::bigint

@@ -1,7 +1,9 @@
--- The steps of operators' actions, planned as `queries.sql` says. A change answers with a row for each hit.
+-- The statements of admin actions. They run with the planner settings that `queries.sql` describes. A statement that
+-- applies a change returns one row for each affected row, and the caller counts them.
 
 -- name: open_record
--- A conflict uses up a number: so it looks first.
+-- Creates the action's audit log row if it is missing. It checks first, because a conflicting insert would use up an
+-- identity value and leave a gap in the action numbers.
 INSERT INTO {actions} (plan) SELECT :plan::text WHERE NOT EXISTS (SELECT 1 FROM {actions} WHERE plan = :plan) ON CONFLICT (plan) DO NOTHING
 
 -- name: lock_record
@@ -13,7 +15,9 @@ UPDATE {actions} SET body = :body, steps = steps + 1, hits = hits + :hits, finis
 RETURNING number, body, steps, hits, finished
 
 -- name: dead_as_read
--- Who changes `found` compares the claims once more: that is what the server asks again after it has waited for a row.
+-- Finds the given dead letters whose `claims` counters are unchanged since the operator read them. The statement that
+-- modifies them must compare `claims` again, because the server rechecks only its own conditions after a wait for a row
+-- lock.
 WITH found AS MATERIALIZED (
   SELECT d.*, w.place FROM unnest(:ids::bigint[], :claims::int[]) WITH ORDINALITY AS w(id, claims, place)
   CROSS JOIN LATERAL (SELECT x.ctid AS tid, x.claims FROM {deliveries} x WHERE x.dead AND x.id BETWEEN w.id AND w.id ORDER BY x.id LIMIT 1) d
@@ -30,11 +34,13 @@ FROM found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 DELETE FROM {deliveries} t USING found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 
 -- name: name_errors
+-- Stores the error fingerprints of dead letters that have none.
 {>dead_as_read}
 UPDATE {deliveries} t SET error_id = (:error_ids::int[])[f.place] FROM found f
 WHERE t.ctid = f.tid AND t.claims = f.claims AND t.error_id IS NULL RETURNING 1
 
 -- name: unnamed_errors
+-- Finds dead letters without an error fingerprint.
 SELECT h.name, x.* FROM {handlers} h CROSS JOIN LATERAL (
   SELECT d.id, d.claims, coalesce(d.last_error::text, '') AS error FROM {deliveries} d
   WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) = 0 ORDER BY d.updated_at, d.id LIMIT :limit) x
@@ -45,6 +51,8 @@ SELECT d.ctid FROM {deliveries} d
 WHERE d.handler = {>handler_number} AND d.available_at = :due_at AND d.id BETWEEN :id AND :id AND NOT d.dead AND {>is_not_held}
 
 -- name: pending_as_read
+-- Matches the given pending delivery, if it is not claimed and its `claims` counter is unchanged since the operator
+-- read it.
 t.ctid = (({>at_its_place} AND d.key IS NULL ORDER BY d.id) UNION ALL ({>at_its_place} AND d.key IS NOT NULL ORDER BY d.id) LIMIT 1)
   AND t.claims = :claims
 
@@ -75,7 +83,8 @@ SELECT 1 FROM {handlers} WHERE id = :from::smallint FOR SHARE
 SELECT 1 FROM {sessions} WHERE :from::smallint = ANY(handlers) LIMIT 1
 
 -- name: lock_handed
--- What is handed over next. It skips nothing that is locked, which may be the first of its key.
+-- Locks the next batch of deliveries to reassign to another handler. It waits for locked rows instead of skipping them,
+-- because a skipped row may be the first delivery of its key.
 -- binds: from limit
 WITH letters AS (
   SELECT d.ctid AS tid, d.event_id FROM {deliveries} d
@@ -90,7 +99,9 @@ WITH letters AS (
 SELECT * FROM letters UNION ALL SELECT * FROM keyed UNION ALL SELECT * FROM unkeyed LIMIT :limit
 
 -- name: hand_over
--- The deliveries and their events are locked.
+-- Reassigns the given deliveries from the handler `from` to the handler `to`, and updates their events' handler lists.
+-- If an event already lists `to`, its delivery is deleted instead. The caller has locked the deliveries and their
+-- events.
 -- binds: at events from to
 WITH had AS MATERIALIZED (
   SELECT id FROM {events} WHERE id = ANY(:events::bytea[]) AND :to::smallint = ANY(handlers)

@@ -1,19 +1,23 @@
--- Durable subscriptions. Their version is a sequence, which even an old snapshot reads at its current value.
+-- Statements for durable subscriptions. Their version is stored in a sequence, because sequences are not transactional:
+-- even a transaction with an old snapshot reads the current value.
 
 -- name: subscriptions_version
 SELECT pg_sequence_last_value({subscriptions_version_literal})
 
 -- name: advance_version
--- By a random amount, so that a restored sequence is unlikely to reach a version that a publisher has cached. The server
--- logs every 32nd value, so the change also survives a crash.
+-- Advances the version by a random amount, so that a sequence restored from a backup is unlikely to reach a version
+-- that a publisher has cached. The server writes a sequence to the WAL only every 32 values, so advancing by more than
+-- that also makes the change survive a crash.
 SELECT max(nextval({subscriptions_version_literal})) FROM generate_series(1, 33 + (random() * 4000)::int)
 
 -- name: all_subscriptions
 SELECT h.name AS handler, s.type, s.ready, s.seen_at FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
 
 -- name: subscriptions_access
--- What a publisher's transaction can read without an error, which would abort it: the version, whether it sees all
--- subscriptions, whether its statements share one snapshot, whether it sees `meta`, and whether the tables have scheduling.
+-- Checks what a publisher's transaction may read, without causing an error that would abort it. The columns are the
+-- subscriptions' version (null without the privilege), whether the role can read all subscriptions, whether the
+-- transaction uses one snapshot for all statements, whether the role can read `meta`, and whether the schema has
+-- scheduling.
 WITH hidden AS (
   SELECT place, coalesce(row_security_active(t) OR NOT has_table_privilege(t, 'SELECT'), true) AS is_hidden
   FROM unnest(ARRAY[to_regclass('{meta}'), to_regclass('{handlers}'), to_regclass('{subscriptions}')]) WITH ORDINALITY AS x(t, place)
@@ -26,7 +30,8 @@ SELECT CASE WHEN has_sequence_privilege(s, 'USAGE, SELECT') THEN pg_sequence_las
 FROM to_regclass('{subscriptions_version}') s
 
 -- name: snapshot_has_subscriptions
--- A row if no other transaction has begun to replace the row of `note_change` that this snapshot sees.
+-- Returns a row if this snapshot's subscriptions are current. That is the case if no other transaction has begun to
+-- update the row of `meta` that `note_change` increments.
 SELECT 1::bigint FROM {meta} WHERE name = 'subscriptions' AND xmax::text = '0'
 
 -- name: subscriptions_for_client
@@ -38,12 +43,14 @@ FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
 unnest(:types::text[], :handlers::smallint[], :seen::timestamptz[]) AS g(type, handler, seen_at)
 
 -- name: locked_subscriptions
--- In one order, because workers with the same handlers update the same rows.
+-- Locks the given subscriptions in sorted order. Workers with the same handlers update the same rows, and could
+-- otherwise deadlock.
 SELECT s.type, s.handler, g.seen_at FROM {subscriptions} s JOIN {>given_subscriptions} ON s.type = g.type COLLATE "C" AND s.handler = g.handler
 ORDER BY s.type, s.handler FOR UPDATE OF s
 
 -- name: note_change
--- Publishers, and the function `publish`, find out from this row that their snapshot is too old.
+-- Increments a counter in `meta` if any subscription has changed. Publishers and the SQL function `publish` detect from
+-- this row that their snapshot has outdated subscriptions.
 UPDATE {meta} SET value = value + 1 WHERE name = 'subscriptions' AND (SELECT count(*) FROM changed) > 0
 
 -- name: add_subscriptions
@@ -62,7 +69,8 @@ WITH changed AS (
 {>note_change}
 
 -- name: open_transactions
--- Every role can read `pg_locks`. A prepared transaction has no pid.
+-- Lists the open transactions that may have published events, by their lock on the events table. Every role can read
+-- `pg_locks`. A prepared transaction has no pid.
 SELECT virtualtransaction, pid FROM pg_locks
 WHERE locktype = 'relation' AND relation = to_regclass('{events}') AND mode = 'RowExclusiveLock'
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
