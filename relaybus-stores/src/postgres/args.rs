@@ -16,7 +16,7 @@ pub(crate) use crate::ids::{decode_id, encode_id};
 use crate::machine::clock_name_or_own;
 use crate::statements::{Given, Statement};
 
-/// The binds of one statement, in the order of their numbers.
+/// The parameter values of one statement, in the order `$1`, `$2` and so on, with their names for debug checks.
 #[derive(Debug, Default)]
 pub(crate) struct Binds(pub(crate) PgArguments, pub(crate) Given);
 
@@ -32,8 +32,8 @@ impl Binds {
         self
     }
 
-    /// Adds a bind. The types used here cannot fail to encode; an array of more than two
-    /// billion elements could.
+    /// Adds a value without recording a name. The types used here cannot fail to encode, except for an array of more
+    /// than two billion elements.
     pub(crate) fn push<'t, T: Encode<'t, Postgres> + Type<Postgres>>(&mut self, value: T) {
         let added = self.0.add(value);
         debug_assert!(
@@ -48,23 +48,23 @@ impl Binds {
     }
 }
 
-/// A statement with its binds.
+/// Creates a sqlx query from a statement and its parameter values.
 pub(crate) fn query(statement: &Statement, binds: Binds) -> Query<'static, Postgres, PgArguments> {
     sqlx::query_with(AssertSqlSafe(statement.sent_with(&binds.1)), binds.0)
 }
 
 /// Microseconds from the Unix epoch to PostgreSQL's, 2000-01-01.
 const EPOCH_OFFSET: i64 = 946_684_800_000_000;
-/// The range of `timestamptz`, in microseconds of its own epoch.
+/// The range of `timestamptz`, in microseconds since PostgreSQL's epoch.
 const FIRST: i64 = -211_813_488_000_000_000;
 const LAST: i64 = 9_223_371_331_199_999_999;
 
-/// A `timestamptz`.
+/// A `timestamptz` in its binary format: microseconds since 2000-01-01 UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Time(pub(crate) i64);
 
 impl Time {
-    /// Behind every point in time.
+    /// PostgreSQL's `infinity`, which is later than every other time.
     pub(crate) const MAX: Self = Self(i64::MAX);
 
     pub(crate) fn all(times: &[Option<Timestamp>]) -> Vec<Option<Self>> {
@@ -140,7 +140,8 @@ impl Decode<'_, Postgres> for Time {
     }
 }
 
-/// A `json`. Sent as what it is, the server reads it once; sent as `text`, it copies it twice more.
+/// JSON text that is bound with the type `json`. The server then reads it once, whereas binding it as `text` would cost
+/// two more copies.
 pub(crate) struct JsonText<'t>(pub(super) &'t str);
 
 impl Type<Postgres> for JsonText<'_> {
@@ -162,8 +163,8 @@ impl Encode<'_, Postgres> for JsonText<'_> {
     }
 }
 
-/// Where a row is: its block and its place there (`tid`). Only a hint; every use compares
-/// the row's id too.
+/// A row's physical location (`ctid`): its block, and its offset in that block. A row can move, so this is only a hint,
+/// and every use also compares the row's id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tid {
     pub(crate) block: u32,
@@ -201,8 +202,8 @@ impl Decode<'_, Postgres> for Tid {
     }
 }
 
-/// A `tid` or an array of them that is null, by its name: the client does not know these types, and
-/// asks the server.
+/// A null parameter of the named type, `tid` or `tid[]`. sqlx does not know these types, so binding one by name makes
+/// it look the type up on the server.
 struct NoTid(&'static str);
 
 impl Type<Postgres> for NoTid {
@@ -221,8 +222,8 @@ impl Encode<'_, Postgres> for NoTid {
     }
 }
 
-/// Lets a connection learn the types of rows' places. Else it would ask for them in the middle of a
-/// statement that is not prepared, which the server forgets over the question.
+/// Makes sqlx cache the types `tid` and `tid[]` on this connection. Otherwise it would look them up between parsing and
+/// running an unnamed statement, and that lookup would make the server discard the statement.
 pub(crate) async fn learn_types(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
     let binds = Binds::default().with(NoTid("tid")).with(NoTid("tid[]"));
@@ -235,27 +236,29 @@ pub(crate) async fn learn_types(connection: &mut PgConnection) -> Result<(), sql
         .map(|_| ())
 }
 
-/// The number that stands for an ordering key in deliveries.
+/// The 64-bit hash that stands for an ordering key in delivery rows.
 ///
-/// Two keys of one number are one key to the order: they wait for each other, and nothing else
-/// happens to them.
+/// Two keys with the same hash are ordered as one key: their deliveries wait for each other, but nothing else is
+/// affected.
 pub(crate) fn key_number(key: &str) -> i64 {
     relaybus::store::stable_hash(key).cast_signed()
 }
 
-/// The number of the advisory lock under which a key's events get their sequence: never negative.
+/// Folds a key's hash into the number of the advisory lock under which that key's events get their sequence numbers.
+/// The result is never negative.
 pub(crate) fn key_slot(key: i64) -> i32 {
     let bits = key.cast_unsigned();
     let folded = (bits ^ (bits >> 32)) & 0x7fff_ffff;
     i32::try_from(folded).unwrap_or(0)
 }
 
-/// The number of the clock by which this process measures leases.
+/// Identifies the monotonic clock with which this process measures leases, as a hash of the clock's name.
 pub(crate) fn clock_number() -> i32 {
     key_slot(key_number(clock_name_or_own()))
 }
 
-/// The claims of a token as its column holds them; what does not fit matches no row.
+/// Converts a fencing token's counter to the type of the `claims` column. A value out of range becomes -1, which
+/// matches no row.
 pub(crate) fn claims_column(claims: i64) -> i32 {
     i32::try_from(claims).unwrap_or(-1)
 }
@@ -266,7 +269,8 @@ mod tests {
 
     #[test]
     fn key_numbers_never_change() {
-        // Stored with deliveries: a change of the hash would part a key from its past.
+        // Deliveries store these hashes, so a different hash function would break the order between a key's old and new
+        // events.
         assert_eq!(key_number(""), -3_750_763_034_362_895_579);
         assert_eq!(key_number("a"), -5_808_556_873_153_909_620);
         assert!((0..10_000).all(|n| key_slot(key_number(&format!("k{n}"))) >= 0));

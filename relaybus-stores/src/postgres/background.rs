@@ -6,10 +6,10 @@ pub(super) use crate::background::{
     AbortOnDrop, detach, instant, passed_since, pause, spawn, to_its_end, within,
 };
 
-/// How long a connection may take to open, and a test to answer.
+/// The timeout for opening or closing a connection, and for a short query such as a ping.
 pub(super) const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The answer of a server that gave none in time.
+/// The error for a server that did not respond in time, in the form of a sqlx I/O error.
 pub(super) fn timed_out<T>() -> Result<T, sqlx::Error> {
     Err(sqlx::Error::Io(std::io::Error::new(
         std::io::ErrorKind::TimedOut,

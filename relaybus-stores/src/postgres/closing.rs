@@ -52,7 +52,8 @@ impl Inner {
         !self.owns_pool && self.pool.is_closed()
     }
 
-    /// A dispatch cycle after the application has closed its pool.
+    /// Runs a dispatch cycle after the application has closed its pool. It claims nothing, and ends the session once no
+    /// delivery is in flight.
     pub(super) async fn turn_while_closing(
         &self,
         session: &mut PostgresSession,

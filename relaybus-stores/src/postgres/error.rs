@@ -21,7 +21,7 @@ pub fn is_serialization_failure(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| code == "40001")
 }
 
-/// The five letters of PostgreSQL's error, when it is one.
+/// The error's five-character SQLSTATE, if the error came from the server.
 pub(super) fn sqlstate(error: &sqlx::Error) -> Option<String> {
     error
         .as_database_error()?
@@ -29,9 +29,9 @@ pub(super) fn sqlstate(error: &sqlx::Error) -> Option<String> {
         .map(std::borrow::Cow::into_owned)
 }
 
-/// Whether the connection is gone or cannot be trusted any more.
+/// Whether the connection must be replaced, because it is lost or read-only.
 pub(super) fn is_disconnect(error: &sqlx::Error) -> bool {
-    // A read-only server was the primary before a fail-over: the next connection finds the new one.
+    // A read-only server may be the former primary after a failover, and a new connection can reach the new primary.
     is_connection_lost(error) || sqlstate(error).is_some_and(|code| code == "25006")
 }
 
@@ -52,8 +52,8 @@ pub(super) fn ends_connection(code: &str) -> bool {
     (code.starts_with("57") && code != "57014") || code.starts_with("08")
 }
 
-/// Whose fault an error is that a handler returned; `is_read_only` when the server is known to
-/// refuse every write.
+/// Classifies an error that a handler returned as a fault of the database, or returns `None` if the handler is
+/// responsible. `is_read_only` is whether the server is known to reject all writes.
 pub(super) fn fault_in(error: &sqlx::Error, is_read_only: bool) -> Option<StoreFault> {
     if is_connection_lost(error) || matches!(error, sqlx::Error::PoolTimedOut) {
         return Some(StoreFault::Broken);
@@ -83,13 +83,14 @@ pub(super) fn fault_of_code(code: &str, is_read_only: bool) -> Option<StoreFault
         "40001" | "40P01" => Some(StoreFault::Conflict),
         "25006" if is_read_only => Some(StoreFault::Unavailable),
         "25006" => Some(StoreFault::Broken),
-        // Short of memory, disk or connections, or the machine failed.
+        // The server lacks memory, disk space or connections (class 53), or had a system error such as an I/O failure
+        // (class 58).
         code if code.starts_with("53") || code.starts_with("58") => Some(StoreFault::Broken),
         _ => None,
     }
 }
 
-/// Whether the store's transaction was rolled back because it met another.
+/// Whether the store's transaction was rolled back because of a deadlock or a serialization failure.
 pub(super) fn is_conflict(error: &Error) -> bool {
     let (Error::Store {
         source: Some(source),
@@ -106,11 +107,11 @@ pub(super) fn is_conflict(error: &Error) -> bool {
         .is_some_and(|error| fault_in(error, false) == Some(StoreFault::Conflict))
 }
 
-/// Whether a prepared statement does not fit the tables any more: somebody changed them while it
-/// was prepared. On another connection it is prepared anew.
+/// Whether the error suggests that a schema change has invalidated a prepared statement. Preparing the statement again,
+/// for example on another connection, fixes that.
 pub(super) fn is_outdated(error: &sqlx::Error) -> bool {
-    // `cached plan must not change result type`, and a relation of the plan that was
-    // dropped and made again.
+    // `0A000` is "cached plan must not change result type". `XX000` occurs when a relation in the plan was dropped and
+    // recreated.
     sqlstate(error).is_some_and(|code| matches!(&*code, "0A000" | "XX000"))
 }
 
@@ -121,16 +122,16 @@ pub(super) fn is_built_without_tls(error: &sqlx::Error) -> bool {
 /// The fix for a build without TLS. The TLS features of other clients and other sqlx versions do not apply to the store.
 pub(super) const ENABLE_TLS: &str = r#"enable a TLS feature of sqlx 0.9, or, if you use another client or version, add the dependency `sqlx-tls = { package = "sqlx", version = "0.9", default-features = false, features = ["tls-rustls"] }`"#;
 
-/// What an append does, for messages.
+/// Names an append in error messages, as in "could not store events".
 pub(super) const STORING: &str = "store events";
-/// What the end of a handler's transaction does, for messages.
+/// Names the completion of a transactional handler's delivery in error messages.
 pub(super) const COMPLETING: &str = "complete a delivery";
 /// The SQLSTATE with which `sql/complete_function.sql` reports a transaction that has ended early.
 const ENDED_EARLY: &str = "RB001";
-/// What a turn does, for messages.
+/// Names a dispatch cycle in error messages.
 pub(super) const TURN: &str = "claim, complete or renew deliveries";
 
-/// The bus's error for what happened while the store did `what` (such as [`STORING`]).
+/// Converts a sqlx error into a relaybus error. `what` names the failed operation, such as [`STORING`].
 pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
     let Some(code) = sqlstate(&error) else {
         return without_code(what, error);
@@ -147,10 +148,12 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     let conflict = |source| Error::SerializationFailure { source };
     match code {
         "40001" => conflict(Some(error)),
-        // No transaction is open, a nested transaction has lost its savepoint, a shared one its cursor, or `complete` did not
-        // find the marker.
+        // The transaction has ended early: none is open (25P01), a nested transaction's savepoint is gone (3B001), the
+        // cursor that protects a shared transaction is gone (34000), or the SQL function `complete` did not find the
+        // transaction's marker.
         "25P01" | "3B001" | "34000" | ENDED_EARLY => Error::transaction_ended(Some(error)),
-        // The checks in SQL fail by reading a setting that does not exist. The message names it in every language.
+        // The store's SQL checks raise their error by reading a setting that does not exist. The server's message
+        // contains that setting's name in every language.
         "42704" if has_ended(&*error) => Error::transaction_ended(Some(error)),
         "40P01" => retryable(
             "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order",
@@ -222,7 +225,8 @@ fn has_ended(error: &(dyn std::error::Error + 'static)) -> bool {
         .any(|error| error.to_string().contains("relaybus.transaction_has_ended"))
 }
 
-/// The cause and the fix for the server's `message` about a privilege. A translated message gets general advice.
+/// Returns the cause and the fix for the server's `message` about a missing privilege. A message that is not in English
+/// gets general advice.
 fn missing_privilege(message: &str) -> &'static str {
     let known: [(&str, &str); 6] = [
         (
@@ -257,7 +261,7 @@ fn missing_privilege(message: &str) -> &'static str {
     )
 }
 
-/// What a whole class of codes says that may be over soon.
+/// Returns the cause and the fix for the SQLSTATE classes of transient errors, or `None` for any other code.
 fn of_class(code: &str) -> Option<&'static str> {
     let is_of = |classes: [&str; 2]| classes.iter().any(|class| code.starts_with(class));
     if code == "08001" {
@@ -281,7 +285,7 @@ fn of_class(code: &str) -> Option<&'static str> {
     }
 }
 
-/// The error with the address of the server in its words, where it is about reaching that.
+/// Appends the server's address to the message of an error that concerns connecting to the server.
 pub(super) fn located(error: Error, address: &str) -> Error {
     match error {
         Error::Store {
@@ -307,7 +311,7 @@ fn is_about_reaching(error: &sqlx::Error) -> bool {
         || sqlstate(error).is_some_and(refuses)
 }
 
-/// Where a store's tables are, for messages: nothing of it is secret.
+/// Describes the database and its server for error messages, without the password.
 pub(super) fn address_of(options: &PgConnectOptions) -> String {
     let database = options
         .get_database()

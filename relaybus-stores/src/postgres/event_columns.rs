@@ -8,7 +8,7 @@ use sqlx::postgres::PgRow;
 
 use super::args::{Time, decode_id};
 
-/// The event whose columns begin at `first`, and when it was stored.
+/// Decodes the event whose columns begin at the index `first`, and returns it with the time at which it was stored.
 pub(super) fn envelope(
     row: &PgRow,
     first: usize,
@@ -46,7 +46,7 @@ pub(super) fn envelope(
     Ok((envelope, stored_at))
 }
 
-/// The text of an id, or the error of a row that another program wrote.
+/// Decodes a stored id. Fails if the bytes are not in the store's format, as in a row that another program wrote.
 fn id_of(bytes: &[u8], column: &str) -> Result<String, sqlx::Error> {
     decode_id(bytes).ok_or_else(|| sqlx::Error::ColumnDecode {
         index: column.to_owned(),

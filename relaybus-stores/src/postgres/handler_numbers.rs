@@ -52,23 +52,25 @@ use super::decode::each_row;
 use super::error::{STORING, store_error};
 use super::inner::Inner;
 
-/// Second number of the lock under which names are registered.
+/// The second key of the advisory lock that serializes the registration of handler names.
 const REGISTRATION: i32 = -2;
-/// Numbers that there are, from one on.
+/// How many handler numbers exist. They run from 1 to this value.
 const NUMBERS: u64 = i16::MAX as u64;
 
-/// The numbers that a process has read.
+/// The in-process cache of handler numbers.
 #[derive(Debug, Default)]
 pub(super) struct Remembered {
     numbers: HashMap<HandlerId, i16>,
-    /// How many connections had been opened by then: a newer one makes them void. `None` if they are void already.
+    /// The value of `Way::opened` when the numbers were read. The cache is stale once another connection has been
+    /// opened. `None` if it is empty or has been invalidated explicitly.
     opened: Option<u64>,
 }
 
 impl Inner {
-    /// The numbers of `names`; unknown ones are registered first.
+    /// Returns the numbers of the handlers in `names`, and registers those that have none yet.
     ///
-    /// Whoever writes them through a connection takes that connection before.
+    /// A caller that writes these numbers must acquire its connection before this call, because a new connection
+    /// invalidates the cache.
     pub(super) async fn handler_numbers<'n>(
         &self,
         names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
@@ -116,8 +118,8 @@ impl Inner {
         }
     }
 
-    /// The number of a handler whose delivery this process has claimed. A void number will do, because a completion under a
-    /// wrong number only fails.
+    /// Returns the number of a handler whose delivery this process has claimed. A stale cache entry is acceptable,
+    /// because a completion with a wrong number merely fails.
     pub(super) async fn claimed_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
         let last = {
             let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
@@ -129,7 +131,7 @@ impl Inner {
         }
     }
 
-    /// The number of a handler that may be unknown, without registering it.
+    /// Returns a handler's number, or `None` if the handler is not registered. This does not register it.
     pub(super) async fn known_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
         let known = self.remembered(|numbers| numbers.get(name).copied());
         match known {
@@ -138,7 +140,7 @@ impl Inner {
         }
     }
 
-    /// What `look` finds among the numbers that are known without asking.
+    /// Calls `look` with the cached numbers, or with an empty map if the cache is stale.
     fn remembered<T>(&self, look: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
         let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
         if remembered.opened == Some(self.way.opened()) {
@@ -148,7 +150,7 @@ impl Inner {
         }
     }
 
-    /// Forgets what is remembered: the next look-up reads it again.
+    /// Invalidates the cache, so that the next lookup reads the numbers again.
     pub(super) fn forget_handlers(&self) {
         self.handlers
             .write()
@@ -157,8 +159,7 @@ impl Inner {
     }
 
     async fn register(&self, mut wanted: Vec<String>) -> Result<()> {
-        // In one order, so that which of two gets the number they both hash to depends
-        // on nothing else.
+        // Sort the names, so that a hash collision between two of them is always resolved in the same way.
         wanted.sort_unstable();
         wanted.dedup();
         let (pool, names) = (self.work().await?.clone(), self.sql.known_handlers.clone());
@@ -200,7 +201,8 @@ impl Inner {
 
     pub(super) async fn read_handlers(&self) -> Result<HashMap<HandlerId, i16>> {
         const READING: &str = "read the handlers";
-        // Before the question: what is opened meanwhile may already lead to another state.
+        // Read the count before the query. A connection that is opened during the query may lead to a restored
+        // database, and must invalidate this result.
         let opened = self.way.opened();
         let rows = self.read(READING, &self.sql.known_handlers).await?;
         let numbers: HashMap<HandlerId, i16> = each_row(READING, &rows, |row| {
@@ -210,7 +212,8 @@ impl Inner {
         Ok(numbers)
     }
 
-    /// Finds nothing if the transaction's role may not read the table, because an error would abort the transaction.
+    /// Reads the handler numbers in the caller's transaction. It first checks that the role may read the table, and
+    /// returns an empty map if not, because a permission error would abort the transaction.
     async fn read_handlers_in(
         &self,
         handle: &mut PgHandle<'_>,
@@ -241,7 +244,7 @@ impl Inner {
         Ok(numbers)
     }
 
-    /// Caches numbers that were read after `opened` connections had been opened.
+    /// Caches handler numbers. `opened` is the value of `Way::opened` from before they were read.
     pub(super) fn remember(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
         let mut remembered = self
             .handlers
@@ -252,13 +255,13 @@ impl Inner {
             remembered.opened = Some(opened);
         }
         if remembered.opened == Some(opened) {
-            // A transaction's snapshot may lack the newest names.
+            // Merge instead of replacing, because a transaction's snapshot may lack the newest names.
             remembered.numbers.extend(numbers.clone());
         }
     }
 }
 
-/// The numbers of `names`, or the first name that has none.
+/// Looks up `names` in `numbers`. The error is the first name that is missing.
 fn pick<'n>(
     numbers: &HashMap<HandlerId, i16>,
     names: impl Iterator<Item = &'n HandlerId>,
@@ -273,15 +276,15 @@ fn pick<'n>(
         .collect()
 }
 
-/// Numbers for the names that have none yet: each the next free one from its hash on. A name finds
-/// none when all are taken.
+/// Assigns a number to each wanted name that has none yet: the name's hash, or the next free number after it. A name is
+/// left out if all numbers are taken.
 fn numbered(mut taken: HashMap<i16, String>, wanted: Vec<String>) -> (Vec<i16>, Vec<String>) {
     let there: std::collections::HashSet<String> = taken.values().cloned().collect();
     let mut added = (Vec::new(), Vec::new());
     for name in wanted.into_iter().filter(|name| !there.contains(name)) {
         let hash = key_number(&name).cast_unsigned();
         for step in 0..NUMBERS {
-            // Below `NUMBERS`, so it fits.
+            // The number is at most `NUMBERS`, so it fits an `i16`.
             let number = i16::try_from((hash.wrapping_add(step)) % NUMBERS + 1).unwrap_or(i16::MAX);
             if let Entry::Vacant(free) = taken.entry(number) {
                 free.insert(name.clone());
@@ -312,7 +315,8 @@ mod tests {
 
     #[test]
     fn a_number_follows_from_its_name() {
-        // Stored with deliveries: a change of the hash would bring back what it is there to stop.
+        // Deliveries store these numbers. With a different hash function, a name that is registered again after a
+        // restore would get a different number than running processes have cached.
         assert_eq!(of(&[], &["a", "b"]), of(&[(7, "c")], &["a", "b"]));
         let alone = of(&[], &["orders.ship"]);
         assert_eq!(of(&[], &["orders.bill", "orders.ship"])[1], alone[0]);

@@ -36,20 +36,20 @@ pub(super) struct Inner {
     pub(super) builder: PostgresStoreBuilder,
     pub(super) names: Names,
     pub(super) sql: Statements,
-    /// Transactions; the application's, or the store's own.
+    /// The connection pool for transactions, which is either supplied by the application or owned by the store.
     pub(super) pool: PgPool,
     pub(super) owns_pool: bool,
     /// See [`Inner::watch_supplied_pool`].
     pub(super) pool_watch: OnceLock<AbortOnDrop>,
     pub(super) kept: Arc<Kept>,
-    /// Whether `complete` can use its function.
+    /// Whether the store may call the SQL function that completes deliveries (`sql/complete_function.sql`).
     pub(super) has_complete_function: AtomicBool,
     pub(super) login: Login,
-    /// For the store's own statements that belong to no session.
+    /// The connection pool for the store's internal statements that belong to no session.
     pub(super) work_pool: PgPool,
-    /// The part of that pool which operators' questions may use.
+    /// Limits admin queries to half of the connections of `work_pool`.
     pub(super) questions: Arc<Semaphore>,
-    /// Steps of actions that may have a connection at once.
+    /// Limits how many transactions of admin actions run at the same time, each on its own connection.
     pub(super) steps: Arc<Semaphore>,
     pub(super) spare: Arc<Spare>,
     pub(super) publishing: Arc<Publishing>,
@@ -58,25 +58,25 @@ pub(super) struct Inner {
     pub(super) shares: Shares,
     pub(super) way: Arc<Way>,
     pub(super) lock_class: i32,
-    /// Where the tables are, for messages.
+    /// The database's name and the server's address, for error messages.
     pub(super) address: String,
-    /// The numbers of handlers that were read.
+    /// The cache that maps handler names to their numbers.
     pub(super) handlers: RwLock<Remembered>,
     /// The subscriptions that were last read for a publisher whose transaction could not read them.
     pub(super) subscriptions: tokio::sync::Mutex<Option<Versioned>>,
     pub(super) waiting_since: WaitingSince,
     pub(super) wakeups: Arc<Wakeups>,
-    /// What this process has seen of the sessions of others.
+    /// What this process has observed of other sessions' leases, from which it decides when they have expired.
     pub(super) sightings: Mutex<Sightings>,
-    /// What an unfinished purge has found and not yet deleted.
+    /// The candidates for deletion that an unfinished purge has found and not yet deleted.
     pub(super) purge_candidates: Mutex<Option<Candidates>>,
-    /// Whether `erase` can look up every delivery, once that has been checked.
+    /// Whether `erase` can find every delivery by an index lookup from its event. `None` until that has been checked.
     pub(super) lookup_finds_all: Mutex<Option<bool>>,
     /// See [`Inner::count_marks`].
     pub(super) marks: Mutex<Option<Marks>>,
     pub(super) share: Share,
     pub(super) optional_steps: OptionalSteps,
-    /// Replaces connections that can write nothing.
+    /// The background task that replaces read-only connections after a failover.
     _replacing: AbortOnDrop,
     _trimming: AbortOnDrop,
 }

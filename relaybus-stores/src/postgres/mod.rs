@@ -35,9 +35,9 @@
 //! 4. Deliveries, either by number or skipping locked rows.
 //! 5. Completion records, by id.
 //!
-//! A transaction that has locked a delivery never waits for a session row, except that a dispatch cycle (a turn)
-//! may wait for its own session. A publish locks its keys in slot order, and then its events in id order. Newly
-//! generated ids need no lock order, because no other transaction knows them.
+//! A transaction that has locked a delivery never waits for a session row, except that a dispatch cycle (a turn) may
+//! wait for its own session. A publish locks its keys in the order of their advisory lock numbers, and then its events
+//! in id order. Newly generated ids need no lock order, because no other transaction knows them.
 //!
 //! # Race conditions
 //!
@@ -217,7 +217,7 @@ impl PostgresStore {
             .collect()
     }
 
-    /// The answer of a call. The error of one that did not reach the server tells where that is.
+    /// Passes a result through, and adds the server's address to an error that concerns connecting to the server.
     fn located<T>(&self, answer: Result<T>) -> Result<T> {
         answer.map_err(|error| error::located(error, &self.inner.address))
     }
@@ -231,7 +231,7 @@ impl PostgresStoreBuilder {
     /// outside a Tokio runtime.
     pub fn build(self) -> Result<PostgresStore> {
         self.check()?;
-        // The URL first: whoever got that wrong should read about it.
+        // Parse the URL before checking for a runtime, so that an invalid URL is reported first.
         self.connection()?;
         if tokio::runtime::Handle::try_current().is_err() {
             return Err(Error::configuration(
@@ -344,7 +344,8 @@ impl EventStore for PostgresStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        // After an early end, a guarded session would reject the completion as read-only, which looks like a failover.
+        // Check first that the transaction is still open. If it has ended early, the server session may be read-only
+        // (see `connection/taken`), and the rejected completion would look like a failover.
         commit::check(transaction, commit::CHECK).await?;
         self.inner
             .complete_in(transaction.handle(), completed, now)
@@ -385,7 +386,8 @@ impl EventStore for PostgresStore {
         self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.publishing.force_close();
-        // Marks the pools closed at once; what they are doing ends by itself.
+        // Calling `close` marks a pool as closed immediately. The future is dropped, so running statements are not
+        // awaited.
         if self.inner.owns_pool {
             drop(self.inner.pool.close());
         }

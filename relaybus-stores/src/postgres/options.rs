@@ -23,13 +23,14 @@ pub const DEFAULT_PURGE_BATCH: usize = 1_000;
 /// The default minimum time that other workers wait, after a worker's lease has expired, before they take over its
 /// deliveries.
 pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
-/// Longest name in PostgreSQL, in bytes.
+/// The maximum length of a PostgreSQL identifier, in bytes.
 const MAX_NAME: usize = 63;
 /// How long a call waits for a free connection.
 pub(super) const CONNECTION_WAIT: Duration = Duration::from_secs(10);
-/// Connections for the store's own statements that belong to no session: lists, purges, look-ups.
+/// The size of the pool for the store's internal statements that belong to no session, such as lists, purges and
+/// lookups.
 pub(super) const WORK_CONNECTIONS: u32 = 4;
-/// An idle connection is tested before it is used again after this time.
+/// A pool connection that has been idle for longer than this is pinged before it is reused.
 const TEST_AFTER: Duration = Duration::from_secs(1);
 
 /// Makes the server check that the client is still connected while a statement runs. Otherwise a killed process keeps its
@@ -50,7 +51,7 @@ pub enum WakeUpMode {
     Poll,
 }
 
-/// Where the database is.
+/// How the application has specified the database: by a URL, by connect options or by its own pool.
 #[derive(Clone)]
 pub(super) enum Source {
     Url(String),
@@ -81,7 +82,7 @@ pub struct PostgresStoreBuilder {
     pub(super) chains: Option<bool>,
     pub(super) wake_up: WakeUpMode,
     pub(super) margin: Duration,
-    /// What brings tables of older versions to this one.
+    /// The steps of each schema revision, which upgrade older tables to the current schema.
     pub(super) revisions: Vec<Revision>,
     connections: u32,
 }
@@ -245,7 +246,7 @@ impl PostgresStoreBuilder {
         ))
     }
 
-    /// The schema steps of the enabled options.
+    /// The additional schema steps that the enabled options require.
     pub(super) fn optional_steps(&self) -> &'static [Step] {
         if self.scheduling { &SCHEDULING } else { &[] }
     }
@@ -273,8 +274,8 @@ impl PostgresStoreBuilder {
         }
     }
 
-    /// The pool for the store's own statements. What it opens it opens to ask, so nothing that is
-    /// known gets older by it.
+    /// Creates the pool for the store's internal statements. It stores no events, so opening one of its connections
+    /// does not invalidate the cache of handler numbers.
     pub(super) fn work_pool(&self, way: &Arc<Way>, options: PgConnectOptions) -> PgPool {
         self.own_pool(WORK_CONNECTIONS, options, way, |_| {})
     }
@@ -311,7 +312,7 @@ impl PostgresStoreBuilder {
             })
             .max_connections(connections)
             .acquire_timeout(CONNECTION_WAIT)
-            // A test costs a round trip: only what was idle for a while is tested.
+            // A ping costs a round trip, so `before_acquire` pings only connections that have been idle for a while.
             .test_before_acquire(false)
             .before_acquire(move |connection, idle| {
                 let is_retired = checked.read_only.is_retired(idle.age);
@@ -331,7 +332,7 @@ impl PostgresStoreBuilder {
     }
 }
 
-/// The cause of a failure may quote the URL, which may hold a password: it is not told.
+/// Parses the URL. The error leaves out the parser's message, which may quote the URL and so reveal a password.
 fn read_url(url: &str) -> Result<PgConnectOptions> {
     let schemes = ["postgres://", "postgresql://"];
     let ours = schemes.iter().any(|scheme| {

@@ -1,4 +1,8 @@
-//! Decides when a wake-up is repeated for transactions whose commit the store cannot observe. This is pure state without I/O.
+//! Decides when a wake-up is repeated for transactions whose commit the store cannot observe. This is pure state
+//! without I/O.
+//!
+//! A wake-up's *targets* are the handlers and lanes that have new deliveries. *Recent* targets are tracked per publish
+//! and repeated often. *Old* targets are merged into a few sets, and repeated each time their age has doubled.
 //!
 //! Invariant: if a transaction commits within [`MAX_AGE`] of its publish, a notification for it follows within about the
 //! transaction's own duration. Polling finds the events of longer transactions.
@@ -7,19 +11,21 @@ use std::time::{Duration, Instant};
 
 use crate::waking::Targets;
 
-/// The longest wait between two repetitions of recent targets. Targets of twice this age are merged into one set.
+/// The longest wait between two repetitions of recently published targets. Targets of twice this age become old, and
+/// are merged into one set.
 const MAX_RECENT_WAIT: Duration = Duration::from_millis(2_560);
 /// While notifications are frequent, a recent target is repeated after its age divided by this number.
 const REPEATS_PER_AGE: u32 = 8;
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The targets whose transactions may still be open.
+/// The wake-up targets (handlers and lanes) whose publishing transactions may still be open, and when to repeat them.
 pub(super) struct Repeats {
     first_wait: Duration,
     /// The wait for the next repetition of the recent targets. It doubles while nothing new is published.
     wait: Option<Duration>,
     recent: Vec<Recent>,
-    /// Each set takes new targets for [`MAX_AGE`], so that targets expire under steady traffic too.
+    /// The merged sets of older targets. Each set accepts further targets only for [`MAX_AGE`], so that targets expire
+    /// under steady traffic too.
     old: Vec<Old>,
 }
 
@@ -54,7 +60,8 @@ impl Repeats {
         self.wait.or(self.old.iter().map(until_due).min())
     }
 
-    /// Adds the `uncommitted` targets, and returns those to announce now. `is_new` is false if the wait has ended.
+    /// Adds the `uncommitted` targets, and returns the targets to notify now. `is_new` is `true` if a publish caused
+    /// this call, and `false` if the time from [`Self::wait`] has elapsed.
     pub(super) fn take(&mut self, uncommitted: Targets, is_new: bool, now: Instant) -> Targets {
         if !uncommitted.is_empty() {
             self.wait = Some(self.first_wait);
@@ -74,7 +81,7 @@ impl Repeats {
                 one.sent = now;
             }
         }
-        // Old targets go early if they would become due during the next wait.
+        // Repeat old targets early if they would become due during the next wait.
         let next: Instant = now + self.wait.unwrap_or_default();
         self.old.retain_mut(|old| {
             if old.due > next {
@@ -117,8 +124,8 @@ mod tests {
 
     const PACE: Duration = Duration::from_millis(10);
 
-    /// Publishes for handler 1 at the start, and then `later` times for handler 2, one `gap` apart. Returns when handler 1
-    /// was announced.
+    /// Publishes for handler 1 at the start, and then `later` times for handler 2, one `gap` apart. Returns the times
+    /// of the notifications for handler 1.
     fn announcements(mut later: u32, gap: Duration) -> Vec<Duration> {
         let (start, mut repeats) = (instant(), Repeats::new(PACE));
         repeats.take(Targets::from_text("00000001:00"), true, start);

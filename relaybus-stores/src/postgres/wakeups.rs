@@ -2,17 +2,19 @@
 //!
 //! Invariant: a wake-up is only a hint, and has a bounded size. If it is lost, polling still finds every delivery.
 //!
-//! A notification's payload is a tag, a space and its [`Targets`]. Any other payload is for everything, such as that of
-//! an older release or of `relaybus_publish`. Older releases take every payload but their own tag for everything.
+//! A notification's payload is a tag that identifies the sending store, a space, and its [`Targets`]: the handlers and
+//! lanes to wake. Any other payload wakes all dispatchers, such as that of an older release or of `relaybus_publish`.
+//! Older releases wake all their dispatchers for every payload except their own tag.
 //!
 //! A `NOTIFY` inside a publishing transaction serializes all publishers on one server-wide lock. So when the store
 //! commits a transaction itself, it notifies after the commit, on a dedicated connection, at most once per
 //! [`PACE`].
 //!
-//! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` is part of
-//! the transaction, but a process lets only one transaction per [`PACE`] try to include it, and the server lets only a few
-//! do so at a time (`notify` in `sql/append.sql`). The others can therefore share a flush. A transaction without
-//! one may commit long after the store's next notification, so the store repeats its targets for a minute (`repeats`).
+//! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` is part of the
+//! transaction, but a process lets only one transaction per [`PACE`] try to include it, and the server lets only a few
+//! do so at a time (`notify` in `sql/append.sql`). The other transactions can therefore share a WAL flush. A
+//! transaction without a `NOTIFY` may commit long after the store's next notification, so the store repeats that
+//! transaction's targets for a minute (`repeats`).
 //!
 //! Each commit wakes a process only once. The store's own commits wake this process directly, so their
 //! notifications carry the store's tag, and the store ignores notifications with its own tag. Notifications that
@@ -47,28 +49,29 @@ use crate::background::instant;
 use crate::statements::Statement;
 use crate::waking::{Listeners, Targets};
 
-/// At most one notification in this time.
+/// The minimum interval between two notifications from the sending task.
 const PACE: Duration = Duration::from_millis(10);
 /// How long the listening connection may be silent before it is tested.
 const QUIET: Duration = Duration::from_secs(30);
-/// Wait between two tries to replace a lost listening connection. The first ones come soon: whether
-/// it was lost with the server decides what becomes of the handlers that run.
+/// The wait between two tries to replace a lost listening connection. The first `QUICK_TRIES` use the shorter
+/// `QUICK_RECONNECT`, because the worker must learn quickly whether the server has restarted. After a restart, the lost
+/// liveness lock is no reason to cancel running handlers.
 const RECONNECT: Duration = Duration::from_secs(1);
 const QUICK_RECONNECT: Duration = Duration::from_millis(50);
 const QUICK_TRIES: u32 = 20;
 
-/// Who is woken, and how others are told.
+/// Wakes the dispatchers of this process, and exchanges notifications with other processes.
 pub(super) struct Wakeups {
     pub(super) listeners: Listeners,
     way: Arc<Way>,
-    /// Where notifications are sent; `None` in the mode without.
+    /// The state for sending notifications, or `None` with [`WakeUpMode::Poll`].
     remote: Option<Remote>,
     login: Login,
-    /// The task with the listening connection, whose lock is the sign of life of this process.
+    /// The task that owns the listening connection, which also holds this process's liveness lock.
     ear: Mutex<Option<AbortOnDrop>>,
     attending: tokio::sync::Mutex<()>,
     pub(super) signs: Signs,
-    /// Locks the key that is the sign of life.
+    /// The statement that takes the liveness lock.
     lock_key: Statement,
 }
 
@@ -79,15 +82,16 @@ struct Remote {
     wanted: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     sender: Mutex<Option<AbortOnDrop>>,
-    /// Whether the next transaction of the application tries to carry a notification: once in [`PACE`].
+    /// Whether the next transaction of the application may try to include a `NOTIFY`. One may do so per [`PACE`].
     inside: Arc<AtomicBool>,
 }
 
-/// What the next notification announces.
+/// The handlers and lanes that the next notification will wake.
 #[derive(Default)]
 struct Pending {
     committed: Targets,
-    /// Written in transactions of the application that may carry no notification.
+    /// Targets that were published in transactions of the application without a `NOTIFY`. Those transactions may still
+    /// be open, so these targets are repeated.
     uncommitted: Targets,
 }
 
@@ -135,17 +139,19 @@ impl Wakeups {
         }
     }
 
-    /// Whether others are told, and their word is heard here.
+    /// Whether this process receives notifications from other processes.
     pub(super) fn hears_others(&self) -> bool {
         self.remote.is_some() && self.way.reach().listens
     }
 
-    /// Something due may have been committed anywhere: wakes this process now and the others soon.
+    /// Wakes all dispatchers, because any delivery may have become due: those of this process now, and the others with
+    /// the next notification.
     pub(super) fn published(&self) {
         self.committed(&Targets::everything());
     }
 
-    /// The same for known deliveries.
+    /// Wakes the dispatchers for committed deliveries: those of this process now, and the others with the next
+    /// notification.
     pub(super) fn committed(&self, targets: &Targets) {
         if targets.is_empty() {
             return;
@@ -157,24 +163,27 @@ impl Wakeups {
         }
     }
 
-    /// The payload with which a transaction of the application notifies all processes, if it needs one.
+    /// The payload for a `NOTIFY` inside a transaction of the application, or `None` if none is needed. It has no tag,
+    /// so it wakes this process too.
     pub(super) fn payload(&self, targets: &Targets) -> Option<String> {
         (self.remote.is_some() && !targets.is_empty()).then(|| payload("", targets))
     }
 
-    /// Whether a transaction of the application may try to carry a notification now.
+    /// Whether a transaction of the application may try to include a `NOTIFY` now. A result of `true` uses up the
+    /// permission for the current [`PACE`].
     pub(super) fn may_carry(&self) -> bool {
         self.remote.as_ref().is_some_and(|remote| {
             let may = remote.inside.swap(false, Ordering::AcqRel);
             if may {
-                // The sending task allows the next one.
+                // Wake the sending task, which renews the permission after `PACE`.
                 self.announce(remote);
             }
             may
         })
     }
 
-    /// Announces these deliveries repeatedly, because their transaction may commit without a notification.
+    /// Sends repeated notifications for these deliveries, because their transaction may commit later without a
+    /// `NOTIFY`.
     pub(super) fn repeat(&self, targets: &Targets) {
         if let Some(remote) = &self.remote {
             remote.pending().uncommitted.add(targets);
@@ -199,8 +208,8 @@ impl Wakeups {
         }
     }
 
-    /// Stops telling others, and listening. A session that was not closed keeps its sign: its
-    /// handlers may still run.
+    /// Stops sending notifications, and closes the listening connection. That connection stays open while any session
+    /// has not been closed, because it holds the liveness lock and the session's handlers may still be running.
     pub(super) fn close(&self) {
         if !self.signs.are_needed() {
             *self.ear() = None;
@@ -227,7 +236,8 @@ fn payload(tag: &str, targets: &Targets) -> String {
 }
 
 impl Sending {
-    /// A lost notification costs a poll, so its commit need not wait for the disk.
+    /// The connect options of the sending connection. It commits asynchronously, because a lost notification only
+    /// delays deliveries until the next poll.
     fn options(&self) -> PgConnectOptions {
         reached(
             self.login.options(),
@@ -252,8 +262,9 @@ impl Sending {
                 .and_then(Result::ok);
         }
         let Some(open) = connection else { return };
-        // Neither the name nor the payload can contain a quote. `pg_stat_statements` would keep an entry for each payload of
-        // a `NOTIFY`, but it ignores the arguments of a function.
+        // Neither the channel name nor the payload can contain a quote, so both are safe to inline. This uses
+        // `pg_notify`, because `pg_stat_statements` would keep an entry for each payload of a `NOTIFY`, but ignores the
+        // arguments of a function.
         let notify = sqlx::raw_sql(AssertSqlSafe(format!(
             "SELECT pg_notify('{}', '{payload}')",
             self.channel
@@ -262,13 +273,12 @@ impl Sending {
             within(SERVER_TIMEOUT, notify.execute(open)).await,
             Some(Ok(_))
         ) {
-            // The hint is lost: the poll finds what it was about.
+            // Drop the connection. If the notification is lost, workers find the deliveries at their next poll.
             *connection = None;
         }
     }
 
-    /// Sends at most one notification in [`PACE`], as long as there is something to
-    /// announce or to repeat.
+    /// Sends the pending and repeated targets, with at most one notification per [`PACE`].
     async fn run(self) {
         let mut connection: Option<PgConnection> = None;
         let mut repeats = Repeats::new(PACE);
@@ -296,7 +306,8 @@ impl Sending {
     }
 }
 
-/// Adds `wake` to what this process commits and, where others tell, to their notifications.
+/// Registers `wake` to be called for this process's commits and, if notifications can be received, for those of other
+/// processes.
 pub(super) async fn watch(wakeups: &Arc<Wakeups>, wake: WakeUp) -> WatchGuard {
     let registered = wakeups.listeners.watchers.add(wake);
     if wakeups.hears_others() {
@@ -305,8 +316,8 @@ pub(super) async fn watch(wakeups: &Arc<Wakeups>, wake: WakeUp) -> WatchGuard {
     registered
 }
 
-/// Opens the listening connection, unless it is there, and returns when that has succeeded or
-/// failed. It ends with the store.
+/// Starts the listening task unless it is running, and returns once its first try to connect has succeeded or failed.
+/// The task runs until the store closes.
 pub(super) async fn attend(wakeups: &Arc<Wakeups>) {
     if !wakeups.way.reach().listens {
         return;
@@ -319,7 +330,8 @@ pub(super) async fn attend(wakeups: &Arc<Wakeups>) {
     *wakeups.ear() = Some(spawn(hear(Deaf(Arc::downgrade(wakeups)), first)));
 }
 
-/// The task that listens. However it ends, with its runtime too, the sign of life ends with it.
+/// A drop guard that the listening task owns. However that task ends, even through a runtime shutdown, the guard
+/// records that the liveness lock is lost.
 struct Deaf(Weak<Wakeups>);
 
 impl Drop for Deaf {
@@ -361,7 +373,7 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
                     return;
                 };
                 let (tag, targets) = told.payload().split_once(' ').unwrap_or_default();
-                // What carries the tag of this store has woken it already.
+                // Ignore a notification with this store's own tag, because the commit has already woken this process.
                 if ours
                     .remote
                     .as_ref()
@@ -373,8 +385,8 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
             }
             Some(_) => false,
             None => {
-                // One that can write nothing may listen to a server that nobody publishes
-                // on any more.
+                // The connection has been silent, so test it. A read-only connection counts as dead too, because it may
+                // be listening to a former primary on which nothing is published.
                 let answer = within(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"))
                     .await
                     .and_then(Result::ok);
@@ -399,7 +411,8 @@ impl Wakeups {
         self.ear.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a connection can be opened. A pool would keep to itself that the server is starting.
+    /// Whether a connection can be opened. This connects directly, because a sqlx pool would retry and hide the error
+    /// that shows that the server is restarting.
     async fn is_server_there(&self) -> bool {
         match within(SERVER_TIMEOUT, self.login.options().connect()).await {
             Some(Ok(_)) => true,
@@ -428,9 +441,9 @@ impl Wakeups {
             .idle_timeout(None)
             .connect_lazy_with(self.login.options());
         let mut listener = PgListener::connect_with(&pool).await?;
-        // It would hide that it lost its connection, and with it the lock.
+        // An automatic reconnect would hide that the connection was lost, and the liveness lock with it.
         listener.eager_reconnect(false);
-        // It is idle on purpose. PostgreSQL 13 lacks the setting.
+        // Disable `idle_session_timeout`, because this connection is idle on purpose. PostgreSQL 13 lacks the setting.
         listener.execute("SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout'").await?;
         let mark = lock_key(&mut listener, &self.lock_key).await?;
         if let Some(remote) = &self.remote {

@@ -14,9 +14,12 @@ use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 
 impl Inner {
-    /// Adds deliveries to the stored events that are not erased. An event that was deleted meanwhile gets no outcome,
-    /// and neither does one to which another append has added a handler. The latter happens only if the transaction
-    /// ended without its client's knowledge, and so released the row locks.
+    /// Adds the missing deliveries to events that are already stored and not erased. `known` holds their indexes in
+    /// `rows`.
+    ///
+    /// An event's entry in `outcomes` stays `None` if the event was deleted meanwhile, or if another append has added
+    /// one of the same handlers to it. The latter happens only if the transaction ended without its client's knowledge,
+    /// and so released the row locks.
     pub(super) async fn add_handlers(
         &self,
         handle: &mut PgHandle<'_>,
@@ -100,7 +103,7 @@ impl Inner {
     }
 }
 
-/// The columns of a stored event.
+/// The columns of an event that is already stored, as the statement `lock_known` returns them.
 struct Known {
     handlers: Vec<i16>,
     sequence: Option<i64>,
@@ -151,7 +154,7 @@ impl Known {
     }
 }
 
-/// Deliveries that are added to events.
+/// The deliveries to add to stored events, as one array per column for the statement `add_handlers`.
 #[derive(Default)]
 struct Added {
     ids: Vec<Option<Cow<'static, [u8]>>>,
@@ -160,13 +163,13 @@ struct Added {
     keys: Vec<Option<i64>>,
     lanes: Vec<i16>,
     due: Vec<Option<Timestamp>>,
-    /// The time of storing, if it is not the server's.
+    /// The publisher's time of storing, or `None` to use the server's clock.
     stored: Option<Timestamp>,
 }
 
 impl Added {
-    /// The key is that of the copy that was stored first. Without a sequence that is
-    /// outside of its order.
+    /// Adds one delivery. It takes its ordering key from the stored event, not from the duplicate in `row`. A stored
+    /// event without a sequence number is unordered, so its delivery gets no key.
     fn push(&mut self, row: &Row<'_>, handler: i16, known: &Known) {
         let key = known.sequence.and(known.key.as_deref());
         self.ids.push(Some(Cow::Owned(row.id.to_vec())));
@@ -179,7 +182,7 @@ impl Added {
         self.stored = row.stored();
     }
 
-    /// The ids of the events that get a handler.
+    /// The ids of the events that get at least one new delivery.
     fn events(&self) -> HashSet<Vec<u8>> {
         self.ids.iter().flatten().map(|id| id.to_vec()).collect()
     }
@@ -192,14 +195,14 @@ impl Added {
         values.push("key_numbers", PgValue::Int8s(self.keys));
         values.push("lanes", PgValue::Int2s(self.lanes));
         values.push("due_times", PgValue::Times(self.due));
-        // Each has its own.
+        // `due_times` has a due time for each delivery, so the common due time is not needed.
         values.push("due", PgValue::Time(None));
         values.push("now", PgValue::Time(self.stored));
         values
     }
 }
 
-/// The id in a row that has nothing else.
+/// Reads the event id from a result row that has only that column.
 fn id_of_row(row: Vec<PgValue<'static>>) -> Option<Vec<u8>> {
     match row.into_iter().next() {
         Some(PgValue::Bytes(Some(id))) => Some(id.into_owned()),

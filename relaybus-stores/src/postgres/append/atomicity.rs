@@ -4,10 +4,11 @@
 //! rolls back the outer transaction when a nested `begin` is cancelled or fails. So the statement that stores events checks
 //! for itself (`in_transaction` in `sql/append.sql`), and fails before it writes an event.
 //!
-//! Through a pooler, that check comes too late. Some clients parse and run a statement in two exchanges, and outside a
-//! transaction the second exchange can reach a session that holds another client's unnamed statement. A pooler that prepares
-//! statements also begins a transaction in the message before, which hides an end. So a publish through a pooler first sends
-//! a probe in one exchange. If that finds a transaction, the session stays the same for the statements that follow.
+//! Through a pooler, that check comes too late. Some clients parse and run a statement in two round trips, and outside
+//! a transaction the second can reach a server session that holds another client's unnamed statement. A pooler that
+//! prepares statements also begins a transaction in the preceding message, which hides that the real transaction has
+//! ended. So a publish through a pooler first sends a probe in one round trip. If the probe finds an open transaction,
+//! the server session stays the same for the statements that follow.
 
 use relaybus::store::NewEvent;
 use relaybus::{Error, Result};
@@ -22,23 +23,24 @@ use crate::postgres::error::{STORING, store_error};
 use crate::postgres::inner::Inner;
 use crate::rejections::without_transaction;
 
-/// Fails where no transaction is open.
+/// Checks that a transaction is open: `SAVEPOINT` fails outside one.
 const PROBE: &str = "SAVEPOINT relaybus_probe; RELEASE relaybus_probe";
 
-/// What a statement requires of its transaction. The numbers are those of the SQL.
+/// What the statement that stores events checks about its transaction. The numbers are the values of the parameter
+/// `required` in `sql/append.sql`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Required {
-    /// The statement may commit by itself.
+    /// No check: the statement may run in autocommit mode.
     Nothing = 0,
-    /// The transaction began before the statement.
+    /// The statement must run in a transaction that began before it.
     Transaction = 1,
-    /// The transaction has the store's [`MARK`].
+    /// The statement must run in a transaction that the store has marked with the setting in [`MARK`].
     Mark = 2,
 }
 
 impl Inner {
-    /// Decides what the statements of a publish must check. If the client does not know of a transaction, or a pooler may
-    /// be in use, this asks the server first.
+    /// Decides which transaction check the statements of a publish must make. If the client does not know of an open
+    /// transaction, or a pooler may be in use, this first sends a probe that fails if no transaction is open.
     pub(super) async fn require_open(
         &self,
         handle: &mut PgHandle<'_>,
@@ -94,8 +96,10 @@ async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<()
     }
 }
 
-/// After an early end, a guarded session rejects a publish as read-only before the statement can check the marker. This
-/// replaces such an error with its real cause.
+/// Replaces a misleading "read-only" error with `TransactionEnded`, if that is the real cause.
+///
+/// A guarded server session is read-only outside the store's transaction (see `connection/taken`). If that transaction
+/// has ended early, the server rejects a publish before the statement can check the transaction's marker.
 pub(super) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
     if let Error::Store {
         source: Some(source),

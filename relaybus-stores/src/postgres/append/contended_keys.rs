@@ -13,17 +13,17 @@ use relaybus::store::AppendBatch;
 
 use crate::postgres::args::{key_number, key_slot};
 
-/// How long a key counts as locked after somebody waited for it in vain.
+/// How long a key counts as contended after a publish has timed out waiting for its lock.
 const REMEMBERED: Duration = Duration::from_secs(1);
-/// Locks that are remembered before those that are over are looked for.
+/// Once the map has this many entries, each addition first removes the expired ones.
 const MANY: usize = 64;
 
-/// The locks by their numbers, and until when each counts as held.
+/// Maps the advisory lock number of each contended key to the time until which it counts as contended.
 #[derive(Debug, Default)]
 pub(crate) struct HeldKeys(Mutex<HashMap<i32, Timestamp>>);
 
 impl HeldKeys {
-    /// A statement with only these events did not get its locks in time.
+    /// Records the batch's keys as contended, after a statement with only this batch has hit its lock timeout.
     pub(crate) fn note(&self, batch: &AppendBatch) {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if held.len() >= MANY {
@@ -32,7 +32,8 @@ impl HeldKeys {
         held.extend(slots_of(batch).map(|slot| (slot, batch.now.after(REMEMBERED))));
     }
 
-    /// These events got their locks: whoever held them has ended.
+    /// Forgets the batch's keys after the batch has obtained their locks, which shows that the blocking transaction has
+    /// ended.
     pub(crate) fn free(&self, batch: &AppendBatch) {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !held.is_empty() {
@@ -42,7 +43,7 @@ impl HeldKeys {
         }
     }
 
-    /// Whether an event of the batch is likely to wait for its key.
+    /// Whether the batch has a contended key, and is therefore likely to wait for a lock.
     pub(crate) fn meets(&self, batch: &AppendBatch) -> bool {
         let mut slots = slots_of(batch).peekable();
         if slots.peek().is_none() {

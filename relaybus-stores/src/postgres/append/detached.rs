@@ -32,13 +32,13 @@ use crate::postgres::error::{is_conflict, store_error};
 use crate::postgres::inner::Inner;
 use crate::waking::Targets;
 
-/// How often a publish is tried that a deadlock with transactions of the application ends, and the
-/// pause after the first time.
+/// The maximum number of tries for a publish whose transaction deadlocks with application transactions. `PAUSE` is the
+/// delay after the first try, and the delay grows linearly.
 const CONFLICTS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Whether it needs what a transaction of somebody else may hold for long: a key, or an id of
-/// the caller's own.
+/// Whether the batch needs a lock that another transaction may hold for a long time: that of an ordering key, or of a
+/// caller-supplied event id.
 fn may_wait(batch: &AppendBatch) -> bool {
     batch
         .events
@@ -46,12 +46,12 @@ fn may_wait(batch: &AppendBatch) -> bool {
         .any(|event| event.order_key().is_some() || !event.fresh_id)
 }
 
-/// What is known of a batch that was sent.
+/// The result of trying to store a batch with a single statement.
 enum Sent {
     Stored,
-    /// Nothing of it is stored.
+    /// This try stored nothing.
     Unsent,
-    /// Some of it was there, or it was sent and nobody knows what became of it.
+    /// The batch may be stored already: one of its events may exist, or the statement's outcome is unknown.
     InDoubt,
 }
 
@@ -62,14 +62,14 @@ impl Inner {
             return Ok(Appended::default());
         }
         self.own_locks.refuse_inside(None, batch)?;
-        // Before the first look nothing is known of the way to the server.
+        // The choice of path depends on whether there is a pooler, so detect that first.
         self.know_the_way().await?;
         let mut sent = self.publish(batch).await?;
         let mut share = None;
         if !matches!(sent, Sent::Stored) && may_wait(batch) {
             share = Some(self.shares.publish().await?);
             if matches!(sent, Sent::Unsent) {
-                // What it waited for may be free by now.
+                // The contended key or a shared connection may have become free during the wait for the pool share.
                 sent = self.publish(batch).await?;
             }
         }
@@ -98,11 +98,11 @@ impl Inner {
         new: bool,
     ) -> Result<Appended> {
         let events: Vec<&NewEvent> = batch.events.iter().collect();
-        // An open transaction holds a session of a pooler: if all that are held waited for one to
-        // ask for numbers, none would end.
+        // Cache the handler numbers before the transaction begins. Behind a pooler, each open transaction occupies a
+        // server session. If all of them waited for another session to look up the numbers, they would deadlock.
         self.names_of(&events, None).await?;
-        // Whatever the role's own level is: at another one it could not add to what was
-        // stored since it began.
+        // Override the role's default isolation level. At a stricter level, the transaction could not add deliveries to
+        // an event that was committed after its snapshot.
         let mut options = TransactionOptions::default();
         options.isolation = Some(IsolationLevel::ReadCommitted);
         let mut tx = self.begin(&options).await?;
@@ -112,23 +112,26 @@ impl Inner {
             .append_through(&mut handle, &Row::all(batch, &names), new)
             .await?;
         tx.commit().await.map_err(Error::from)?;
-        // What a lost statement stored was told to nobody.
+        // If an earlier statement with an unknown outcome stored the events, no dispatcher was woken for them. In that
+        // case, empty outcomes wake the dispatchers for the whole batch.
         let outcomes = if new { &stored.outcomes[..] } else { &[] };
         self.wakeups.committed(&Targets::of(batch, outcomes));
         Ok(stored)
     }
 
-    /// Stores a batch on one of the connections for publishing, with those of others or by them.
+    /// Tries to store a batch through the shared connections. Either this publisher sends it, possibly with other
+    /// publishers' batches, or another publisher does. If the outcome is in doubt, the batch is resent once, alone.
     async fn publish(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let mut fresh = batch.events.iter().all(|event| event.fresh_id);
         let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;
-        // Through a pooler a statement needs a transaction.
+        // Behind a pooler, a statement needs an explicit transaction, which only the last path provides.
         if !is_small || !self.way.reach().settings {
             return Ok(Sent::Unsent);
         }
         let mut sent = Sent::Unsent;
         for _ in 0..2 {
-            // What may be there already may be extended, which one statement cannot do.
+            // Several events that may already exist need a transaction, because adding their missing deliveries takes
+            // further statements. A batch with a contended key would block a shared connection.
             if (batch.events.len() > 1 && !fresh) || self.held_keys.meets(batch) {
                 break;
             }
@@ -150,7 +153,8 @@ impl Inner {
         Ok(sent)
     }
 
-    /// Sends a batch, and with it what waits when all their ids are new.
+    /// Sends a batch on a shared connection. If its ids are newly generated (`fresh`), the same statement also carries
+    /// the batches of queued publishers.
     async fn send(
         self: &Arc<Self>,
         mut slot: Slot,
@@ -160,7 +164,7 @@ impl Inner {
         if self.held_keys.meets(batch) {
             return Ok(if fresh { Sent::Unsent } else { Sent::InDoubt });
         }
-        // The pool may have a connection where none can be opened.
+        // If no new connection can be opened, fall back to the pool, which may still have an open one.
         let Ok(mut connection) = slot.connection().await else {
             return Ok(Sent::Unsent);
         };
@@ -169,7 +173,8 @@ impl Inner {
         } else {
             Vec::new()
         };
-        // They find that nobody tells them, and go on alone.
+        // Leave out batches with a contended key or another subscriptions version. Dropping a `Companion` makes its
+        // publisher resend alone.
         others.retain(|other| {
             let other = &other.parcel.batch;
             !self.held_keys.meets(other)
@@ -186,7 +191,8 @@ impl Inner {
             .zip(of)
             .map(|((event, names), batch)| Row::new(event, names, batch))
             .collect();
-        // One statement goes by one clock.
+        // A statement uses one clock for all its rows: the publishers' times if any row requires that, else the
+        // server's.
         let is_given = rows.iter().any(|row| row.is_given);
         rows.iter_mut().for_each(|row| row.is_given = is_given);
         let answer = self
@@ -217,10 +223,10 @@ impl Inner {
         }
     }
 
-    /// Stores a batch by one statement on a connection of the pool.
+    /// Tries to store a batch with one autocommit statement on a pool connection.
     async fn append_by_pool(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let fresh = batch.events.iter().all(|event| event.fresh_id);
-        // Through a pooler a statement needs a transaction.
+        // Behind a pooler, a statement needs an explicit transaction. So do several events that may already exist.
         if (batch.events.len() > 1 && !fresh) || !self.way.reach().settings {
             return Ok(Sent::Unsent);
         }
@@ -239,15 +245,17 @@ impl Inner {
                     return Ok(Sent::Stored);
                 }
                 Ok(_) => return Ok(Sent::InDoubt),
-                // The level is the role's own here.
+                // A pool connection uses the role's default isolation level, so a concurrent insert of the same id can
+                // also cause a serialization failure.
                 Err(error) if error.is_duplicate() || error.is_conflict() => {
                     return Ok(Sent::InDoubt);
                 }
-                // An idle connection died unseen. Storing again is safe: the ids tell.
+                // A pooler has lost the prepared statement. Resending is safe, because events are deduplicated by id.
                 Err(error) if self.lost_statements(&error) => {
                     connection.close_on_drop();
                     return Ok(Sent::InDoubt);
                 }
+                // The connection may have died unnoticed while it was idle, so retry once on another.
                 Err(error) if error.is_disconnect() && !again => connection.close_on_drop(),
                 Err(error) => return Err(error.into_error(STORING)),
             }
@@ -259,7 +267,8 @@ impl Inner {
         matches!(error, RunError::Sqlx(error) if self.way.note(error))
     }
 
-    /// Whether a connection is of no more use.
+    /// Whether the error leaves the connection unusable: it is broken or read-only, or its prepared statements are
+    /// missing or outdated.
     fn is_lost(&self, error: &RunError) -> bool {
         self.lost_statements(error) || error.is_disconnect() || error.is_outdated()
     }

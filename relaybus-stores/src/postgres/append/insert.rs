@@ -13,7 +13,8 @@ use crate::postgres::inner::Inner;
 use crate::statements::Statement;
 
 impl Inner {
-    /// Inserts events; which of them were not there before.
+    /// Inserts events with their deliveries, and returns which of them were inserted. `fresh` means that all ids are
+    /// newly generated, so that none can exist yet.
     pub(crate) async fn insert_rows(
         &self,
         handle: &mut PgHandle<'_>,
@@ -23,8 +24,8 @@ impl Inner {
         if rows.is_empty() {
             return Ok(Stored::All(0));
         }
-        // The statements for fresh ids only report their deliveries, so they cannot tell whether events without any
-        // were stored.
+        // The statements for fresh ids only report how many deliveries they inserted, so they cannot show whether a
+        // batch without deliveries was stored.
         let fresh = fresh && rows.iter().any(|row| !row.handlers.is_empty());
         let slots = slots_of(rows);
         let locks = KeyLocks::of(handle, slots.len());
@@ -35,7 +36,8 @@ impl Inner {
             if slots.is_empty() || stored.len() > 0 {
                 return Ok(stored);
             }
-            // They were there, the subscriptions have changed, or a transaction has many keys.
+            // Nothing was stored: the events already exist, the subscriptions have changed, or some transaction is in
+            // many-keys mode. The statement for many keys handles the last case.
         }
         let values = values_of(rows, self.lock_class, Some((slots, locks)), fresh);
         if fresh {
@@ -85,7 +87,7 @@ impl Inner {
             .await
     }
 
-    /// Runs a statement whose deliveries show whether it has stored its events.
+    /// Runs a statement that stores either all its events or none. It has stored them if it inserted any delivery.
     async fn insert_all_or_none(
         &self,
         handle: &mut PgHandle<'_>,
@@ -97,7 +99,7 @@ impl Inner {
         Ok(Stored::All(if answer.affected > 0 { events } else { 0 }))
     }
 
-    /// Runs a statement that returns the places of the events that it has stored.
+    /// Runs a statement that skips existing events, and returns the positions of those that it has stored.
     async fn insert_some(
         &self,
         handle: &mut PgHandle<'_>,
@@ -109,14 +111,14 @@ impl Inner {
     }
 }
 
-/// Which of the rows of a statement were not there before.
+/// Which of a statement's events were inserted: the first so many (all or none), or those with the given indexes.
 pub(crate) enum Stored {
     All(usize),
     Some(HashSet<usize>),
 }
 
 impl Stored {
-    /// Of a text that answers with the places of what it stored.
+    /// Reads the result of a statement that returns the 1-based positions of the events that it has inserted.
     fn places(answer: PgAnswer) -> Self {
         Self::Some(
             answer

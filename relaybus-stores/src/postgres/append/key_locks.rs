@@ -5,13 +5,13 @@
 //! [`MAX_KEY_LOCKS`] advisory locks. For each further key it writes a row in `busy_keys` instead: a written row
 //! stays locked until the transaction ends, and uses no entry in the lock table.
 //!
-//! A transaction with few keys must respect those rows, but only checks them while some transaction holds the
-//! many-keys marker. The two modes proceed in this order:
+//! A transaction with few keys must respect those rows, but only checks them while some transaction holds the many-keys
+//! marker, which is the advisory lock with the number -1. The two modes proceed in this order:
 //!
 //! - *Few keys*: take the key's advisory lock, then check whether any transaction holds the many-keys marker. If
 //!   so, also lock the key's row.
 //! - *Many keys*: take the marker in shared mode. Unless this transaction already owns the key's row, wait until
-//!   the key's advisory lock is free, without keeping the lock. Then lock the row.
+//!   the key's advisory lock is free, and keep that lock only if it had to be waited for. Then lock the row.
 //!
 //! Each side first announces itself and then checks for the other, so at least one of them sees the other under any
 //! interleaving. A few-keys transaction holds the advisory lock while it waits for the row, but a many-keys
@@ -25,19 +25,22 @@
 use crate::postgres::connection::handle::{Kind, PgHandle};
 use crate::postgres::sql::MAX_KEY_LOCKS;
 
-/// How the keys of a batch are locked; the numbers are those of the texts.
+/// How a statement locks the ordering keys of its batch. The numbers are the values of the parameter `key_locks` in
+/// `sql/append.sql`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyLocks {
-    /// The transaction has few keys: each gets a lock of the server's table.
+    /// The transaction has at most [`MAX_KEY_LOCKS`] keys, and takes an advisory lock for each.
     Few = 0,
-    /// Only the server knows how many the transaction has.
+    /// The store does not know how many keys the transaction has locked, so the statement counts them in a
+    /// transaction-local setting and chooses the mode itself.
     Counted = 1,
-    /// It has many: each gets a row.
+    /// The transaction has more than [`MAX_KEY_LOCKS`] keys, and locks a row of `busy_keys` for each.
     Many = 2,
 }
 
 impl KeyLocks {
-    /// How the transaction of a handle locks `more` keys beside those that it has.
+    /// Chooses the mode in which the handle's transaction locks `more` keys, in addition to those that it already
+    /// holds.
     pub(crate) fn of(handle: &PgHandle<'_>, more: usize) -> Self {
         match &handle.0 {
             _ if more > MAX_KEY_LOCKS => Self::Many,

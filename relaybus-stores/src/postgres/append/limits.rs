@@ -6,14 +6,13 @@ use relaybus::store::AppendBatch;
 
 /// The maximum size of an event's payload and headers together, in bytes: 256 MiB.
 pub const MAX_EVENT_BYTES: usize = 256 << 20;
-/// A payload of at most this many bytes cannot be nested too deep for the server,
-/// whatever it holds.
+/// A valid JSON payload of at most this many bytes cannot exceed `MAX_DEPTH`, because each level takes two bytes.
 const SHALLOW_BYTES: usize = 2 * MAX_DEPTH;
-/// Arrays and objects of a payload inside each other. The server reads JSON on its stack, of which
-/// it has 2 MB by default; what does not fit would fail in the middle of a transaction.
+/// The maximum nesting depth of arrays and objects in a payload. The server parses JSON recursively on a stack of 2 MB
+/// by default, and exceeding it would abort the caller's transaction.
 const MAX_DEPTH: usize = 4_096;
 
-/// Refuses what PostgreSQL could not keep.
+/// Rejects a batch with an event that is too large, contains a NUL character or is nested too deeply.
 pub(crate) fn check(batch: &AppendBatch) -> Result<()> {
     batch.refuse_larger(MAX_EVENT_BYTES)?;
     for event in &batch.events {
@@ -37,7 +36,7 @@ pub(crate) fn check(batch: &AppendBatch) -> Result<()> {
     Ok(())
 }
 
-/// Whether more arrays and objects of a JSON text are inside each other than the server reads.
+/// Whether the JSON nests arrays and objects more than `MAX_DEPTH` levels deep.
 fn is_too_deep(json: &str) -> bool {
     if json.len() <= SHALLOW_BYTES {
         return false;

@@ -49,7 +49,8 @@ use crate::postgres::inner::Inner;
 use crate::rejections::is_rejected_append;
 use crate::waking::Targets;
 
-/// How often an append starts over when others delete or extend what it was about to extend.
+/// The maximum number of tries for an append whose existing events are concurrently deleted or given new handlers by
+/// other transactions.
 const ATTEMPTS: usize = 16;
 
 impl Inner {
@@ -81,7 +82,8 @@ impl Inner {
         first: &NewEvent,
     ) -> Result<Appended> {
         let required: Required = self.require_open(handle, first).await?;
-        // A plain connection may be the one that the transaction around the caller lends.
+        // Only the store's own transactions are checked for a self-deadlock. A plain connection may belong to the very
+        // transaction that encloses the caller, which holds the locks itself.
         if let Some(marks) = handle.marks() {
             self.own_locks
                 .refuse_inside(Some(&marks.holder.transaction), batch)?;
@@ -122,7 +124,8 @@ impl Inner {
         stored
     }
 
-    /// Tries to put a notification into a transaction of the application. Returns whether the server allowed it.
+    /// Tries to add a `NOTIFY` to a transaction of the application. Returns `false` if too many other transactions are
+    /// already notifying (see `notify` in `sql/append.sql`).
     async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
         let values = Values::one("wake", PgValue::text(payload));
         let answer = handle
@@ -138,14 +141,16 @@ impl Inner {
         Ok(number(count).is_ok_and(|count| count > 0))
     }
 
-    /// What each event is stored under. For a statement of the store's own its connection
-    /// is taken before.
+    /// Returns each event's encoded id and alias, and the numbers of its handlers.
+    ///
+    /// Without a `transaction`, acquire the connection for the insert before calling this, because opening a connection
+    /// invalidates the cached numbers (see `handler_numbers`).
     pub(crate) async fn names_of(
         self: &Arc<Self>,
         events: &[&NewEvent],
         transaction: Option<&mut PgHandle<'_>>,
     ) -> Result<Vec<Names>> {
-        // Events of one type share their list.
+        // Events of one type share one list of handlers, so consecutive events with the same list need only one lookup.
         let shares = |place: usize| {
             let before = place.checked_sub(1).and_then(|before| events.get(before));
             before.is_some_and(|before| Arc::ptr_eq(&before.handlers, &events[place].handlers))
@@ -182,8 +187,10 @@ impl Inner {
         Ok(all)
     }
 
-    /// Stores a batch in the caller's transaction, or nothing of it where one is refused. New ids
-    /// cannot be, and one event that is was not stored: neither needs a savepoint.
+    /// Stores a batch in the caller's transaction, and undoes all of it if one event is rejected.
+    ///
+    /// That takes a savepoint, except in two cases: newly generated ids cannot conflict, and a single rejected event
+    /// has written nothing.
     async fn append_whole(&self, handle: &mut PgHandle<'_>, rows: &[Row<'_>]) -> Result<Appended> {
         if rows.len() < 2 || rows.iter().all(|row| row.event.fresh_id) {
             return self.append_through(handle, rows, true).await;
@@ -203,7 +210,7 @@ impl Inner {
                     .await
                     .map_err(failed)?;
             }
-            // The server has ended the transaction.
+            // Any other error has aborted the transaction, so the savepoint cannot be released.
             Err(_) => return stored,
         }
         handle
@@ -213,8 +220,9 @@ impl Inner {
         stored
     }
 
-    /// Stores a batch through a handle whose transaction is open. Where fresh ids are not `new`,
-    /// they may be there already.
+    /// Inserts a batch in the handle's open transaction, and adds missing deliveries to the events that already exist.
+    ///
+    /// Pass `false` for `new` if an earlier try may have stored the batch, so that even newly generated ids may exist.
     pub(crate) async fn append_through(
         &self,
         handle: &mut PgHandle<'_>,
@@ -255,7 +263,8 @@ impl Inner {
                     outcomes: outcomes.into_iter().flatten().collect(),
                 });
             }
-            // An event was neither stored nor found. If a purge caused that, the bus reloads for nothing.
+            // An event was neither inserted nor found, probably because the subscriptions version is outdated. If a
+            // concurrent purge was the cause instead, the bus merely reloads the subscriptions unnecessarily.
             if may_be_outdated {
                 return Err(Error::subscriptions_changed(Vec::new()));
             }

@@ -18,7 +18,8 @@ use relaybus::{Error, Result, event::EventId};
 
 use crate::postgres::args::{key_number, key_slot};
 
-/// Something that one transaction at a time has.
+/// An exclusive lock that a publish holds until its transaction ends: on an ordering key, identified by its advisory
+/// lock number, or on an event id.
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Lock {
     Key(i32),
@@ -29,12 +30,12 @@ fn locks(event: &NewEvent) -> impl Iterator<Item = Lock> {
     let key = event
         .order_key()
         .map(|key| Lock::Key(key_slot(key_number(key.as_str()))));
-    // Nobody else knows an id that the bus made.
+    // No other publish can use an id that the bus has just generated, so such an id is not tracked.
     let id = (!event.fresh_id).then(|| Lock::Id(event.envelope.id.clone()));
     key.into_iter().chain(id)
 }
 
-/// What each open transaction holds.
+/// The locks that each of the store's open transactions holds in this process.
 #[derive(Debug, Default)]
 pub(crate) struct OwnLocks(Mutex<Vec<(Database, HashSet<Lock>)>>);
 
@@ -43,8 +44,8 @@ impl OwnLocks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses a batch that needs what a transaction around the caller holds; `own` is the one that
-    /// it is stored in.
+    /// Rejects a batch that needs a lock held by a transaction inside which the caller is running. `own` is the
+    /// transaction that stores the batch, whose locks are no obstacle.
     pub(crate) fn refuse_inside(&self, own: Option<&Database>, batch: &AppendBatch) -> Result<()> {
         let all = self.all();
         for (_, held) in all
@@ -68,13 +69,13 @@ impl OwnLocks {
     }
 }
 
-/// A transaction among those that hold something.
+/// One transaction's entry in [`OwnLocks`]. Dropping it removes the entry.
 #[derive(Debug)]
 pub(crate) struct Holder {
-    /// Tells its code apart from that of others.
+    /// Identifies the transaction, and reports whether the calling code runs inside it.
     pub(crate) transaction: Database,
     pub(crate) locks: Arc<OwnLocks>,
-    /// How many of them.
+    /// The number of keys and ids that this transaction has locked.
     count: usize,
 }
 
@@ -90,7 +91,7 @@ impl Holder {
         }
     }
 
-    /// It is about to hold what a batch needs.
+    /// Records the keys and ids of a batch that the transaction is about to lock.
     pub(crate) fn take(&mut self, batch: &AppendBatch) {
         let mut taken = batch.events.iter().flat_map(locks).peekable();
         if taken.peek().is_none() {
@@ -106,7 +107,7 @@ impl Holder {
         }
     }
 
-    /// How many keys and ids it holds.
+    /// The number of keys and ids that the transaction has locked.
     pub(crate) fn count(&self) -> usize {
         self.count
     }

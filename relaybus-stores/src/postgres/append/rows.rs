@@ -13,7 +13,7 @@ use crate::postgres::args::{encode_id, key_number, key_slot};
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::waking::Targets;
 
-/// The slots of the keys of a batch, each once, in their order.
+/// The advisory lock numbers of a batch's ordering keys, sorted and without duplicates.
 pub(crate) fn slots_of(rows: &[Row<'_>]) -> Vec<i32> {
     let mut slots: Vec<i32> = rows
         .iter()
@@ -25,7 +25,7 @@ pub(crate) fn slots_of(rows: &[Row<'_>]) -> Vec<i32> {
     slots
 }
 
-/// The deliveries of new rows that are due at once.
+/// The handlers and lanes to wake for newly stored rows. Delayed events are left out.
 pub(crate) fn targets_of(rows: &[Row<'_>]) -> Targets {
     let mut targets = Targets::default();
     for row in rows.iter().filter(|row| row.is_due()) {
@@ -34,37 +34,40 @@ pub(crate) fn targets_of(rows: &[Row<'_>]) -> Targets {
     targets
 }
 
-/// An event of so many bytes is not worth counting.
+/// Deliveries do not record the size of an event of at most this many bytes, and claims do not count it toward their
+/// byte limit.
 const SMALL_BYTES: usize = 4_096;
 
-/// Longest delay: with it the server's calendar does not end.
+/// The cap on an event's delay, which keeps its due time within the range of `timestamptz`.
 const MAX_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
 
-/// The numbers of an event's handlers, each once, in their order.
+/// The numbers that stand for an event's handlers in the tables, in the handlers' order and without duplicates.
 pub(crate) type Numbers = SmallVec<[i16; 4]>;
 
-/// What an event is stored under: its id, and the numbers of its handlers.
+/// An event's identifiers in their stored form: its encoded id and alias, and the numbers of its handlers.
 pub(crate) struct Names {
     pub(crate) id: Vec<u8>,
     pub(crate) alias: Option<Vec<u8>>,
     pub(crate) handlers: Numbers,
 }
 
-/// An event, what it is stored under, and the time of storing it.
+/// An event to insert, with everything else that the statement needs to store it.
 #[derive(Clone, Copy)]
 pub(crate) struct Row<'e> {
     pub(crate) event: &'e NewEvent,
     pub(crate) id: &'e [u8],
     pub(crate) alias: Option<&'e [u8]>,
-    /// The version of the subscriptions, which is the same for all rows of a statement.
+    /// The version of the subscriptions from which the publisher chose the handlers. It is the same for all rows of a
+    /// statement.
     pub(crate) version: Option<i64>,
-    /// The check of the transaction, which is the same for all rows of a statement.
+    /// What the statement checks about its transaction. It is the same for all rows of a statement.
     pub(crate) required: Required,
-    /// The payload for a transaction that already carries a notification. It is the same for all rows of a statement.
+    /// The `NOTIFY` payload that the statement sends if its transaction has already been allowed to notify. It is the
+    /// same for all rows of a statement.
     pub(crate) wake: Option<&'e str>,
     pub(crate) handlers: &'e Numbers,
     pub(crate) now: Timestamp,
-    /// Whether that is the truth, and not the server's clock.
+    /// Whether `now` is stored as the event's creation time. Otherwise the server's clock is used.
     pub(crate) is_given: bool,
 }
 
@@ -84,7 +87,7 @@ impl<'e> Row<'e> {
         }
     }
 
-    /// The rows of a batch.
+    /// Creates one row for each event of a batch.
     pub(crate) fn all(batch: &'e AppendBatch, names: &'e [Names]) -> Vec<Self> {
         batch
             .events
@@ -98,17 +101,18 @@ impl<'e> Row<'e> {
         self.event.envelope.id.as_str()
     }
 
-    /// Whether something of it is due at once.
+    /// Whether the event has deliveries that are due immediately.
     fn is_due(&self) -> bool {
         self.event.due_at <= self.now && !self.handlers.is_empty()
     }
 
-    /// The time of storing, if it is not the server's.
+    /// The publisher's time of storing, or `None` to use the server's clock.
     pub(crate) fn stored(&self) -> Option<Timestamp> {
         self.is_given.then_some(self.now)
     }
 
-    /// When it is due, or how long after storing it, counted from the epoch.
+    /// The value of the parameter `due`. With the publisher's clock, this is the due time. With the server's clock, it
+    /// is the delay, encoded as a time after the Unix epoch.
     pub(crate) fn due(&self) -> Timestamp {
         let due_at = self.event.due_at;
         if self.is_given {
@@ -118,12 +122,12 @@ impl<'e> Row<'e> {
         }
     }
 
-    /// The key in whose order it is.
+    /// The key by which the event's deliveries are ordered, or `None` if the event has no key or is unordered.
     pub(crate) fn key(&self) -> Option<&'e str> {
         self.event.order_key().map(|key| key.as_str())
     }
 
-    /// The key that the event has, in its order or not.
+    /// The key in the event's envelope, even if the event is unordered.
     pub(crate) fn own_key(&self) -> Option<&'e str> {
         self.event.envelope.key.as_ref().map(|key| key.as_str())
     }
@@ -137,7 +141,7 @@ impl<'e> Row<'e> {
         (at != self.now).then_some(at)
     }
 
-    /// An event starts a correlation of its own more often than not.
+    /// The encoded correlation id, or `None` in the common case that it equals the event's own id.
     fn correlation(&self) -> Option<Vec<u8>> {
         let correlation = &*self.event.envelope.correlation_id;
         (correlation != self.id_text()).then(|| encode_id(correlation))
@@ -160,7 +164,7 @@ impl<'e> Row<'e> {
         Cow::Borrowed(self.event.envelope.payload.as_str())
     }
 
-    /// What the event takes in memory, 0 where that is little; see `sql/append.sql`.
+    /// The bytes of the payload and headers, or 0 for a small event. See `size` in `sql/append.sql`.
     fn size(&self) -> i32 {
         let envelope = &self.event.envelope;
         let bytes = envelope
@@ -175,7 +179,7 @@ impl<'e> Row<'e> {
         }
     }
 
-    /// What the texts for one event take.
+    /// The parameter values for the statements that insert a single event.
     pub(crate) fn values(&self, lock_class: i32, locks: KeyLocks, fresh: bool) -> Values<'e> {
         let envelope = &self.event.envelope;
         let correlation = self.correlation().map(Cow::Owned);
@@ -210,8 +214,10 @@ impl<'e> Row<'e> {
     }
 }
 
-/// What the texts for many events take: one array for each column. One that would hold the same in
-/// every row is empty, and the texts then take what stands beside it, or null.
+/// The parameter values for the statements that insert a batch: one array for each column.
+///
+/// An array is left empty if every row has the column's usual value. The statement then uses a scalar parameter, such
+/// as `type` for `types`, or null.
 pub(crate) fn values_of<'e>(
     rows: &[Row<'e>],
     lock_class: i32,
@@ -258,7 +264,7 @@ pub(crate) fn values_of<'e>(
     values
 }
 
-/// The columns of the events.
+/// Adds the parameter values for the columns of the `events` table.
 fn push_events<'e>(values: &mut Values<'e>, rows: &[Row<'e>]) {
     let first = rows.first();
     let now = first.and_then(Row::stored);
@@ -296,7 +302,7 @@ fn push_events<'e>(values: &mut Values<'e>, rows: &[Row<'e>]) {
     values.push("same_handlers", PgValue::Int2s(same));
 }
 
-/// The column, or nothing when all its values are `usual`.
+/// Collects one column of `rows`, or returns an empty array if every value equals `usual`.
 fn unless_all<'e, T: PartialEq>(rows: &[Row<'e>], usual: &T, of: impl Fn(&Row<'e>) -> T) -> Vec<T> {
     match rows.iter().position(|row| of(row) != *usual) {
         Some(_) => rows.iter().map(of).collect(),
@@ -304,8 +310,8 @@ fn unless_all<'e, T: PartialEq>(rows: &[Row<'e>], usual: &T, of: impl Fn(&Row<'e
     }
 }
 
-/// The handlers of all events, one behind the other, and where those of each begin
-/// and end, from 1 on.
+/// The handler numbers of all events, concatenated in `all`. `firsts` and `lasts` give each event's slice of that
+/// array, as 1-based inclusive bounds.
 #[derive(Default)]
 struct Handlers {
     all: Vec<i16>,
@@ -313,7 +319,8 @@ struct Handlers {
     lasts: Vec<i32>,
 }
 
-/// The handlers, and what every event has when they are the same: then no places are told.
+/// Concatenates the events' handler numbers. If all events have the same handlers, the second value is that common
+/// list, and the slice bounds are left empty.
 fn handlers_of(rows: &[Row<'_>]) -> (Handlers, Vec<i16>) {
     let mut handlers = Handlers::default();
     for row in rows {
@@ -333,15 +340,15 @@ fn handlers_of(rows: &[Row<'_>]) -> (Handlers, Vec<i16>) {
     (handlers, Vec::new())
 }
 
-/// One row for each delivery.
+/// The columns of the deliveries to insert. Each array has one element per delivery.
 struct Deliveries<'e> {
     ids: Vec<Option<Cow<'e, [u8]>>>,
     lanes: Vec<i16>,
     due: Vec<Option<Timestamp>>,
     keys: Vec<Option<i64>>,
-    /// The places of their events in the batch, from 1 on.
+    /// The 1-based position of each delivery's event in the batch.
     places: Vec<i32>,
-    /// What their events take in memory, 0 for a small one; nothing where all are small.
+    /// The size of each delivery's event in bytes, or 0 for a small event. Empty if all events are small.
     sizes: Vec<i32>,
 }
 
@@ -381,7 +388,7 @@ fn place(at: usize) -> i32 {
     i32::try_from(at).unwrap_or(i32::MAX)
 }
 
-/// The answer when every event of a batch was new.
+/// The result of an append that inserted every event of the batch.
 pub(crate) fn all_stored(batch: &AppendBatch) -> Appended {
     let outcomes = batch.events.iter().map(|event| {
         let mut names: SmallVec<[&HandlerId; 4]> = SmallVec::new();

@@ -7,9 +7,9 @@
 //! one statement, then notifies the other publishers.
 //!
 //! Invariants:
-//! - *Every slot is held or free.* Each slot, with or without an open connection, is held by exactly one [`Slot`],
-//!   is in `free`, or has not been used yet. Dropping a [`Slot`] for any reason passes it to the first waiting
-//!   publisher. A publisher therefore only waits while all slots are held.
+//! - *Every slot is held or free.* A slot is the right to use one of these connections. Each slot, with or without an
+//!   open connection, is held by exactly one [`Slot`], is in `free`, or has not been used yet. Dropping a [`Slot`] for
+//!   any reason passes it to the first waiting publisher. A publisher therefore only waits while all slots are held.
 //! - *A connection is only reused when it is idle.* It is taken out of its [`Slot`] while a statement runs. If the
 //!   statement's future is dropped or its result is unknown, the connection is closed.
 //! - *Every waiting publisher gets an outcome.* It is notified that its events are stored, or it receives the slot,
@@ -47,27 +47,27 @@ use crate::postgres::connection::login::Login;
 use crate::postgres::connection::pooler::Way;
 use crate::postgres::connection::pooler::reached;
 
-/// Connections of their own that publishes have. While one waits for its commit the other sends;
-/// with more of them, fewer events share a statement.
+/// The number of shared connections. While one waits for its commit, the other can send. With more connections, fewer
+/// events would share a statement.
 pub(crate) const PUBLISHING_CONNECTIONS: usize = 2;
-/// What one statement carries at most. What is larger by itself goes by the pool, so that nothing
-/// small waits behind it.
+/// The maximum number of events, and below it of bytes, in one statement on a shared connection. A larger batch uses
+/// the pool, so that small publishes do not wait behind it.
 pub(crate) const MAX_EVENTS: usize = 100;
 pub(crate) const MAX_BYTES: usize = 256 << 10;
-/// A connection that lay idle from one look to the next is closed.
+/// The interval of the check for idle connections. A connection that stays unused between two checks is closed.
 const IDLE: Duration = Duration::from_secs(30);
-/// How long a publish waits for a connection before it takes the pool's way: longer than a disk
-/// makes commits wait, because then the pool's commits wait too.
+/// How long a publisher waits in the queue before it falls back to the pool. This is longer than a typical disk stall,
+/// because such a stall would delay commits on the pool too.
 const WAIT: Duration = SERVER_TIMEOUT;
 const SETTINGS: [(&str, &str); 4] = [
     ("default_transaction_isolation", "read committed"),
-    // Milliseconds: longer than commits take, shorter than a server lets a deadlock last.
+    // In milliseconds: longer than a commit takes, and shorter than the server's `deadlock_timeout`.
     ("lock_timeout", "50"),
     ("plan_cache_mode", "force_generic_plan"),
     ("jit", "off"),
 ];
 
-/// A publish as others send it.
+/// A copy of a queued publisher's batch, which another publisher can send for it.
 pub(crate) struct Parcel {
     pub(crate) batch: AppendBatch,
     bytes: usize,
@@ -82,7 +82,7 @@ impl Parcel {
     }
 }
 
-/// About as many bytes as a batch sends.
+/// Estimates the size of a batch from its payloads and headers.
 pub(crate) fn bytes_of(batch: &AppendBatch) -> usize {
     let of = |event: &NewEvent| {
         event.envelope.payload.as_str().len() + event.envelope.headers.as_json().len()
@@ -102,7 +102,7 @@ pub(crate) enum SendOutcome {
     InDoubt,
 }
 
-/// The line.
+/// The shared connections and the queue of publishers that wait for them.
 #[derive(Debug)]
 pub(crate) struct Publishing {
     login: Login,
@@ -112,15 +112,15 @@ pub(crate) struct Publishing {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Connections that nobody uses. The last one was used last.
+    /// The idle connections, with the most recently used one last.
     free: Vec<Free>,
-    /// Slots that are held or free.
+    /// The number of slots that publishers hold, plus the connections in `free`.
     taken: usize,
     waiting: VecDeque<Waiting>,
-    /// The number of who came last.
+    /// The ticket number of the publisher that joined the queue most recently.
     last: u64,
     is_closed: bool,
-    /// Closes what is idle.
+    /// The background task that closes idle connections.
     sweeper: Option<AbortOnDrop>,
 }
 
@@ -128,13 +128,13 @@ struct State {
 struct Free {
     connection: PgConnection,
     is_shared: bool,
-    /// It lay here at the last look.
+    /// Whether the connection has been unused since the previous check for idle connections.
     was_here: bool,
 }
 
 struct Waiting {
     number: u64,
-    /// Nothing when it must be sent alone.
+    /// The batch for another publisher to send, or `None` if this publisher must send it alone.
     parcel: Option<Parcel>,
     answer: oneshot::Sender<Answer>,
 }
@@ -153,7 +153,7 @@ enum Answer {
 }
 
 impl State {
-    /// The first that still waits.
+    /// Takes the first publisher from the queue, skipping those whose future was dropped.
     fn first(&mut self) -> Option<Waiting> {
         std::iter::from_fn(|| self.waiting.pop_front()).find(|one| !one.answer.is_closed())
     }
@@ -172,7 +172,8 @@ impl Publishing {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a turn, or until another has sent what `parcel` makes.
+    /// Waits until the caller gets a slot, or until another publisher has sent the caller's batch. `parcel` copies that
+    /// batch, and is called only if the caller has to join the queue.
     pub(crate) async fn enter(
         self: &Arc<Self>,
         parcel: impl FnOnce() -> Option<Parcel>,
@@ -202,7 +203,8 @@ impl Publishing {
         let heard = match within(WAIT, &mut answer).await {
             Some(heard) => heard,
             None if self.leave(number) => return SendOutcome::Unsent,
-            // It is in a statement, or the slot is on its way.
+            // The wait timed out, but this publisher has already left the queue: another publisher is sending its batch
+            // or passing it a slot.
             None => answer.await,
         };
         match heard {
@@ -212,7 +214,7 @@ impl Publishing {
         }
     }
 
-    /// Whether it was still in the line.
+    /// Removes a publisher from the queue, and returns whether it was still there.
     fn leave(&self, number: u64) -> bool {
         let mut state = self.state();
         let place = state
@@ -230,7 +232,7 @@ impl Publishing {
         }
     }
 
-    /// Gives a slot to the first that waits.
+    /// Passes a released slot to the first waiting publisher. If none is waiting, the connection becomes idle.
     fn give(self: &Arc<Self>, connection: Option<PgConnection>, is_shared: bool) {
         let first = {
             let mut state = self.state();
@@ -250,7 +252,7 @@ impl Publishing {
                 }
             }
         };
-        // Outside of the lock: a slot that nobody hears of is dropped, and so comes back here.
+        // Send without holding the mutex. If the receiver has gone, the slot is dropped, which calls this method again.
         drop(
             first
                 .0
@@ -265,14 +267,14 @@ impl Publishing {
         }
     }
 
-    /// Ends the connections that nobody uses, and those in use when they come back.
+    /// Closes the idle connections now, and those in use when they are released.
     pub(crate) async fn close(&self) {
         for free in self.end() {
             let _ = within(SERVER_TIMEOUT, free.connection.close()).await;
         }
     }
 
-    /// Closes the free connections. A later publish opens a new one.
+    /// Closes the idle connections. A later publish opens a new one.
     pub(crate) async fn close_free(&self) {
         let free: Vec<Free> = {
             let mut state = self.state();
@@ -284,7 +286,7 @@ impl Publishing {
         }
     }
 
-    /// As [`Publishing::close`], at once.
+    /// Like [`Publishing::close`], but drops the idle connections instead of closing them gracefully.
     pub(crate) fn force_close(&self) {
         drop(self.end());
     }
@@ -301,7 +303,7 @@ impl Publishing {
         free
     }
 
-    /// Forgets the connections that nobody uses: one of them was found dead.
+    /// Drops all idle connections. After one connection has failed, the others have probably failed too.
     fn forget(&self) {
         let mut state = self.state();
         let free = std::mem::take(&mut state.free);
@@ -311,7 +313,7 @@ impl Publishing {
     }
 }
 
-/// Closes what lay idle from one look to the next.
+/// The background task that closes connections which have stayed unused for a whole `IDLE` interval.
 async fn close_idle(publishing: Weak<Publishing>) {
     loop {
         pause(IDLE).await;
@@ -333,16 +335,16 @@ async fn close_idle(publishing: Weak<Publishing>) {
     }
 }
 
-/// The right to send on a connection. Dropped, it goes to the next.
+/// The exclusive right to use one shared connection. Dropping it passes it to the next waiting publisher.
 pub(crate) struct Slot {
     publishing: Arc<Publishing>,
     connection: Option<PgConnection>,
-    /// Its last statement was sent for several.
+    /// Whether the connection's previous statement carried the batches of several publishers.
     is_shared: bool,
 }
 
 impl Slot {
-    /// The connection, out of the slot; opened when there is none.
+    /// Takes the connection out of the slot, or opens one if the slot has none.
     pub(crate) async fn connection(&mut self) -> Result<PgConnection, sqlx::Error> {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
@@ -359,10 +361,10 @@ impl Slot {
         Ok(opened)
     }
 
-    /// What waits and fits into a statement beside a batch.
+    /// Takes from the front of the queue as many batches as fit into one statement together with `batch`.
     pub(crate) async fn others(&mut self, batch: &AppendBatch) -> Vec<Companion> {
-        // Those that the last statement was sent for have just been told, and are
-        // about to come again.
+        // The publishers of the previous statement have just been notified, and are likely to publish again. Yield, so
+        // that they can join the queue in time for this statement.
         if self.is_shared {
             tokio::task::yield_now().await;
         }
@@ -400,12 +402,12 @@ impl Slot {
         others
     }
 
-    /// Keeps a connection whose statement was answered.
+    /// Puts the connection back into the slot after its statement has returned, so that it can be reused.
     pub(crate) fn keep(&mut self, connection: PgConnection) {
         self.connection = Some(connection);
     }
 
-    /// The connection was lost, and what was opened before it may be too.
+    /// Reports that the slot's connection has failed. This drops the idle connections, which may have failed too.
     pub(crate) fn lost(&self) {
         self.publishing.forget();
     }
@@ -418,16 +420,17 @@ impl Drop for Slot {
     }
 }
 
-/// A publish that another sends. Dropped, it is in doubt.
+/// A queued publish that another publisher has taken over to send. Dropping it reports [`SendOutcome::InDoubt`] to the
+/// waiting publisher.
 pub(crate) struct Companion {
     pub(crate) parcel: Parcel,
     answer: oneshot::Sender<Answer>,
 }
 
 impl Companion {
-    /// Its events are stored.
+    /// Notifies the waiting publisher that its events are stored.
     pub(crate) fn stored(self) {
-        // Who was dropped hears nothing.
+        // The send fails only if the publisher's future was dropped, which needs no handling.
         let _ = self.answer.send(Answer::Stored);
     }
 }

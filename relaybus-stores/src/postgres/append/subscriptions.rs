@@ -1,8 +1,9 @@
 //! Reads the subscriptions for a publisher that has a transaction open.
 //!
-//! The transaction reads them itself, the version first. It cannot do that if its role may not see them all, or if it has
-//! one snapshot and they have changed since. The store then reads them on a second connection (`second_connection`), and
-//! keeps the result. If the publisher has stopped waiting, the next one finds them there by their version.
+//! Normally the publisher's own transaction reads them, the version first. That is not possible if its role may not see
+//! them all, or if it uses a single snapshot (`REPEATABLE READ` or `SERIALIZABLE`) and they have changed since. The
+//! store then reads them on a second connection (`second_connection`), and caches the result. If the publisher has
+//! stopped waiting by then, the next publisher finds them in the cache by their version.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -62,7 +63,8 @@ impl Inner {
         }
         match self.subscriptions_from_outside(version).await {
             Some(read) => read.map(Some),
-            // The next transaction has a new snapshot.
+            // A serialization failure makes the caller retry, and the new transaction's snapshot has the current
+            // subscriptions.
             None if is_outdated => Err(Error::SerializationFailure {
                 source: Some(unavailable().into()),
             }),
@@ -70,7 +72,8 @@ impl Inner {
         }
     }
 
-    /// Also caches the numbers of the handlers, which an older snapshot could not read.
+    /// Reads the subscriptions in the publisher's transaction. This also caches their handlers' numbers, which a
+    /// transaction with an older snapshot might not see.
     async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
         use PgColumn::{Int8, Text};
         let opened: u64 = self.way.opened();
@@ -108,8 +111,9 @@ impl Inner {
         Ok(subscriptions)
     }
 
-    /// Switches to the statements that check the version, if the store was never set up or verified, or the tables have
-    /// been upgraded since. The remaining checks, such as that for a pooler, need a connection and run in the background.
+    /// Switches to the statements that check the subscriptions version, now that the tables are known to have one. This
+    /// is needed if the store was never set up or verified, or if the tables have been upgraded since. The remaining
+    /// checks, such as that for a pooler, need a connection and run in the background.
     fn note_additions(self: &Arc<Self>, has_queues: bool) {
         if self.sql.has_additions() {
             return;
@@ -119,11 +123,12 @@ impl Inner {
         }
         self.sql.set_has_additions(true);
         let inner: Arc<Self> = Arc::clone(self);
-        // Without these checks the store only uses slower statements.
+        // An error is ignored, because without these checks the store merely uses slower statements.
         detach(async move { drop(inner.look_for_additions().await) });
     }
 
-    /// `None` if no second connection was available in time. `version` is the current one, if it is known.
+    /// Returns the subscriptions from the cache if it has the current `version`, and otherwise reads them on a second
+    /// connection. Returns `None` if no connection was available in time.
     async fn subscriptions_from_outside(
         self: &Arc<Self>,
         version: Option<i64>,

@@ -37,7 +37,8 @@ fn depth_of(connection: &mut AsyncPgConnection) -> u32 {
 /// Whether a nested transaction was cancelled while it began or ended. Diesel's next transaction call would then panic in a
 /// debug build.
 fn was_cancelled(connection: &mut AsyncPgConnection) -> bool {
-    // Diesel calls any connection with an open transaction broken, so the transaction is hidden from it for the question.
+    // Diesel reports any connection with an open transaction as broken, so the transaction status is removed during the
+    // check.
     let status = std::mem::take(Manager::transaction_manager_status_mut(connection));
     let is_broken: bool = Manager::is_broken_transaction_manager(connection);
     *Manager::transaction_manager_status_mut(connection) = status;
@@ -52,7 +53,8 @@ async fn run(
     prepared: bool,
 ) -> ClientResult<PgAnswer> {
     if values.is_empty() && columns.is_empty() {
-        // One simple message. Outside a transaction, a pooler could send the parts of another query to different sessions.
+        // Use the simple query protocol, which takes one message. Outside a transaction, a pooler could send the
+        // messages of an extended query to different server sessions.
         connection.batch_execute(statement).await.map_err(failed)?;
         return Ok(PgAnswer::default());
     }

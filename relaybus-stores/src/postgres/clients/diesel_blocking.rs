@@ -108,7 +108,7 @@ fn send(connection: &mut PgConnection, sql: Sql, columns: &[PgColumn]) -> QueryR
     answer(&sql.load(connection)?, columns)
 }
 
-/// Blocks the thread that polls it.
+/// Runs a statement synchronously, which blocks the thread that polls this future.
 async fn run_here(
     connection: &mut PgConnection,
     statement: &str,
@@ -151,7 +151,8 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
                 |error| PgClientError::new(Some(PgClientError::NO_CONNECTION), error);
             let mut connection: Pooled = pool.get().map_err(no_connection)?;
             if let Err(error) = Manager::begin_transaction_sql(&mut *connection, &text) {
-                // `BEGIN` itself may have succeeded, which Diesel does not know. This makes the pool close it.
+                // `BEGIN` itself may have succeeded, which Diesel does not know. The error status makes the pool close
+                // the connection.
                 Manager::transaction_manager_status_mut(&mut *connection).set_in_error();
                 return Err(failed(error));
             }

@@ -7,7 +7,7 @@ use diesel::result::{DatabaseErrorInformation, DatabaseErrorKind, Error};
 
 use crate::postgres::PgClientError;
 
-/// The start of a message, its end, and its code. The first match applies.
+/// Known server messages, each as its prefix, its suffix and its SQLSTATE. The first match applies.
 #[rustfmt::skip]
 const MESSAGES: &[(&str, &str, &str)] = &[
     ("the transaction that relaybus began has already ended", "", "RB001"),

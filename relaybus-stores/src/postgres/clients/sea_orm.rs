@@ -34,7 +34,8 @@ async fn run(
         return Err(not_postgres());
     }
     if values.is_empty() && columns.is_empty() {
-        // One simple message. Outside a transaction, a pooler could send the parts of another query to different sessions.
+        // Use the simple query protocol, which takes one message. Outside a transaction, a pooler could send the
+        // messages of an extended query to different server sessions.
         let done = transaction.execute_unprepared(statement).await;
         return Ok(PgAnswer::affecting(done.map_err(failed)?.rows_affected()));
     }
@@ -104,7 +105,8 @@ fn not_postgres() -> PgClientError {
 impl PgClientPool for DatabaseConnection {
     type Handle = DatabaseTransaction;
     type Transaction = DatabaseTransaction;
-    /// SeaORM hides the sqlx connection, which a cancelled or failed nested `begin` rolls back.
+    /// A cancelled or failed nested `begin` makes sqlx roll back the whole transaction, and SeaORM hides the sqlx
+    /// connection that would show this.
     const ENDS_UNNOTICED: bool = true;
 
     fn max_connections(&self) -> u32 {

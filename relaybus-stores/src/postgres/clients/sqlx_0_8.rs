@@ -47,7 +47,8 @@ async fn run(
     prepared: bool,
 ) -> ClientResult<PgAnswer> {
     if values.is_empty() && columns.is_empty() {
-        // One simple message. Outside a transaction, a pooler could send the parts of another query to different sessions.
+        // Use the simple query protocol, which takes one message. Outside a transaction, a pooler could send the
+        // messages of an extended query to different server sessions.
         let done = connection.execute(statement).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
@@ -113,7 +114,7 @@ fn failed(error: Error) -> PgClientError {
     PgClientError::new(PgPool::sqlstate(&error), error)
 }
 
-/// An open transaction.
+/// An open sqlx 0.8 transaction, wrapped so that it can be borrowed as its connection.
 pub struct Open(PgTransaction<'static>);
 
 impl Borrow<PgConnection> for Open {

@@ -177,7 +177,8 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        // After an early end, a pooler could send the parts of the completion to different sessions.
+        // Check first that the transaction is still open. Outside a transaction, a pooler could send the protocol
+        // messages of the completion to different server sessions.
         check(transaction, CHECK).await?;
         let inner = &self.store.inner;
         inner

@@ -21,7 +21,8 @@ adapter!(
     }
 );
 
-/// The first poll queues the request, and the connection sends its requests in order.
+/// Sends a statement without waiting for its result. The first poll of the future queues the request, and the
+/// connection sends its requests in order.
 pub(super) fn send_ahead(client: &Client, statement: &str) -> bool {
     drop(client.batch_execute(statement).now_or_never());
     true

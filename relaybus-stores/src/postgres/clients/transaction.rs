@@ -1,6 +1,7 @@
 //! Transactions that the store opens with another client.
 //!
-//! They follow the rules of `connection/transaction`, including its marker, and share `connection/commit`.
+//! They follow the rules of `connection/transaction`, including the setting that marks a transaction as the store's
+//! own, and commit through `connection/commit`.
 //!
 //! Unlike sqlx 0.9, these clients do not report which statement of a message failed. An error that could have come
 //! after the `COMMIT` therefore leaves the outcome in doubt, and the bus inspects the deliveries.
@@ -102,8 +103,8 @@ impl<P: PgClientPool> Commits for ClientTransaction<P> {
     }
 }
 
-/// Whether an error with this SQLSTATE can interrupt the settings that follow a commit: a timeout or cancellation, a
-/// lack of resources, or a failure of the server.
+/// Whether an error with this SQLSTATE could have come from the `BEGIN` and `SET LOCAL` statements that follow the
+/// commit in the same message: a timeout or cancellation, a lack of resources, or a failure of the server.
 fn can_interrupt_settings(code: &str) -> bool {
     let prefixes: [&str; 6] = ["25P03", "25P04", "53", "57", "58", "XX"];
     prefixes.iter().any(|prefix| code.starts_with(prefix))
@@ -142,7 +143,8 @@ impl<P: PgClientPool> Lends<ClientTransaction<P>> for PostgreSql {}
 
 impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     async fn commit(mut self) -> Result<(), CommitError> {
-        // Some clients run statements through a shared reference, which the store cannot observe.
+        // Always check at the commit that the transaction is open. Some clients run statements through a shared
+        // reference, so the application may have ended it without the store noticing.
         self.state.marks.is_verified = false;
         commit_after(self, None, false).await.map(drop)
     }

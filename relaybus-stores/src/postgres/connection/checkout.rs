@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 const PRESENT: &str = "only `release` and `drop` take the connection";
 
-/// A pooled connection that is passed to a function on drop, unless it was released.
+/// A pooled connection that is passed to the cleanup function `close` on drop, unless `release` was called.
 #[allow(
     unreachable_pub,
     reason = "it is an associated type of the pool of diesel-async"

@@ -4,9 +4,13 @@
 //! because the client still considers one to be open. That transaction either serves the handler's next delivery (*chaining*),
 //! or stays empty and is committed when the connection is reused or returned.
 //!
-//! Invariant: the writes of one event commit with its completion, although another event's handler commits, rolls back or cancels
-//! a nested transaction. SQL that no client sends can still evade the checks: releasing another event's savepoint after a rollback
-//! to it, or `ROLLBACK AND CHAIN` with a `COMMIT` in a later event.
+//! Invariant: when several events share a transaction (*shared events*), the writes of one event commit only with its
+//! completion, even if another event's handler commits, rolls back or cancels a nested transaction. Handwritten SQL can
+//! still evade the checks: releasing another event's savepoint after a rollback to it, or `ROLLBACK AND CHAIN` with a
+//! `COMMIT` in a later event.
+//!
+//! The *marker* is a transaction-local setting that the store sets at `BEGIN`. A *guarded* server session is read-only
+//! outside the store's transaction.
 //!
 //! | Check | When | What it catches |
 //! | --- | --- | --- |
@@ -31,29 +35,33 @@ use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
 
-/// Fails in a transaction that has failed or lacks the marker.
+/// Fails if the transaction is aborted, or if it lacks the setting with which the store marks its own transactions. The
+/// error comes from reading a setting that does not exist.
 pub(crate) const CHECK: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
     THEN current_setting('relaybus.transaction_has_ended') END";
-/// Fails with [`IN_SAVEPOINT`] while a savepoint exists. `ROLLBACK TO` keeps its savepoint, so this sees such a rollback.
+/// Fails with [`IN_SAVEPOINT`] while a savepoint exists. `ROLLBACK TO` keeps its savepoint, so this detects such a
+/// rollback.
 const NO_SAVEPOINT: &str = "SELECT pg_export_snapshot()";
 const IN_SAVEPOINT: &str = "25001";
-/// A commit runs this cursor's query, which fails. It takes a snapshot, so it cannot precede a handler's `SET TRANSACTION`.
+/// Makes a handler's own `COMMIT` fail: a commit runs the query of a `WITH HOLD` cursor, and this query raises an
+/// error. Declaring the cursor takes a snapshot, so it cannot precede a handler's `SET TRANSACTION`.
 const FORBID_COMMIT: &str = "DECLARE relaybus_shared CURSOR WITH HOLD FOR SELECT current_setting('relaybus.transaction_has_ended')";
 const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
 
-/// Everything that a transaction has besides its connection. Declare it after the connection, so that a handler's share
-/// of the pool is released last.
+/// Everything that a transaction has besides its connection. Declare this field after the connection, so that it is
+/// dropped later, and a handler's share of the pool is released only after the connection.
 pub(crate) struct TransactionState {
-    /// The statements that begin a chained transaction, or `None` if the connection returns to its pool after each commit.
+    /// The statements that begin the next transaction on this connection, or `None` if the connection returns to its
+    /// pool after each commit.
     chain: Option<String>,
-    /// Whether the session is read-only outside this transaction.
+    /// Whether the server session is read-only outside this transaction.
     pub(crate) is_guarded: bool,
-    /// Whether [`FORBID_COMMIT`] is in force.
+    /// Whether several events share this transaction, so that [`FORBID_COMMIT`] is in force.
     is_shared: bool,
     pub(crate) marks: Marks,
     wakeups: Arc<Wakeups>,
     end: Uncommitted,
-    /// Set for a handler's transaction.
+    /// The permit to use one of the pool connections that are allotted to handlers. `None` for any other transaction.
     pub(super) share: Option<Share>,
 }
 
@@ -77,9 +85,10 @@ impl TransactionState {
     }
 }
 
-/// The outcome of the message that commits.
+/// The outcome of the protocol message that contains the `COMMIT`.
 pub(crate) enum Sent {
-    /// The connection `is_usable` unless a statement after the commit failed.
+    /// The commit succeeded. `is_usable` is `false` if a statement after it failed, so that the connection cannot be
+    /// reused as it is.
     Committed {
         is_usable: bool,
     },
@@ -96,10 +105,10 @@ pub(crate) trait Commits: StoreTransaction {
 
     fn state(&mut self) -> &mut TransactionState;
 
-    /// Sends statements that do not commit.
+    /// Runs statements in the transaction, without committing it.
     fn run(&mut self, text: &str) -> impl Future<Output = Result<(), RunError>> + Send;
 
-    /// Sends the statements `before` the commit, and those `from_commit` on, in one message.
+    /// Sends `before` and then `from_commit`, whose first statement is the commit, in one protocol message.
     fn send(&mut self, before: &[&str], from_commit: &[&str]) -> impl Future<Output = Sent> + Send;
 
     /// Releases the connection after a commit.
@@ -114,7 +123,7 @@ pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<()
         (true, false) => check(transaction, CHECK).await,
         (false, _) => {
             let mut statements = vec![CHECK];
-            // A rollback to an older savepoint would also remove the cursor.
+            // A rollback to an older savepoint would also remove the cursor, so check that no savepoint exists.
             statements.extend(T::REUSES_SAVEPOINTS.then_some(NO_SAVEPOINT));
             statements.push(FORBID_COMMIT);
             check(transaction, &statements.join("; ")).await?;
@@ -124,7 +133,7 @@ pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<()
     }
 }
 
-/// Runs checks in a message of their own.
+/// Runs SQL checks of the transaction in a round trip of their own, and records whether the connection was lost.
 pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), Error> {
     transaction.run(checks).await.map_err(|error| {
         let marks = &mut transaction.state().marks;
@@ -133,8 +142,8 @@ pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Resu
     })
 }
 
-/// Runs the `completion` and the checks and, unless one fails, commits. Returns the next transaction if the caller
-/// `wants_chain` and the pool allows it.
+/// Runs the `completion` statement and the checks, and commits unless one of them fails. Returns the next transaction
+/// on the same connection, if the caller `wants_chain` and chaining is enabled.
 pub(crate) async fn commit_after<T: Commits>(
     mut transaction: T,
     completion: Option<&str>,
@@ -165,7 +174,7 @@ pub(crate) async fn commit_after<T: Commits>(
         Sent::Failed { error, is_in_doubt } => {
             let what = completion.map_or("commit a transaction", |_| COMPLETING);
             let error = failure(error, what, &state.marks);
-            // The caller may inspect or settle the deliveries next, so this must not leave them locked.
+            // The caller may inspect or update the deliveries next, so roll back now to release their row locks.
             drop(transaction.rollback().await);
             return Err(match is_in_doubt {
                 true => CommitError::InDoubt(error),

@@ -33,29 +33,30 @@ impl Family for PostgreSql {
 pub struct PgHandle<'c>(pub(crate) Kind<'c>);
 
 pub(crate) enum Kind<'c> {
-    /// A connection or transaction of the application.
+    /// A sqlx connection or transaction that the application passed in.
     Sqlx(&'c mut PgConnection),
-    /// A connection or transaction on which the store does nothing else.
+    /// A sqlx connection or transaction that the store uses only for one publish without a caller's transaction.
     Alone(&'c mut PgConnection),
-    /// A transaction that the store opened.
+    /// A sqlx transaction that the store opened for a handler or for `bus.transaction`.
     Own(&'c mut PgConnection, &'c mut Marks),
-    /// Another client's.
+    /// A connection or transaction of a client other than sqlx 0.9, which the application passed in.
     Foreign(&'c mut dyn PgClient),
-    /// Another client's transaction that the store opened.
+    /// A transaction that the store opened with a client other than sqlx 0.9.
     OwnForeign(&'c mut dyn PgClient, &'c mut Marks),
 }
 
-/// What happened in a transaction.
+/// The state that the store tracks for a transaction that it has opened.
 #[derive(Debug)]
 pub(crate) struct Marks {
     /// The stored deliveries that are due at once. Their owners are woken after the commit.
     pub(crate) published: Targets,
-    /// A call of the store is under way; found at its end, the call was dropped.
+    /// Set while a store call runs in this transaction. If it is still set at the next call or at the commit, that
+    /// call's future was dropped midway, and the transaction must not commit.
     pub(crate) running: bool,
-    /// The transaction's connection is gone.
+    /// Whether the transaction's connection was lost.
     pub(crate) lost: bool,
-    /// The last statement stored an event, so the transaction was open and had its marker. The application has not had the
-    /// connection since.
+    /// Whether the commit can skip its check that the transaction is still open. That is so if the last statement
+    /// stored an event, which makes the same check, and the application has not had access to the connection since.
     pub(crate) is_verified: bool,
     /// The transaction's timeout.
     pub(crate) budget: Option<Duration>,
@@ -74,7 +75,7 @@ impl Marks {
         }
     }
 
-    /// The marks of the next transaction on the same connection.
+    /// Creates the initial state for the next transaction on the same connection.
     pub(crate) fn next(&self) -> Self {
         Self::new(&self.holder.locks, self.budget)
     }
@@ -160,7 +161,7 @@ impl PgAnswer {
         Self { rows, affected }
     }
 
-    /// Converts a client's rows. `value` reads the column at an index.
+    /// Converts a client's result rows to a `PgAnswer`. `value` reads the column at an index.
     pub(crate) fn read<R, E>(
         rows: &[R],
         columns: &[PgColumn],
@@ -214,7 +215,8 @@ pub enum PgColumn {
 }
 
 impl PgHandle<'_> {
-    /// Runs a statement of the store; `prepared` when the connection keeps it.
+    /// Runs one of the store's statements through the handle's client. With `prepared`, the connection caches it as a
+    /// prepared statement.
     pub(crate) async fn run(
         &mut self,
         statement: &Statement,
@@ -261,7 +263,7 @@ fn read_column(row: &PgRow, index: usize, column: PgColumn) -> sqlx::Result<PgVa
     })
 }
 
-/// What a statement through a handle met.
+/// The error of a statement that ran through a [`PgHandle`], from sqlx or from another client.
 #[derive(Debug)]
 pub(crate) enum RunError {
     Sqlx(sqlx::Error),
@@ -313,7 +315,8 @@ impl RunError {
         }
     }
 
-    /// Converts an error that occurred in a transaction with this timeout.
+    /// Like [`Self::into_error`], but reports the server's timeout errors as `TransactionTimeout` if the transaction
+    /// has a timeout (`budget`).
     pub(crate) fn into_error_within(self, what: &str, budget: Option<Duration>) -> Error {
         match (budget, self.code().as_deref()) {
             (Some(budget), Some("57014" | "25P03" | "25P04")) => Error::TransactionTimeout {
@@ -357,7 +360,7 @@ impl HandleOf<PostgreSql> for PoolConnection<Postgres> {
     }
 }
 
-/// The value of a column that is never null.
+/// Reads a `bigint` column that is never null, and fails if the client returned anything else.
 pub(crate) fn number(value: Option<&PgValue<'_>>) -> Result<i64> {
     match value {
         Some(PgValue::Int8(Some(number))) => Ok(*number),

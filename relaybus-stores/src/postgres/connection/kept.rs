@@ -21,13 +21,13 @@ const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 
-/// Connections and when they became idle, oldest first.
+/// The kept connections, each with the time at which it became idle, oldest first.
 type Idle = Vec<(Checkout<Taken>, Instant)>;
 
 #[derive(Debug)]
 pub(crate) struct Kept {
     pool: PgPool,
-    /// `None` while no task is running to return the connections.
+    /// The kept connections, or `None` while the task that returns them to the pool is not running.
     idle: Mutex<Option<Idle>>,
 }
 
@@ -44,7 +44,8 @@ impl Kept {
     /// Takes the most recently used connection.
     pub(crate) fn take(&self) -> Option<Checkout<Taken>> {
         let (taken, since) = self.idle().as_mut()?.pop()?;
-        // The task may not have run, if the application has blocked the runtime.
+        // Check the idle time here too, because the task that returns idle connections cannot run while the application
+        // blocks the runtime.
         (passed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(taken)
     }
 

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sqlx::postgres::{PgConnectOptions, PgPool};
 
-/// Knows the options for the next connection. Clones share it.
+/// Provides the pool's current connect options, including the credentials. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Login {
     pool: PgPool,
-    /// What the last call of [`Login::changed`] found.
+    /// The options that the previous call of [`Login::changed`] saw.
     last: Arc<Mutex<Option<Arc<PgConnectOptions>>>>,
 }
 
@@ -34,8 +34,8 @@ impl Login {
         self.pool.connect_options().as_ref().clone()
     }
 
-    /// Gives the options to `take` when they are others than the last time. Who calls meanwhile waits,
-    /// so that nobody connects with the old ones.
+    /// Calls `take` with the pool's options if they have been replaced since the previous call. Concurrent callers wait
+    /// until `take` returns, so that none of them connects with the old options.
     pub(crate) fn changed(&self, take: impl FnOnce(PgConnectOptions)) {
         let now = self.pool.connect_options();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);

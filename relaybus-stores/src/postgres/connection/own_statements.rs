@@ -26,14 +26,15 @@ const SETTINGS: [(&str, &str); 2] = [
     ("default_transaction_isolation", "read committed"),
     ("jit", "off"),
 ];
-/// sqlx tests a released connection in another task, so the next statement would not find it idle and would open another.
-/// A statement therefore checks this often for an idle connection before it opens one.
+/// How many times a statement checks for an idle connection before it opens a new one. sqlx tests a released connection
+/// in another task, so without this wait the next statement would not find it idle yet.
 const RETURN_CHECKS: usize = 25;
 const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const TRIM_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Inner {
-    /// The pool for them, which logs in as the one for transactions does now.
+    /// Returns the pool for internal statements, after giving it the transaction pool's current connect options. It
+    /// waits briefly for an idle connection, so that the pool does not grow needlessly.
     pub(crate) async fn work(&self) -> Result<&PgPool> {
         self.know_the_way().await?;
         self.login.changed(|options| {
@@ -50,7 +51,8 @@ impl Inner {
         Ok(pool)
     }
 
-    /// A pool whose connections have the application's settings. The store's own transaction pool stays empty until it is needed.
+    /// Returns a pool on which to check the application's connection settings. If the store owns the transaction pool,
+    /// this is the internal pool, so that the transaction pool opens no connection until it is needed.
     pub(crate) async fn pool_for_checks(&self) -> Result<&PgPool> {
         if self.owns_pool {
             self.work().await
@@ -59,7 +61,7 @@ impl Inner {
         }
     }
 
-    /// Before the first statement it looks what is between the store and the server.
+    /// Probes for a pooler between the store and the server, unless that has already been done.
     pub(crate) async fn know_the_way(&self) -> Result<()> {
         if self.way.is_known() {
             return Ok(());
@@ -76,12 +78,13 @@ impl Inner {
         looked.map_err(|error| store_error("reach the server", error))
     }
 
-    /// Whether statements are prepared.
+    /// Whether the store uses prepared statements.
     pub(crate) fn prepared(&self) -> bool {
         self.way.reach().prepared
     }
 
-    /// The rows of a statement that commits by itself; `what` it does is for messages.
+    /// Runs a statement in its own transaction on the internal pool, and returns its rows. `what` names the operation
+    /// in error messages.
     pub(crate) async fn ask(
         &self,
         what: &str,
@@ -94,8 +97,8 @@ impl Inner {
             .map_err(|error| self.failed(what, error))
     }
 
-    /// As [`Inner::ask`], with the client's error; none when the runtime ended. The
-    /// way must be known.
+    /// Like [`Inner::ask`], but returns sqlx's error, or `Err(None)` if the Tokio runtime has shut down. The probe for
+    /// a pooler must have run already.
     async fn try_ask(
         &self,
         statement: &Statement,
@@ -127,7 +130,8 @@ impl Inner {
         store_error(what, error)
     }
 
-    /// The rows of a statement that only reads. Idle connections that died unseen are passed over.
+    /// Runs a read-only statement and returns its rows. If an idle connection turns out to be dead, it retries on
+    /// another.
     pub(crate) async fn read(&self, what: &str, statement: &Statement) -> Result<Vec<PgRow>> {
         self.work().await?;
         for _ in 0..WORK_CONNECTIONS {
@@ -139,7 +143,7 @@ impl Inner {
         self.ask(what, statement, Binds::default()).await
     }
 
-    /// The server's clock, not the start of a transaction.
+    /// Reads the server's current time, rather than the start time of a transaction.
     pub(crate) async fn server_time(&self) -> Result<Timestamp> {
         const READING: &str = "read the server's clock";
         let rows = self.ask(READING, &self.sql.clock, Binds::default()).await?;
@@ -152,7 +156,8 @@ impl Inner {
     }
 }
 
-/// Closes all idle connections but one. sqlx's idle timeout cannot, because the pool uses its connections in turn.
+/// The background task that periodically closes all idle connections but one. sqlx's idle timeout would not do that,
+/// because the pool rotates through its connections.
 pub(crate) async fn trim(pool: PgPool) {
     loop {
         pause(TRIM_INTERVAL).await;
@@ -165,8 +170,8 @@ pub(crate) async fn trim(pool: PgPool) {
     }
 }
 
-/// The rows of a statement. One that is outdated on its connection has done nothing: it
-/// is prepared anew.
+/// Runs a statement and returns its rows. If a schema change has invalidated the prepared statement, it has had no
+/// effect, so it is prepared again and retried once.
 async fn fetch(
     pool: &PgPool,
     statement: &Statement,

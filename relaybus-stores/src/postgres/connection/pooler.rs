@@ -26,23 +26,23 @@ use super::read_only::ReadOnly;
 use crate::postgres::background::{SERVER_TIMEOUT, timed_out, within};
 use crate::postgres::error::sqlstate;
 
-/// The setting that tells whether settings arrive.
+/// The dummy setting that the probe sends at connection startup, to see whether startup settings reach the server.
 const MARK: &str = "relaybus.arrived";
-/// Looks whether two connections share a session.
+/// How many rounds of queries check whether two connections each keep their own server session.
 const LOOKS: usize = 4;
-/// Prepared under a name of the client, it tells under which name the server has it.
+/// Returns its own name in the server's list of prepared statements, which shows whether a pooler has renamed it.
 const NAMES: &str = "SELECT name FROM pg_prepared_statements WHERE statement LIKE 'SELECT name FROM pg_prepared_statements%'";
-/// What the client's names begin with.
+/// The prefix of the names that sqlx gives to prepared statements.
 const OURS: &str = "sqlx_s_";
 
-/// What can be used of a session.
+/// Which features of a server session work on the store's connections. A pooler may break any of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reach {
-    /// Settings sent with the start of a connection last as long as it does.
+    /// Whether settings that are sent at connection startup reach the server, and last as long as the connection.
     pub(crate) settings: bool,
-    /// Statements are prepared once a connection.
+    /// Whether statements are prepared once per connection and then reused.
     pub(crate) prepared: bool,
-    /// Notifications are heard.
+    /// Whether `LISTEN` works, which requires that each connection keeps its server session.
     pub(crate) listens: bool,
 }
 
@@ -74,15 +74,15 @@ impl Server {
     }
 }
 
-/// What is known about the way to the server; shared by all that uses it.
+/// What the store knows about the server and any pooler in front of it. All of the store's connections share it.
 #[derive(Debug)]
 pub(crate) struct Way {
-    /// The application wants statements prepared.
+    /// Whether the application has enabled prepared statements.
     wanted: bool,
     found: OnceCell<(Reach, Server)>,
-    /// Statements are not prepared any more, whatever was found.
+    /// Set when an error shows that a pooler loses prepared statements. It overrides the result of the probe.
     given_up: AtomicBool,
-    /// Connections that were opened to write through.
+    /// Counts the connections that the store has opened for writing. See [`Way::opened`].
     opened: AtomicU64,
     /// Whether row-level security applied to the store's tables at the last check.
     has_row_security: AtomicBool,
@@ -104,7 +104,8 @@ impl Way {
         }
     }
 
-    /// What can be used. Before the first look, what needs no luck.
+    /// Returns which session features work. Until the probe has run, it assumes that neither startup settings nor
+    /// prepared statements do.
     pub(crate) fn reach(&self) -> Reach {
         let found = self.found.get().map(|(reach, _)| *reach);
         let found = found.unwrap_or(Reach {
@@ -127,15 +128,16 @@ impl Way {
             .unwrap_or_default()
     }
 
-    /// A connection was opened, and nothing was sent on it yet. One to a pooler tells nothing of
-    /// the server behind it.
+    /// Counts a new connection. Call this before sending anything on it. Connections to a pooler in transaction mode
+    /// are not counted, because they do not show whether the server has changed.
     pub(crate) fn note_opened(&self) {
         if self.reach().listens {
             self.opened.fetch_add(1, Ordering::AcqRel);
         }
     }
 
-    /// How many connections were opened: what was read before the newest one may be out of date.
+    /// How many connections the store has opened for writing. A new connection may lead to a restored or replaced
+    /// server, so data that was cached at a lower count may be stale.
     pub(crate) fn opened(&self) -> u64 {
         self.opened.load(Ordering::Acquire)
     }
@@ -157,7 +159,8 @@ impl Way {
         self.found.initialized()
     }
 
-    /// Looks, the first time, and then calls `found` before anybody else knows.
+    /// Probes for a pooler, unless that has already been done. It calls `found` with the result before any other task
+    /// can see it.
     ///
     /// # Errors
     /// When the server cannot be reached.
@@ -178,8 +181,8 @@ impl Way {
         self.found.get_or_try_init(|| look).await.map(|_| ())
     }
 
-    /// Takes note of an error: whether it shows that prepared statements are not kept, so that none
-    /// is prepared any more.
+    /// Inspects an error for signs of a read-only connection or of lost prepared statements. In the latter case, it
+    /// turns prepared statements off and returns `true`.
     pub(crate) fn note(&self, error: &sqlx::Error) -> bool {
         self.read_only.note(error);
         let lost = self.reach().prepared && loses_statements(error);
@@ -197,12 +200,12 @@ fn warn() {
     );
 }
 
-/// Whether a statement that was prepared is not there, is there already, or is another's.
+/// Whether the error shows that a prepared statement is missing, already exists, or belongs to another client.
 fn loses_statements(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "26000" | "42P05" | "08P01"))
 }
 
-/// Whether a connection was refused for the settings that it sent with its start.
+/// Whether a connection was rejected because of the settings in its startup message.
 fn refuses_settings(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "08P01" | "0A000"))
 }
@@ -213,14 +216,14 @@ async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error
         .unwrap_or_else(timed_out)
 }
 
-/// What can be used, and what the server supports.
+/// Runs the probe: detects which session features work, and what the server supports.
 async fn look(options: &PgConnectOptions) -> Result<(Reach, Server), sqlx::Error> {
     match connect(&options.clone().options([(MARK, "on")])).await {
         Ok(mut connection) => {
             let mark = sqlx::raw_sql("SELECT current_setting('relaybus.arrived', true)");
             let arrived: Option<String> = mark.fetch_one(&mut connection).await?.try_get(0)?;
             let server = Server::behind(&mut connection).await;
-            // A connection that is not said goodbye to ends all the same.
+            // If the graceful close fails, the connection is dropped, which closes it too.
             let _ = connection.close().await;
             if arrived.as_deref() == Some("on") {
                 return Ok((Reach::DIRECT, server));
@@ -253,8 +256,8 @@ async fn look(options: &PgConnectOptions) -> Result<(Reach, Server), sqlx::Error
     ))
 }
 
-/// The options of a connection of the store's own: with `settings` where they last, and able to
-/// prepare where that lasts.
+/// Adapts the connect options of an internal connection to the result of the probe. It adds `settings` if startup
+/// settings work, and disables the statement cache if prepared statements do not.
 pub(crate) fn reached(
     options: PgConnectOptions,
     reach: Reach,
@@ -272,18 +275,19 @@ pub(crate) fn reached(
     }
 }
 
-/// The options for a connection through a pooler, which refuses settings that it does not know.
+/// Removes sqlx's default startup setting `extra_float_digits`, because a pooler rejects settings that it does not
+/// know.
 fn plain(options: PgConnectOptions) -> PgConnectOptions {
     options.extra_float_digits(None)
 }
 
-/// Whether each connection has a session to itself.
+/// Whether each connection keeps a server session to itself, judged by the backend process ids of two connections.
 async fn keeps_sessions(options: &PgConnectOptions) -> Result<(bool, Server), sqlx::Error> {
     let (mut one, mut other) = (connect(options).await?, connect(options).await?);
     let server = Server::behind(&mut one).await;
     let (first, second) = (session(&mut one).await?, session(&mut other).await?);
-    // A pooler that takes its sessions in turn could give each connection the same one for ever:
-    // the turns are not even.
+    // If the two connections simply alternated, a round-robin pooler could always give each the same session. So the
+    // number of queries on one of them grows with each round.
     for look in 1..=LOOKS {
         for _ in 0..look {
             if session(&mut other).await? != second {
@@ -304,7 +308,7 @@ async fn session(connection: &mut PgConnection) -> Result<i32, sqlx::Error> {
         .try_get(0)
 }
 
-/// Whether the pooler gives prepared statements names of its own, and so finds them again.
+/// Whether the pooler supports prepared statements, which shows in its giving them names of its own.
 async fn names_statements(options: &PgConnectOptions) -> Result<bool, sqlx::Error> {
     let mut connection = connect(&options.clone().statement_cache_capacity(1)).await?;
     sqlx::raw_sql("BEGIN").execute(&mut connection).await?;
@@ -320,7 +324,7 @@ async fn names_statements(options: &PgConnectOptions) -> Result<bool, sqlx::Erro
                 .collect::<Result<Vec<String>, _>>()?;
             let plain = names.iter().find(|name| name.starts_with(OURS));
             if let Some(name) = plain {
-                // Nobody else on this session is to meet it.
+                // Remove the statement, so that it cannot collide with that of the next client on this server session.
                 sqlx::raw_sql(sqlx::AssertSqlSafe(format!("DEALLOCATE \"{name}\"")))
                     .execute(&mut connection)
                     .await?;

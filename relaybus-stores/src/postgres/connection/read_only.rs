@@ -31,18 +31,19 @@ use super::pooler::Way;
 use crate::postgres::background::{SERVER_TIMEOUT, instant, passed_since, pause, within};
 use crate::postgres::error::sqlstate;
 
-/// At most one look in this time.
+/// The minimum interval between two checks for read-only connections.
 const PACE: Duration = Duration::from_secs(1);
-/// Whose transaction ended needs a moment to give its connection back.
+/// The delay before the first check, which lets the failed transaction return its connection to the pool.
 const GIVEN_BACK: Duration = Duration::from_millis(20);
-/// Looks after the last connection that was closed: for those that were in use.
+/// How many more checks follow one that closed a connection or found no writable server. They catch the read-only
+/// connections that were in use at the time.
 const LOOKS: u32 = 4;
 
-/// What is known of connections that can write nothing.
+/// The state of the search for read-only connections.
 #[derive(Debug, Default)]
 pub(crate) struct ReadOnly {
     suspected: Notify,
-    /// New connections could write nothing at the last look.
+    /// Whether the server itself is read-only: at the last check, even a new connection could not write.
     is_server: AtomicBool,
     retired_at: Mutex<Option<Instant>>,
 }
@@ -57,7 +58,7 @@ impl ReadOnly {
         self.suspect();
     }
 
-    /// Whether a connection of this age must be replaced.
+    /// Whether a connection of this age was opened before the last `retire_connections`, and so must be replaced.
     pub(crate) fn is_retired(&self, age: Duration) -> bool {
         let retired_at = self
             .retired_at
@@ -66,19 +67,19 @@ impl ReadOnly {
         retired_at.is_some_and(|at| age >= passed_since(at))
     }
 
-    /// Somebody may have met such a connection.
+    /// Requests a check of the pools, because a statement may have run on a read-only connection.
     pub(crate) fn suspect(&self) {
         self.suspected.notify_one();
     }
 
-    /// Takes note of an error.
+    /// Requests a check of the pools if the error is a rejected write.
     pub(crate) fn note(&self, error: &sqlx::Error) {
         if is_refusal(error) {
             self.suspect();
         }
     }
 
-    /// Whether the server is known to refuse every write.
+    /// Whether the server is known to reject writes even on new connections.
     pub(crate) fn is_server(&self) -> bool {
         self.is_server.load(Ordering::Relaxed)
     }
@@ -97,13 +98,13 @@ impl ReadOnly {
     }
 }
 
-/// Whether a statement was refused because nothing may be written.
+/// Whether a statement was rejected because its transaction is read-only.
 pub(crate) fn is_refusal(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| code == "25006")
 }
 
-/// Notes a transaction that did not commit: a statement of the application may have
-/// been refused in it.
+/// A drop guard that requests a check for read-only connections unless its transaction has committed. The store does
+/// not see the errors of the application's statements, and one of them may have been a rejected write.
 #[derive(Debug)]
 pub(crate) struct Uncommitted(pub(crate) Option<Arc<Way>>);
 
@@ -121,7 +122,7 @@ impl Drop for Uncommitted {
     }
 }
 
-/// Replaces connections of the pools that can write nothing while new ones can.
+/// The background task that closes the pools' read-only connections when new connections can write.
 pub(crate) async fn replace(way: Arc<Way>, pools: Vec<PgPool>, login: Login) {
     loop {
         way.read_only.suspected.notified().await;
@@ -146,7 +147,7 @@ pub(crate) async fn replace(way: Arc<Way>, pools: Vec<PgPool>, login: Login) {
                         way.read_only.set(true);
                         looks = LOOKS;
                     }
-                    // No server: its connections end by themselves.
+                    // The server is unreachable, so its connections fail by themselves. Check again later.
                     None => looks = LOOKS,
                 }
             }
@@ -155,7 +156,7 @@ pub(crate) async fn replace(way: Arc<Way>, pools: Vec<PgPool>, login: Login) {
     }
 }
 
-/// How many idle connections can write nothing; they are closed if need be.
+/// Counts the pools' idle connections that are read-only, and closes them if `close` is set.
 async fn look(pools: &[PgPool], close: bool) -> usize {
     let mut found = 0;
     for pool in pools {
@@ -174,7 +175,7 @@ async fn look(pools: &[PgPool], close: bool) -> usize {
     found
 }
 
-/// Whether a new connection can write; nothing when there is none.
+/// Whether a new connection can write, or `None` if none could be opened and queried in time.
 async fn can_write(options: &PgConnectOptions) -> Option<bool> {
     let mut connection = within(SERVER_TIMEOUT, options.connect()).await?.ok()?;
     let answer = within(SERVER_TIMEOUT, is_read_only(&mut connection)).await?;
@@ -182,7 +183,7 @@ async fn can_write(options: &PgConnectOptions) -> Option<bool> {
     Some(!answer)
 }
 
-/// Whether a transaction that begins now could write nothing.
+/// Whether a new transaction on this connection would be read-only.
 pub(crate) async fn is_read_only(connection: &mut PgConnection) -> bool {
     let answer = sqlx::raw_sql("SHOW transaction_read_only")
         .fetch_one(connection)

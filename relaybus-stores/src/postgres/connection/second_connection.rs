@@ -1,8 +1,9 @@
 //! Limits how long a publisher that holds a transaction waits for a statement on another connection.
 //!
-//! Behind a pooler, waiting publishers can hold every server connection, and the pooler gives each connection that is freed to
-//! the next publisher in its queue. So all publishers share one deadline, which begins when the first of them waits. After it,
-//! they fail at once. That empties the pooler's queue, and the statement, which continues in the background, gets its turn.
+//! Behind a pooler, waiting publishers can hold every server connection, and the pooler gives each connection that is
+//! freed to the next publisher in its queue. So all publishers share one deadline, which begins when the first of them
+//! waits. After it, they fail immediately. That empties the pooler's queue, so the statement, which continues in the
+//! background, gets a server connection.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -15,7 +16,8 @@ use crate::postgres::options::CONNECTION_WAIT;
 
 const POOLER_WAIT: Duration = Duration::from_secs(2);
 
-/// When publishers began to wait. The tasks that they wait for own the value, so it ends with those tasks.
+/// When the first publisher began to wait for a second connection. The background tasks that the publishers wait for
+/// own the value, so it is reset when those tasks end.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingSince(Mutex<Weak<Instant>>);
 
@@ -55,7 +57,7 @@ impl Inner {
     }
 }
 
-/// The error of a publish that has stopped waiting.
+/// The error of a publish that has timed out waiting for a second connection.
 pub(crate) fn unavailable() -> Error {
     Error::store_retryable(
         "could not store events, because the transaction cannot look up their handlers and no second connection was available: end the transaction and try again",

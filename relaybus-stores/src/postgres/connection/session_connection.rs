@@ -1,8 +1,9 @@
 //! The dedicated connection of a session.
 //!
-//! Invariant: once a statement has failed to respond, the store never waits for it again, and closes the
-//! connection. A late response therefore cannot be mistaken for that of a newer statement, and any open transaction
-//! is rolled back. The server may still run the old statement; statement numbers make that harmless.
+//! Invariant: once a statement has timed out, the store never waits for it again, and closes the connection. A late
+//! response therefore cannot be mistaken for that of a newer statement, and any open transaction is rolled back. The
+//! server may still run the old statement. That is harmless, because a session numbers its statements, and one with an
+//! outdated number changes nothing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,9 +43,9 @@ pub(crate) struct SessionConnection {
     used_at: Instant,
     statement_timeout: Duration,
     way: Arc<Way>,
-    /// A transaction was begun by [`SessionConnection::run`].
+    /// Whether [`SessionConnection::run`] has begun a transaction that is still open.
     in_transaction: bool,
-    /// Set whenever a connection is opened. The server may then have restarted, or be another one.
+    /// Set whenever a connection is opened, because the server may have restarted or failed over in the meantime.
     pub(crate) is_new: bool,
 }
 
@@ -61,13 +62,13 @@ impl SessionConnection {
         }
     }
 
-    /// How long an answer may take.
+    /// The client-side timeout for a response, which exceeds the server's statement timeout.
     fn limit(&self) -> Duration {
         self.statement_timeout + SERVER_TIMEOUT
     }
 
-    /// Its plans must not depend on what the server knows of the tables: generic ones over indexes,
-    /// or a turn would sort a whole backlog.
+    /// The connect options, with settings that force generic plans over indexes. If the plans depended on table
+    /// statistics, a dispatch cycle could sort an entire backlog.
     fn options(&self) -> PgConnectOptions {
         let timeout = self.statement_timeout.as_millis().to_string();
         let mut settings = vec![
@@ -79,7 +80,7 @@ impl SessionConnection {
         reached(self.login.options(), self.way.reach(), &settings)
     }
 
-    /// The same for one transaction.
+    /// A `BEGIN` that applies the same settings as `options` to one transaction, for use behind a pooler.
     fn begin(&self) -> String {
         let mut text = format!(
             "{BEGIN}; SET LOCAL statement_timeout = {}; SET LOCAL row_security = {}",
@@ -92,7 +93,7 @@ impl SessionConnection {
         text
     }
 
-    /// The rows of a statement.
+    /// Runs a statement and returns its rows.
     pub(crate) async fn rows(
         &mut self,
         statement: &Statement,
@@ -100,7 +101,7 @@ impl SessionConnection {
     ) -> Result<Vec<PgRow>, sqlx::Error> {
         let mut connection = self.take().await?;
         let query = query(statement, binds).persistent(self.way.reach().prepared);
-        // Through a pooler it is sent in a transaction, with its settings.
+        // Behind a pooler, startup settings do not work, so the statement runs in a transaction that sets them.
         let begin = (!self.in_transaction && !self.way.reach().settings).then(|| self.begin());
         let all = async {
             let Some(begin) = begin else {
@@ -114,18 +115,18 @@ impl SessionConnection {
             let ended = sqlx::raw_sql(end).execute(&mut connection).await;
             answer.and_then(|rows| ended.map(|_| rows))
         };
-        // Dropped here, the connection goes with it.
+        // If the future is dropped here, it drops the connection too, so no later statement can read this response.
         let answer = within(self.limit(), all).await.unwrap_or_else(timed_out);
         self.give_back(connection, answer)
     }
 
-    /// Runs a text without binds: the ends of transactions.
+    /// Runs `BEGIN`, `COMMIT` or `ROLLBACK`, and records whether a transaction is open.
     pub(crate) async fn run(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
         self.in_transaction = text.starts_with("BEGIN");
         self.set(text).await
     }
 
-    /// Runs a text without binds that leaves the transaction as it is: its settings.
+    /// Runs SQL without parameters, such as `SET LOCAL`, and leaves `in_transaction` unchanged.
     pub(crate) async fn set(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
         let mut connection = self.take().await?;
         let answer = within(self.limit(), sqlx::raw_sql(text).execute(&mut connection))
@@ -134,13 +135,13 @@ impl SessionConnection {
         self.give_back(connection, answer).map(|_| ())
     }
 
-    /// Closes it: what was open on it ends with it.
+    /// Drops the connection, which rolls back any open transaction. The next statement opens a new one.
     pub(crate) fn hang_up(&mut self) {
         self.in_transaction = false;
         self.connection = None;
     }
 
-    /// Closes it with a goodbye, so that the server logs no lost client.
+    /// Closes the connection gracefully, so that the server does not log a lost client.
     pub(crate) async fn close(self) {
         if let Some(connection) = self.connection {
             let _ = within(SERVER_TIMEOUT, sqlx::Connection::close(connection)).await;
@@ -179,7 +180,7 @@ impl SessionConnection {
         connection: PgConnection,
         answer: Result<T, sqlx::Error>,
     ) -> Result<T, sqlx::Error> {
-        // What was prepared on it may be found there no more.
+        // Discard the connection if it is broken or read-only, or if its prepared statements are missing or outdated.
         let is_good = |error| !self.way.note(error) && !is_disconnect(error) && !is_outdated(error);
         if answer.as_ref().err().is_none_or(is_good) {
             (self.connection, self.used_at) = (Some(connection), instant());

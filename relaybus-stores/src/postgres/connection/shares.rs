@@ -25,23 +25,23 @@ use crate::postgres::error::STORING;
 use crate::postgres::error::store_error;
 use crate::postgres::options::CONNECTION_WAIT;
 
-/// The shares of a pool.
+/// The semaphores that limit how many pool connections handlers and waiting publishes may use.
 #[derive(Debug)]
 pub(crate) struct Shares {
     handlers: Arc<Semaphore>,
     publishes: Arc<Semaphore>,
-    /// Handlers that can have a connection at once.
+    /// The maximum number of handlers that can hold a pool connection at the same time.
     pub(crate) most_handlers: usize,
 }
 
-/// The right to one connection of a share.
+/// A permit to use one pool connection. Dropping it releases it.
 #[derive(Debug)]
 pub(crate) struct Share(
     #[allow(dead_code, reason = "the share is released when it is dropped")] OwnedSemaphorePermit,
 );
 
 impl Shares {
-    /// Of a pool with this many connections.
+    /// Divides a pool that has this many connections.
     pub(crate) fn of(connections: u32) -> Self {
         let (handlers, publishes) =
             shares(usize::try_from(connections).unwrap_or(Semaphore::MAX_PERMITS));
@@ -67,7 +67,7 @@ impl Shares {
     }
 }
 
-/// Connections for handlers, and for publishes that may wait.
+/// Returns how many of a pool's connections go to handlers, and how many to publishes that may wait for a lock.
 fn shares(connections: usize) -> (usize, usize) {
     let connections = connections.min(Semaphore::MAX_PERMITS);
     let (alone, publishes) = ((connections / 8).max(1), (connections / 4).max(1));

@@ -1,5 +1,5 @@
-//! Keeps the connection of an admin step for a moment. A series of steps, such as many calls of `requeue`, would otherwise
-//! spend most of its time on opening connections.
+//! Keeps the connection of an admin step (one transaction of an admin action) open for a moment. A series of steps,
+//! such as many calls of `requeue`, would otherwise spend most of its time on opening connections.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,7 +9,8 @@ use crate::postgres::background::{detach, pause};
 
 const MAX_IDLE: Duration = Duration::from_millis(200);
 
-/// The connection, and how many have been kept so far.
+/// The kept connection, and a count of the calls of `put`. The count keeps an earlier call's timer from closing a
+/// connection that has been reused since.
 #[derive(Debug, Default)]
 pub(crate) struct Spare(Mutex<(Option<SessionConnection>, u64)>);
 

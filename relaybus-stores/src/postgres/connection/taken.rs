@@ -27,10 +27,12 @@ use super::pooler::Way;
 use crate::lent::Lent;
 use crate::postgres::background::{detach, instant};
 
-/// Runs in an empty transaction. The chained transaction inherits its right to write, if it has one.
+/// Makes the server session read-only by default, and commits that setting. It must run in an empty transaction. The
+/// chained transaction inherits that transaction's access mode, so it can still write if the earlier one could.
 pub(super) const GUARD: &str = "SET default_transaction_read_only = on; COMMIT AND CHAIN";
 pub(super) const UNGUARD: &str = "RESET default_transaction_read_only";
-/// sqlx first reports the errors of dropped statements, one for each call.
+/// The maximum number of tries for a rollback. sqlx first reports the pending errors of statements whose futures were
+/// dropped, one per call.
 const MAX_ROLLBACK_TRIES: usize = 8;
 
 /// A pool connection with an open transaction.
@@ -39,10 +41,12 @@ pub(crate) struct Taken {
     pub(super) transaction: Lent<Transaction<'static, Postgres>>,
     /// When it was taken from the pool.
     pub(super) since: Instant,
-    /// The transaction is the unused one that follows a commit, and the session is not guarded.
+    /// Whether the transaction is the unused one that follows a commit. The server session is then not guarded
+    /// (read-only by default) any more, so there is nothing to undo.
     pub(super) is_empty: bool,
     pool: PgPool,
-    /// Set if the store guards this session.
+    /// Set if the store makes this server session read-only outside its transaction. If that cannot be undone, this is
+    /// used to retire the pool's connections.
     guard: Option<Arc<Way>>,
 }
 

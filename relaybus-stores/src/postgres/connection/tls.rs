@@ -12,7 +12,8 @@ use crate::postgres::inner::Inner;
 const OFFERS_TLS: &str = "SELECT 1 WHERE current_setting('ssl', true) = 'on'";
 
 impl Inner {
-    /// Decides from the client's side, because behind a pooler `pg_stat_ssl` describes the pooler's connection.
+    /// Logs a warning if the store's connections are unencrypted although the server offers TLS. It decides from the
+    /// client's side, because behind a pooler `pg_stat_ssl` describes the pooler's connection.
     pub(in crate::postgres) async fn check_tls(&self) -> Result<()> {
         let options = self.pool.connect_options();
         let is_socket: bool = options.get_socket().is_some() || options.get_host().starts_with('/');
@@ -35,7 +36,8 @@ impl Inner {
     }
 }
 
-/// sqlx's stable interface reveals a build without TLS only when a connection requires it.
+/// Whether sqlx was built without TLS. Its stable interface reveals that only when a connection requires TLS, so this
+/// tries to open such a connection.
 async fn lacks_tls(options: &PgConnectOptions) -> bool {
     let options = options.clone().ssl_mode(PgSslMode::Require);
     let tried = within(SERVER_TIMEOUT, async {

@@ -1,6 +1,7 @@
 //! Transactions that the store opens.
 //!
-//! Invariant: a transaction commits or rolls back as a whole. `commit` lists the checks, and `taken` returns the connection.
+//! Invariant: a transaction commits or rolls back as a whole. The module `commit` lists the checks that ensure this,
+//! and the module `taken` returns the connection to the pool.
 //!
 //! - *The `begin` future is dropped.* sqlx 0.9.0 forgets a transaction whose `BEGIN` is in flight, so `BEGIN` runs to completion
 //!   in its own task. If the caller has gone by then, the transaction is rolled back.
@@ -34,9 +35,11 @@ use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::options::CHECK_CLIENT;
 
-/// Sets the marker, which disappears however the transaction ends. No savepoint can undo it, because it is set first.
+/// Sets the marker that identifies a transaction of the store. It is transaction-local, so it disappears however the
+/// transaction ends. No rollback to a savepoint can undo it, because it is set first.
 pub(crate) const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
-/// The server detects a lost client after 19 seconds, before the lease of its worker has ended.
+/// With these TCP keepalives, the server detects a lost client after 19 seconds, before that worker's lease has
+/// expired.
 const KEEPALIVES: [&str; 3] = [
     "tcp_keepalives_idle = 10",
     "tcp_keepalives_interval = 3",
@@ -49,7 +52,8 @@ const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 /// run your own queries in it. Dropping it rolls it back.
 pub struct PgTransaction {
     taken: Checkout<Taken>,
-    /// Where the connection goes after the commit, if its session is guarded.
+    /// The short-lived cache that takes the connection after the commit, if the server session is guarded (see
+    /// `taken`).
     kept: Arc<Kept>,
     state: TransactionState,
 }
@@ -98,12 +102,14 @@ impl Inner {
         } else {
             None
         };
-        // Behind a pooler, the session belongs to other clients too.
+        // Make the server session read-only outside this transaction only if the store has the session to itself.
+        // Behind a pooler, other clients use it too.
         let is_guarded = self.owns_pool && self.way.reach().settings;
         let modes = isolation_text(options);
         let settings = settings_text(options, self.way.server().version);
         let (taken, chain) = if is_guarded {
-            // Only a completion starts a chain, and it proves that the session may write.
+            // `READ WRITE` overrides the session's read-only default. That is safe, because a chained transaction only
+            // follows a committed completion, which proves that the session may write.
             let chain = format!("BEGIN READ WRITE{modes}; {settings}");
             (self.begin_guarded(modes, &settings).await?, chain)
         } else {
@@ -148,7 +154,8 @@ impl Inner {
         begun.map_err(|error| store_error("open a transaction", error))
     }
 
-    /// The statements that make the server notice a lost client, each after a semicolon. `scope` is `LOCAL` or `SESSION`.
+    /// Returns the `SET` statements that make the server notice a lost client, each preceded by a semicolon. `scope` is
+    /// `LOCAL` or `SESSION`.
     pub(crate) fn liveness_settings(&self, scope: &str) -> String {
         let check = self.way.server().checks_client.then_some(CHECK_CLIENT);
         let settings = KEEPALIVES.into_iter().chain(check);
@@ -165,7 +172,7 @@ pub(crate) fn runtime_ended() -> Error {
     )
 }
 
-/// What follows `BEGIN` to select the isolation level.
+/// The clause that follows `BEGIN` to select the isolation level, with a leading space. Empty for the default level.
 pub(crate) fn isolation_text(options: &TransactionOptions) -> &'static str {
     match options.isolation {
         None => "",
@@ -175,7 +182,7 @@ pub(crate) fn isolation_text(options: &TransactionOptions) -> &'static str {
     }
 }
 
-/// The statements that set the marker and the timeout of a transaction.
+/// The `SET LOCAL` statements that mark a transaction as the store's own and apply its timeout.
 pub(crate) fn settings_text(options: &TransactionOptions, version: u32) -> String {
     let mut text = MARK.to_owned();
     let mut set = |name: &str, value: &str| text.extend(["; SET LOCAL ", name, " = ", value]);
@@ -246,7 +253,7 @@ impl StoreTransaction for PgTransaction {
     }
 
     async fn rollback(self) -> Result<()> {
-        // The bus reports this itself for a handler.
+        // A handler's transaction, which has a `share`, needs no warning, because the bus reports its early end.
         if self.state.is_guarded && self.state.share.is_none() && !self.is_in_transaction() {
             tracing::warn!(
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
@@ -274,7 +281,7 @@ impl StoreTransaction for PgTransaction {
         if self.is_in_transaction() {
             return Ok(());
         }
-        // sqlx also gives a transaction up when its connection is lost.
+        // sqlx also considers a transaction ended when its connection is lost, so send a query to distinguish the two.
         match check(self, CHECK).await {
             Err(error) if self.is_lost() => Err(error),
             _ => Err(Error::transaction_ended(None)),

@@ -10,7 +10,7 @@ use sqlx::postgres::PgArguments;
 use crate::postgres::args::{Binds, JsonText, Time};
 use crate::statements::Given;
 
-/// The values of one statement, in the order of its binds. A single one is not allocated.
+/// The parameter values of one statement, in bind order. A single value needs no heap allocation.
 #[derive(Debug, Default)]
 pub(crate) struct Values<'v> {
     pub(super) all: SmallVec<[PgValue<'v>; 1]>,
@@ -37,10 +37,10 @@ impl<'v> Values<'v> {
         self.all.push(value);
     }
 
-    /// As sqlx sends them.
+    /// Encodes the values as sqlx arguments.
     pub(super) fn encode(&self) -> PgArguments {
         let mut binds = Binds::default();
-        // At once, not in steps that each copy what is there.
+        // Reserve the whole buffer first, because growing it step by step would copy its contents repeatedly.
         let bytes = self.all.iter().map(PgValue::size).sum();
         binds.0.reserve(self.all.len(), bytes);
         for value in &self.all {
@@ -96,7 +96,7 @@ impl<'a> PgValue<'a> {
         Self::Text(text.map(Cow::Owned))
     }
 
-    /// About how many bytes it takes.
+    /// Estimates the value's encoded size in bytes.
     fn size(&self) -> usize {
         const HEAD: usize = 24;
         HEAD + match self {
