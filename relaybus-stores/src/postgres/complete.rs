@@ -30,7 +30,7 @@ use super::inner::Inner;
 /// The function's SQLSTATE for a delivery that the worker no longer holds.
 pub(super) const LEASE_LOST: &str = "RB002";
 
-/// Implements [`EventStore::complete_and_commit`] for both stores.
+/// Implements [`EventStore::complete_and_commit`] for `PostgresStore` and for the store that wraps other clients.
 pub(super) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
     store: &S,
     inner: &Inner,
@@ -57,7 +57,7 @@ impl Inner {
         let is_late: bool = request.stored_since < late_before;
         let handler = self.claimed_handler(&first.handler).await?;
         let handler = handler.ok_or(Error::LeaseLost)?;
-        // The lock order of deliveries.
+        // Sort by id, the order in which deliveries are locked, to avoid deadlocks.
         leases.sort_unstable_by_key(|lease| lease.position);
         let mut call = format!(
             "SELECT {}({handler}::smallint",

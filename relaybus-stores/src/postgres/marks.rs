@@ -24,37 +24,44 @@ use sqlx::postgres::PgRow;
 
 use super::args::{Binds, Time};
 
-/// The mark of a scan that skips nothing.
+/// The low-water mark of a scan that skips nothing.
 pub(crate) const NO_MARK: Timestamp = Timestamp::from_micros(i64::MIN);
-/// Marks stay this far behind the present, so that a claim finds an ordinary publish without a survey.
+/// Low-water marks stay at least this far in the past, so that a claim finds a newly published event without waiting
+/// for the marks to be recomputed.
 const MARGIN: Duration = Duration::from_secs(1);
+/// How often the marks are recomputed from the beginning, which picks up rows that were edited by hand.
 const FULL_EVERY: Duration = Duration::from_secs(300);
-/// The first survey assumes that this many ids were drawn just before it.
+/// The first survey (the query that computes the marks) assumes that uncommitted deliveries may have any of the last
+/// this many ids.
 const FIRST_OVERLAP: i64 = 1_000;
 
-/// The marks of one handler.
+/// One handler's low-water marks: none of its pending unkeyed or keyed deliveries is due before the respective time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
     pub(crate) unkeyed: Timestamp,
     pub(crate) keyed: Timestamp,
-    /// Since the previous survey, no publisher or operator has changed the keyed deliveries that are due before this.
+    /// No publisher or operator has changed the keyed deliveries due before this time since the marks were last
+    /// computed.
     pub(crate) changed: Timestamp,
 }
 
-/// What the previous surveys have found.
+/// The low-water marks of the handlers and the sessions, with the state that the next survey needs to update them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
     handlers: HashMap<i16, Mark>,
     sessions: Option<Timestamp>,
-    /// The lowest number of an admin action that can still change, and the steps of all actions from there on.
+    /// The lowest number of an admin action that can still make changes.
     first_action: Option<i64>,
+    /// The total number of steps of the admin actions from `first_action` on. A change forces a full survey.
     steps: Option<i64>,
-    /// When the server started.
+    /// The server's start time, which reveals a restart or a failover.
     pub(crate) server: String,
-    /// The sequence's value at the last two surveys. A transaction that the last one did not see has ids above the
-    /// earlier value. The later one would not do, because a transaction can draw an id before it becomes a writer.
+    /// The value of the sequence of delivery ids at the last two surveys, oldest first. A transaction that the last
+    /// survey did not see has ids above the earlier value. The later value would not be safe, because a transaction can
+    /// draw from the sequence before it is assigned a transaction id.
     numbers: [i64; 2],
-    /// The open transactions, each with a number below its ids.
+    /// The transactions that were open at the last survey, each with a lower bound on the delivery ids that it has
+    /// drawn.
     writers: HashMap<i64, i64>,
     surveyed_at: Option<Timestamp>,
     full_at: Timestamp,
@@ -69,7 +76,7 @@ impl Marks {
         self.sessions.unwrap_or(NO_MARK)
     }
 
-    /// Whether the marks need a survey before they are used at `now`.
+    /// Whether the marks must be recomputed before they are used at `now`.
     pub(crate) fn are_stale(&self, now: Timestamp) -> bool {
         self.went_back(now) || self.surveyed_at.is_none_or(|at| now.since(at) >= MARGIN)
     }
@@ -79,7 +86,8 @@ impl Marks {
             .is_some_and(|at| now < at.before(MARGIN / 2))
     }
 
-    /// The binds of a survey of the `wanted` handlers, or of all.
+    /// Returns the binds of the query that recomputes the marks of the `wanted` handlers, or of all handlers for
+    /// `None`.
     pub(crate) fn survey(&mut self, wanted: Option<Vec<i16>>, now: Timestamp) -> Binds {
         if self.went_back(now) || now.since(self.full_at) >= FULL_EVERY {
             (self.steps, self.sessions, self.full_at) = (None, None, now);
@@ -113,7 +121,7 @@ impl Marks {
             .bind("sessions_mark", Time::from(self.sessions()))
     }
 
-    /// The marks after the survey that returned `row`.
+    /// Returns the new marks, given the `row` that the survey returned.
     pub(crate) fn after(&self, row: &PgRow, now: Timestamp) -> sqlx::Result<Self> {
         let times = |column: &str| row.try_get_unchecked::<Vec<Time>, _>(column);
         let columns = times("unkeyed")?.into_iter().zip(times("keyed")?);

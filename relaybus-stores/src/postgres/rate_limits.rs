@@ -1,6 +1,7 @@
 //! The table of rate limits: one row for a handler, or for one of its tenants.
 //!
-//! They are not rows of `pauses`, because release 0.2.0 would pause the whole handler for such a row, and forever.
+//! Rate limits are not stored in `pauses`, because release 0.2.0 would read such a row as a permanent pause of the
+//! whole handler.
 
 use relaybus::store::{RateLimit, Settlement};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};

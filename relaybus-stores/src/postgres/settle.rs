@@ -10,10 +10,11 @@
 //!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
 //! - If the handler has ended the transaction that the store began, nothing is completed. See
 //!   `connection/transaction`.
-//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The uncharged deliveries of
-//!   a settled run did not, so they *rejoin* runs in any session. To record that, the settlement copies their new
-//!   `claims` to `error_id`, which is otherwise used only by dead letters. A takeover or an admin action of any release
-//!   increments `claims`, which ends the exception, and dead-lettering overwrites `error_id`.
+//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The deliveries of a settled
+//!   run for which no attempt was counted are known not to have, so they may *rejoin* runs in any session. To record
+//!   that, the settlement copies their new `claims` to `error_id`, which is otherwise used only by dead letters. A
+//!   takeover or an admin action of any release increments `claims`, which ends the exception, and dead-lettering
+//!   overwrites `error_id`.
 //!
 //! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
 //! moved a row, the row is located again through the index.
@@ -37,15 +38,16 @@ use super::lease::session::{PostgresSession, columns_of};
 
 const SETTLING: &str = "record the outcome of deliveries";
 
-/// What the tables say: an event without a recorded completion counts from its own time plus this.
+/// If an event has no recorded completion time, a purge assumes that it was completed within this many seconds of being
+/// stored. The table `meta` has the same value as `slack_seconds`.
 pub(super) const SLACK_SECONDS: u64 = 3_600;
-/// A writer leaves out completions that are this much closer to their event than a purge assumes,
-/// in seconds: more than a statement's timeout and the clocks' difference.
+/// Workers start recording completion times this many seconds before `SLACK_SECONDS` requires it. The margin exceeds a
+/// statement's timeout plus clock skew.
 const SLACK_MARGIN: u64 = 600;
-/// A completion is recorded when it comes this much later than its event.
+/// The time of a completion is recorded only if its event was stored more than this long ago.
 const UNRECORDED: Duration = Duration::from_secs(SLACK_SECONDS - SLACK_MARGIN);
 
-/// One row of a settlement.
+/// The changes that the statement `settle` makes to one delivery.
 struct Ending {
     id: i64,
     tid: Tid,
@@ -55,7 +57,7 @@ struct Ending {
     due: Option<Time>,
     error: Option<String>,
     error_id: Option<i32>,
-    /// The session holds it under this lease, not under a newer one.
+    /// Whether the session holds the delivery under this lease, and not under a newer one.
     held: bool,
 }
 
@@ -87,13 +89,14 @@ impl Ending {
         }
     }
 
+    /// Lets the delivery be claimed in a run again, if it stays pending and no attempt is counted. See the module docs.
     fn let_rejoin(&mut self) {
         if !self.dead && self.charge == 0 {
             self.error_id = self.claims.checked_add(1);
         }
     }
 
-    /// It is due as before.
+    /// Whether the delivery is only released: it stays pending and gets no new due time.
     fn is_release(&self) -> bool {
         !self.dead && self.due.is_none()
     }
@@ -104,7 +107,7 @@ fn column<'e, T>(endings: &[&'e Ending], of: impl Fn(&'e Ending) -> T) -> Vec<T>
 }
 
 impl Inner {
-    /// Completions of events stored before this are recorded.
+    /// Returns the cutoff for late completions: a completion's time is recorded only if its event was stored before it.
     pub(super) fn late_before(&self, now: Timestamp) -> Timestamp {
         now.before(UNRECORDED)
     }
@@ -138,7 +141,8 @@ impl Inner {
         let ended: HashSet<i64> = ended.map(|ending| ending.id).collect();
         let all = endings.iter().collect();
         let mut applied = self.send_settlement(session, all, &ended, now).await?;
-        // A rewrite of the table put them elsewhere, or somebody else has them.
+        // A row that was not updated was either moved by a table rewrite or now belongs to another session. Look each
+        // one up, and retry those that moved.
         let mut moved = Vec::new();
         for (ending, lease) in endings.iter_mut().zip(leases) {
             if ending.held && !applied.contains(&ending.id) {
@@ -176,7 +180,8 @@ impl Inner {
             .collect())
     }
 
-    /// Where the row of a lease is: as claimed, or looked up; and whether the session holds it.
+    /// Returns the `ctid` of a lease's delivery, and whether the session holds it. If it does not, the `ctid` is
+    /// queried.
     async fn place(&self, session: &PostgresSession, lease: &Lease) -> Result<(Tid, bool)> {
         match session.holds(lease) {
             Some(held) => Ok((held.tid, true)),
@@ -221,7 +226,8 @@ impl Inner {
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
         if std::mem::replace(&mut session.dirty, true) {
-            // The next turn would not see that a claim was incomplete.
+            // An earlier claim had an unknown outcome. This settlement clears `dirty`, so the next dispatch cycle would
+            // not know that it must drop the low-water marks.
             self.drop_marks(session);
         }
         let rows = session.ask(SETTLING, statement, binds).await?;
@@ -236,8 +242,9 @@ impl Inner {
         Ok(applied.unwrap_or_default().into_iter().collect())
     }
 
-    /// What became of deliveries that a write did not find under their leases. One look for all of
-    /// them: it walks over what is due.
+    /// Determines, for each delivery that a write did not find under its lease, whether it is `Gone` (deleted) or
+    /// `Lost` (it exists, but the lease is outdated). One query covers all of them, because it may scan the handlers'
+    /// whole backlog.
     pub(super) async fn missed(
         &self,
         leases: impl Iterator<Item = &Lease>,

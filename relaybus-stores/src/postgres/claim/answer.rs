@@ -13,61 +13,64 @@ use crate::postgres::args::{Tid, Time};
 use crate::postgres::event_columns::envelope;
 use crate::postgres::lease::session::Held;
 
-/// What a turn sends about what ended.
+/// The completions that a dispatch cycle sends, and the runs that end with them. `tids`, `ids` and `claims` are
+/// parallel arrays with one element per completed delivery.
 #[derive(Default)]
 pub(crate) struct Ended {
     pub(crate) tids: Vec<Tid>,
     pub(crate) ids: Vec<i64>,
     pub(crate) claims: Vec<i32>,
+    /// The ids of the deliveries that completed so long after their event was stored that purges need a record of it.
     pub(crate) late: Vec<i64>,
-    /// Keys that are free now: handler, key, last sequence.
+    /// The keys whose run ends in this cycle, as handler number, key and last completed sequence number.
     pub(crate) keys: Vec<(i16, i64, i64)>,
-    /// Deliveries behind the end of a run that ended early.
+    /// The ids of the remaining deliveries of runs that ended early. The cycle removes them from the in-flight list.
     pub(crate) dropped: Vec<i64>,
-    /// Completions that the session does not hold.
+    /// The indexes, in the request, of the completions whose lease the session does not hold.
     pub(crate) unheld: Vec<usize>,
 }
 
-/// What a turn answered.
+/// The parsed result of a dispatch cycle's statement.
 #[derive(Default)]
 pub(crate) struct Answer {
     pub(crate) summary: Summary,
     pub(crate) picked: Vec<Picked>,
-    /// What was picked and cannot be read: where it is, and its id.
+    /// The `ctid` and id of each claimed delivery whose event cannot be decoded.
     pub(crate) broken: Vec<(Tid, i64)>,
-    /// The same in the words of the search.
+    /// The scan results, in the form that `Search::learn` takes.
     pub(crate) read: Read,
-    /// Keys that it went on with as far as they go, by the places of their handlers.
+    /// The directly claimed keys from which the claim took everything it could, as handler index and key.
     pub(crate) exhausted: Vec<(usize, i64)>,
 }
 
 impl Ended {
-    /// Nothing of it needs more than a deletion.
+    /// Whether the completions only need their rows deleted: no key's run ends, and no completion time is recorded.
     pub(crate) fn is_plain(&self) -> bool {
         self.keys.is_empty() && self.late.is_empty()
     }
 }
 
-/// What a turn did beside what it claimed.
+/// The first row of a dispatch cycle's result, which has everything except the claimed deliveries.
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
+    /// The ids of the completed deliveries that the statement deleted.
     pub(crate) done: Vec<i64>,
-    /// The number that the session's row had; none when the row is gone.
+    /// The statement number in the session's row before this statement. `None` if the row no longer exists.
     pub(crate) turn: Option<i64>,
-    /// Where the session's row is now, when it was written.
+    /// The new `ctid` of the session's row, if the statement updated it.
     pub(crate) recorded: Option<Tid>,
-    /// Deliveries picked, handed out or not.
+    /// The number of deliveries that the statement selected, including any for which it returned no row.
     pub(crate) picks: usize,
-    /// Unkeyed candidates.
+    /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
     pub(crate) unkeyed: usize,
-    /// Something was not picked because of its size, or that of what was.
+    /// Whether deliveries were left unclaimed because the claim reached its byte limit.
     pub(crate) heavy: bool,
-    /// What was read of keyed deliveries, by handler.
+    /// The results of the scans of keyed deliveries, by handler number.
     scans: Vec<(i16, Scan)>,
     keyed: Keyed,
 }
 
-/// A delivery that a turn handed out.
+/// A delivery that a dispatch cycle claimed.
 #[derive(Debug)]
 pub(crate) struct Picked {
     pub(crate) run: i64,
@@ -76,7 +79,7 @@ pub(crate) struct Picked {
     pub(crate) claimed: Claimed,
 }
 
-/// Columns of a turn that claims nothing.
+/// The number of columns in the result of a dispatch cycle that claims nothing.
 const SETTLED: usize = 3;
 
 fn count(number: i64) -> usize {
@@ -84,8 +87,8 @@ fn count(number: i64) -> usize {
 }
 
 impl Summary {
-    /// Reads the first row of a turn's answer. Of a turn that claims nothing it has only
-    /// the first columns.
+    /// Parses the first row of a dispatch cycle's result. If the cycle claims nothing, the row has only the first
+    /// `SETTLED` columns.
     pub(crate) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
         let mut summary = Self {
             done: row
@@ -109,7 +112,7 @@ impl Summary {
     }
 }
 
-/// What was read of keyed deliveries: arrays, one element a handler.
+/// Parses the results of the keyed scans, which arrive as parallel arrays with one element per handler.
 fn read_scans(row: &PgRow) -> Result<Vec<(i16, Scan)>, sqlx::Error> {
     let Some(handlers) = row.try_get_unchecked::<Option<Vec<i16>>, _>(6)? else {
         return Ok(Vec::new());
@@ -131,8 +134,8 @@ fn read_scans(row: &PgRow) -> Result<Vec<(i16, Scan)>, sqlx::Error> {
 }
 
 impl Summary {
-    /// What a turn read, in the words of the search. `handlers` are the numbers of those that were
-    /// asked for.
+    /// Converts the cycle's result into the form that `Search::learn` takes. `handlers` has the numbers of the scanned
+    /// handlers, in the order of `asks.handlers`.
     pub(crate) fn learn(&self, picked: &[Picked], asks: &Asks, handlers: &[i16]) -> Read {
         let place = |handler: i16| handlers.iter().position(|&number| number == handler);
         let went_on = asks.goes_on.iter().map(|key| (key.handler, key.key));
@@ -170,10 +173,11 @@ impl Summary {
     }
 }
 
-/// First column of a delivery in a turn's answer.
+/// The index of the first column that describes a delivery in a dispatch cycle's result.
 const DELIVERY: usize = 14;
 
-/// The place and the id of a delivery whose event another program wrote in a way that cannot be read.
+/// Returns the `ctid` and id of the delivery in `row` if `error` is a decoding error, which means that another program
+/// wrote an unreadable event. Any other error is passed on.
 pub(crate) fn broken(row: &PgRow, error: sqlx::Error) -> Result<(Tid, i64), sqlx::Error> {
     if !matches!(error, sqlx::Error::ColumnDecode { .. }) {
         return Err(error);
@@ -185,8 +189,8 @@ pub(crate) fn broken(row: &PgRow, error: sqlx::Error) -> Result<(Tid, i64), sqlx
 }
 
 impl Picked {
-    /// Reads a row behind the first; `None` when its handler is not one of the session. `name`
-    /// tells the handler of a number.
+    /// Parses a delivery row, which is any row of the result but the first. `name` maps a handler's number to its id.
+    /// Returns `None` if the handler does not belong to the session.
     pub(crate) fn read(
         row: &PgRow,
         epoch: i64,
@@ -212,7 +216,7 @@ impl Picked {
             epoch,
             claims,
         };
-        // An event outside of the order of its key has deliveries without one.
+        // An event can have a key without being ordered by it. Its deliveries then have no key, and nor has the lease.
         let order_key = event.key.clone().filter(|_| key.is_some());
         let lease = Lease::new(
             event.id.clone(),

@@ -2,12 +2,13 @@
 
 use relaybus::clock::Timestamp;
 
-/// Keyed rows that a scan reads of a handler at least, and at most when it finds nothing.
+/// The lower and upper bound on the rows that one scan of a handler's keyed deliveries reads. Scans grow toward the
+/// upper bound while they find no claimable key.
 pub(crate) const KEYED_ROWS: (usize, usize) = (32, 1_024);
-/// Keys that one look-up reads at most.
+/// The most keys that one key lookup (`KeyLook`) reads.
 pub(crate) const MAX_KEYS: usize = 256;
 
-/// A place in the order of due deliveries. A look goes on behind it.
+/// A position in the due order of deliveries (due time, then id). A scan reads the rows after this position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cursor {
     pub(crate) at: Timestamp,
@@ -19,74 +20,75 @@ impl Cursor {
         at: Timestamp::from_micros(i64::MIN),
         id: 0,
     };
-    /// Behind everything.
+    /// The position after every delivery.
     pub(crate) const END: Self = Self {
         at: Timestamp::MAX,
         id: i64::MAX,
     };
 
-    /// Before everything that is due at `at`.
+    /// The position just before all deliveries that are due at `at`.
     pub(super) const fn before(at: Timestamp) -> Self {
         Self { at, id: 0 }
     }
 }
 
-/// The two kinds of turns.
+/// Whether a dispatch cycle continues the normal scan or is part of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Pass {
-    /// Goes on from where the last one ended.
+    /// The cycle scans from where the previous normal cycle stopped.
     #[default]
     Normal,
-    /// A part of the walk from the beginning to the end.
+    /// The cycle is one step of a sweep, which scans each handler's due deliveries from beginning to end.
     Sweep,
 }
 
-/// What can be handed out of a handler.
+/// The capacity that one handler has for a claim.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Free {
-    /// Its place among the handlers of the session.
+    /// The handler's index in the session's list of handlers.
     pub(crate) handler: usize,
     pub(crate) slots: usize,
-    /// Lanes that are claimed from.
+    /// The number of the handler's lanes that the session claims from.
     pub(crate) lanes: usize,
 }
 
-/// When a turn claims, and how much at most.
+/// The time, the limit and the options of one claim.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Claim {
     pub(crate) limit: usize,
     pub(crate) now: Timestamp,
-    /// A sweep is to begin, unless one is on its way.
+    /// Starts a sweep, unless one is running or sweeps are backing off after a failure.
     pub(crate) sweep: bool,
-    /// The dispatcher has left out handlers that no wake-up has named.
+    /// Whether the dispatcher has left out the handlers that no wake-up has named.
     pub(crate) is_partial: bool,
 }
 
-/// So many rows behind a cursor.
+/// The range of one scan: up to `rows` rows after the cursor `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Look {
     pub(crate) rows: usize,
     pub(crate) from: Cursor,
 }
 
-/// A look-up of the first delivery of each key.
+/// A key lookup: reads the first delivery of up to `keys` ordering keys, in key order after the key `behind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyLook {
     pub(crate) behind: i64,
     pub(crate) keys: usize,
-    /// How the next one goes on, once this one was answered.
+    /// Where the next lookup continues. Set once this lookup has returned.
     pub(super) next: Option<NextKeys>,
 }
 
+/// Where a handler's next key lookup starts, and how many keys it reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct NextKeys {
-    /// Behind this key; nothing when the last one came to the end.
+    /// The lookup starts after this key. `None` if the previous lookup reached the last key.
     pub(super) behind: Option<i64>,
-    /// Keys to read beyond those that have to be: more when none was due.
+    /// The minimum number of keys to read: twice as many as last time if no key was due, and otherwise 0.
     pub(super) keys: usize,
 }
 
-/// What a turn asks of a handler.
+/// The part of a scan plan for one handler: the ranges of unkeyed and keyed deliveries to read, and a key lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ask {
     pub(crate) handler: usize,
@@ -101,14 +103,14 @@ impl Ask {
         self.keyed.is_some_and(|look| look.rows > 0)
     }
 
-    /// Does not look at keyed deliveries this time. The scan stays where it is.
+    /// Skips the scan of keyed deliveries in this cycle, which leaves their cursor unchanged.
     pub(super) fn pass_keyed(&mut self) {
         if let Some(look) = &mut self.keyed {
             look.rows = 0;
         }
     }
 
-    /// The look-up of keys read `keys`, of which the last is `last`, and found `due` ones.
+    /// Records the result of the key lookup: it read `keys` keys, ending with `last`, and `due` of them can be claimed.
     pub(crate) fn answer_keys(&mut self, keys: usize, last: Option<i64>, due: usize) {
         if let Some(look) = &mut self.keys {
             look.next = Some(NextKeys {
@@ -119,7 +121,8 @@ impl Ask {
     }
 }
 
-/// A key that need not be found by its due time: it is claimed behind this sequence.
+/// A continued key: an ordering key that the claim takes directly, without finding it in a scan. Its run starts after
+/// the sequence number `after`, which is -1 to start at the key's first delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GoesOn {
     pub(crate) handler: usize,
@@ -127,7 +130,7 @@ pub(crate) struct GoesOn {
     pub(crate) after: i64,
 }
 
-/// What a turn asks.
+/// The scan plan of one dispatch cycle: which handlers it scans, from where, and which keys it claims directly.
 #[derive(Debug, Default)]
 pub(crate) struct Asks {
     pub(crate) handlers: Vec<Ask>,
@@ -135,15 +138,15 @@ pub(crate) struct Asks {
     pub(crate) goes_on: Vec<GoesOn>,
     pub(super) limit: usize,
     pub(super) now: Timestamp,
-    /// Nothing keyed was found lately.
+    /// Whether recent cycles found no keyed deliveries, so that the cheaper unkeyed statement may be enough.
     pub(super) only_unkeyed: bool,
     /// Whether the keys whose runs have just ended are likely to have enough further events to fill a claim.
     pub(super) keys_run_deep: bool,
-    /// How far the next turn begins behind this one, unless the limit ends this one earlier.
+    /// How many handlers further along the rotation the next cycle starts, unless this cycle hits the claim limit.
     pub(super) step: usize,
-    /// A handler that this turn has no room to look at has more.
+    /// Whether a handler that did not fit into this cycle may have more due deliveries.
     pub(super) leaves_more: bool,
-    /// Handlers that normal turns will not have looked at yet.
+    /// How many handlers the current rotation of normal cycles still has to scan after this cycle.
     pub(super) unseen: usize,
 }
 
@@ -152,14 +155,15 @@ impl Asks {
         self.handlers.is_empty()
     }
 
-    /// Keyed rows that are read of all handlers together.
+    /// The most keyed rows that the cycle scans, across all handlers.
     pub(crate) fn keyed_limit(&self) -> usize {
         let looks = self.handlers.iter().filter_map(|ask| ask.keyed);
         let longest = looks.map(|look| look.rows).max().unwrap_or(0);
         self.limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1).max(longest)
     }
 
-    /// Claims these keys too. If they are likely to take all slots, no other keys are looked for.
+    /// Adds keys that the claim takes directly. If they are likely to fill a handler's slots or the whole claim, the
+    /// scan for further keys is skipped.
     pub(crate) fn go_on_with(&mut self, keys: Vec<GoesOn>) {
         let may_fill = self.keys_run_deep && !keys.is_empty();
         for ask in self.handlers.iter_mut().filter(|_| may_fill) {
@@ -171,13 +175,14 @@ impl Asks {
         self.goes_on = keys;
     }
 
-    /// Whether it is enough to ask if anything keyed is due.
+    /// Whether the cycle can claim only unkeyed deliveries, and merely check whether a keyed delivery is due.
     pub(crate) fn want_only_unkeyed(&self) -> bool {
         self.only_unkeyed && self.goes_on.is_empty()
     }
 
-    /// The keys that went on as far as they go. Not those that may have found no slot: they come
-    /// before others of their handler, so where another got one, each of them had its turn.
+    /// Returns the continued keys (`goes_on`) from which the claim took everything it could. Keys that may have been
+    /// left out for lack of a slot are excluded. Continued keys rank before a handler's other keys, so if one of the
+    /// others got a slot, all continued keys were served.
     pub(crate) fn exhausted(&self, read: &Read) -> Vec<(usize, i64)> {
         let is_cut = read.is_heavy || read.runs() >= self.limit;
         let had_its_turn = |key: &&GoesOn| {
@@ -192,28 +197,28 @@ impl Asks {
     }
 }
 
-/// What a scan of keyed deliveries read.
+/// The result of scanning one handler's keyed deliveries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scan {
     pub(crate) rows: usize,
-    /// Those in lanes of this session.
+    /// How many of the rows are in this session's lanes.
     pub(crate) ours: usize,
     pub(crate) last: Cursor,
-    /// Keys whose first delivery is due.
+    /// The number of keys whose head could be claimed, whether or not it got a slot.
     pub(crate) heads: usize,
-    /// Keys in the lanes of others, counted when the rows are as many as a scan reads at most.
+    /// The number of distinct keys in other sessions' lanes. Counted only for a scan of the maximum size.
     pub(crate) strangers: usize,
 }
 
-/// What was found for an ask.
+/// What a dispatch cycle found and claimed for one handler.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Found {
-    /// Unkeyed deliveries that were handed out, and the last of them.
+    /// The number of unkeyed deliveries that were claimed. `last` is the position of the last one.
     pub(crate) unkeyed: usize,
     pub(crate) last: Option<Cursor>,
-    /// Keys of which something was handed out.
+    /// The number of keys of which a run was claimed.
     pub(crate) keys: usize,
-    /// One of them is not among those that went on.
+    /// Whether one of those keys came from the scan, rather than from the continued keys (`Asks::goes_on`).
     pub(crate) has_new_key: bool,
     pub(crate) scan: Option<Scan>,
 }
@@ -224,24 +229,24 @@ impl Found {
     }
 }
 
-/// Whether a turn looked at what is keyed.
+/// Whether a dispatch cycle scanned the keyed deliveries or only checked for them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Keyed {
     #[default]
     Scanned,
-    /// It only asked whether something is due.
+    /// The cycle claimed only unkeyed deliveries, and checked whether a keyed one may be due.
     Asked { is_due: bool },
 }
 
-/// What a turn read.
+/// The result of a dispatch cycle's scan plan, across all handlers.
 #[derive(Debug, Default)]
 pub(crate) struct Read {
-    /// For each ask, in their order.
+    /// One entry for each handler in `Asks::handlers`, in the same order.
     pub(crate) found: Vec<Found>,
-    /// Unkeyed deliveries that could have been handed out.
+    /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
     pub(crate) unkeyed: usize,
     pub(crate) keyed: Keyed,
-    /// Something was not handed out because of its size, or that of what was.
+    /// Whether deliveries were left unclaimed because the claim reached its byte limit.
     pub(crate) is_heavy: bool,
 }
 

@@ -32,23 +32,27 @@ use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
-/// Retries are left alone when the clock went back by no more than this.
+/// If the clock jumped back by no more than this, scheduled retries keep their due times.
 const SMALL_STEP: Duration = Duration::from_secs(1);
-/// How long a session looks again, when no transaction is open for longer.
+/// How long after a backward jump each sweep repeats the adjustment. Transactions are assumed to end within this time.
 const LOOK_AGAIN: Duration = Duration::from_secs(600);
-/// What was stored after the last turn may be this much later than it.
+/// Deliveries stored between the last dispatch cycle and a backward jump are assumed to be stamped at most this much
+/// later than that cycle.
 const SINCE_THE_LAST_TURN: Duration = Duration::from_secs(60);
-/// Deliveries of a handler that one statement brings forward: more than a claim takes.
+/// The most keyed, and the most unkeyed, deliveries per handler that one statement makes due. It exceeds any claim's
+/// size.
 const ROWS: i32 = 5_000;
 
-/// What a session has seen of the server's clock.
+/// A session's observations of the server's clock, from which it detects backward jumps.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
-    /// The time of the last turn, and before that of its opening.
+    /// The time of the last dispatch cycle, or of the session's opening before the first cycle.
     last: Option<Timestamp>,
-    /// When an event was stored that is later than that; until the first turn.
+    /// The storage time of the newest event, if it was in the future when the session opened. The first cycle clears
+    /// it.
     newest: Option<Timestamp>,
-    /// Until when it looks for what waits, in steady time, and up to which due time.
+    /// Set after a backward jump: the monotonic time until which sweeps repeat the adjustment, and the latest due time
+    /// that they adjust.
     look: Option<(Timestamp, Timestamp)>,
 }
 
@@ -63,7 +67,8 @@ impl Seen {
 }
 
 impl Inner {
-    /// Brings forward what waits in the session's lanes for a clock that was set back.
+    /// Detects a backward clock jump, and makes the deliveries in the session's lanes that it has delayed due
+    /// immediately.
     pub(crate) async fn follow_the_clock(
         &self,
         session: &mut PostgresSession,
@@ -125,13 +130,14 @@ impl Inner {
         let rows = session.ask(TURN, &self.sql.bring_forward, binds).await?;
         let moved: i64 = first_or_default(TURN, &rows, 0)?;
         if moved >= i64::from(ROWS) {
-            // There is more: the next turn looks for the same.
+            // More rows may remain. Restore the earlier observations, so that the next cycle detects the jump again.
             (session.clock.last, session.clock.newest) = (seen.last, seen.newest);
         }
         Ok(())
     }
 
-    /// When an event was stored, if that is later than `now`.
+    /// Returns the storage time of the newest event if it is later than `now`, which shows that the clock has jumped
+    /// back.
     pub(crate) async fn stored_later(
         &self,
         session: &mut PostgresSession,
@@ -140,8 +146,7 @@ impl Inner {
         const CHECKING: &str = "check the events for a clock jump";
         let connection = &mut session.connection;
         let newest = Binds::default().bind("now", Time::from(now));
-        // The index of that column answers nothing but bitmap scans, which the settings of this
-        // connection exclude.
+        // The BRIN index on `created_at` supports only bitmap scans, which are disabled on this connection.
         let answer = async {
             connection
                 .run("BEGIN; SET LOCAL enable_bitmapscan = on")
@@ -151,7 +156,7 @@ impl Inner {
         };
         let answer = answer.await;
         if answer.is_err() {
-            // What is open ends with the connection.
+            // Closing the connection rolls back the open transaction.
             session.connection.hang_up();
         }
         let rows = answer.map_err(|error| store_error(CHECKING, error))?;

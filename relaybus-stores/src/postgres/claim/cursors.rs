@@ -6,45 +6,47 @@ use relaybus::store::LANES;
 use super::asks::{Ask, Cursor, Found, Free, KEYED_ROWS, KeyLook, Look, MAX_KEYS, NextKeys, Pass};
 use crate::postgres::marks::{Mark, NO_MARK};
 
-/// Rows that a keyed scan reads while keys are looked up one by one.
+/// The number of rows that the keyed scan reads while keys are looked up one by one instead.
 const ROWS_BESIDE_KEYS: usize = 1;
-/// Looking keys up reads every key of the others too: it is better than a scan while their keys
-/// have so many followers.
+/// A key lookup also visits every key in other sessions' lanes. It therefore replaces the scan only if the scan read
+/// more than this many rows for each such key.
 const FOLLOWERS_OF_OTHERS: usize = 8;
-/// Keys that it reads beyond those that can be handed out: some are busy or wait.
+/// How many more keys than free slots a key lookup reads, because some keys are in flight or not yet due.
 const SPARE_KEYS: usize = 2;
 
-/// How the keys of a handler are found.
+/// How a claim discovers the claimable ordering keys of a handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum FindKeys {
     #[default]
     ByDueTime,
-    /// Followers hide everything else, until the next sweep.
+    /// Look up the head of each key, because followers of blocked keys fill the scans. This lasts until the next sweep.
     OneByOne,
 }
 
-/// How far the deliveries of a handler were looked at.
+/// The scan positions in one handler's deliveries. Normal cycles continue from the cursors `unkeyed` and `keyed`.
 #[derive(Debug)]
 pub(super) struct Cursors {
     pub(super) unkeyed: Cursor,
-    /// Its deliveries without a key are claimed through queues, so no scan reads them.
+    /// Whether the handler's unkeyed deliveries are claimed through scheduling queues, so that no scan reads them.
     pub(super) is_scheduled: bool,
     pub(super) keyed: Cursor,
-    /// How far the sweep has come; nothing where it is at its end.
+    /// The sweep's cursors in the unkeyed and the keyed deliveries. Each is `None` once the sweep has reached its end.
     swept_unkeyed: Option<Cursor>,
     pub(super) swept_keyed: Option<Cursor>,
-    /// The last look found as many unkeyed deliveries as it asked for, or there was none yet.
+    /// Whether the handler has an unkeyed backlog: its last scan claimed deliveries and hit a limit. Initially true.
     pub(super) is_at_work: bool,
-    /// The last look left something that may be due.
+    /// Whether the last scan may have left due deliveries unclaimed.
     pub(super) has_more: bool,
-    /// Rows that a keyed scan reads at least.
+    /// The size of the next keyed scan, before it is scaled up for other sessions' lanes. It doubles while full scans
+    /// find no claimable key.
     keyed_rows: usize,
     pub(super) find_keys: FindKeys,
     pub(super) next_keys: NextKeys,
     pub(super) mark: Option<Mark>,
-    /// A sweep has found every keyed delivery up to here claimed or blocked. Without a mark, this is the start.
+    /// Keyed scans skip everything up to this position, because a sweep found each delivery there claimed or blocked.
+    /// It stays at the start while the handler has no low-water mark.
     passed: Cursor,
-    /// How far the current sweep may move `passed`.
+    /// The furthest position to which the current sweep may advance `passed`.
     may_pass: Cursor,
 }
 
@@ -93,14 +95,14 @@ impl Cursors {
     pub(super) fn ask(&mut self, free: Free, pass: Pass, (share, limit): (usize, usize)) -> Ask {
         let least = limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1 / 2);
         self.keyed_rows = self.keyed_rows.max(least);
-        // A scan reads the lanes of others too.
+        // A keyed scan also reads rows in other sessions' lanes, so it grows as this session's share shrinks.
         let others = LANES.div_ceil(free.lanes.max(1));
         let (keyed_rows, behind) = match self.find_keys {
             FindKeys::ByDueTime => (
                 (self.keyed_rows * others).min(KEYED_ROWS.1),
                 self.next_keys.behind,
             ),
-            // Over and over again.
+            // After the last key, the lookup starts again from the first.
             FindKeys::OneByOne => (
                 ROWS_BESIDE_KEYS,
                 Some(self.next_keys.behind.unwrap_or(i64::MIN)),
@@ -132,7 +134,7 @@ impl Cursors {
         }
     }
 
-    /// Moves the cursors by what was found. Whether there may be more.
+    /// Advances the cursors according to the handler's result. Returns whether more deliveries may be due.
     pub(super) fn learn(&mut self, ask: &Ask, found: &Found, turn: &Learned) -> bool {
         if let Some(next) = ask.keys.and_then(|look| look.next) {
             self.next_keys = next;
@@ -161,27 +163,27 @@ impl Cursors {
 
     fn learn_keyed(&mut self, look: Look, found: &Found, turn: &Learned) -> bool {
         if look.rows == 0 || turn.passed_keyed {
-            // Not looked at: the next turn does.
+            // The keyed deliveries were not scanned, so report that more may be due and leave them to a later cycle.
             return true;
         }
         let (rows, heads) = found.scan.map_or((0, 0), |scan| (scan.rows, scan.heads));
         let is_full = rows >= look.rows || turn.is_keyed_cut;
-        // Keys that found no slot are found again from here.
+        // If a claimable key got no slot, the cursor stays in place so that the next scan finds the key again.
         let is_cut = heads > found.keys;
         if self.find_keys == FindKeys::OneByOne {
-            // Looking keys up tells whether there is more. The scan stays where it is.
+            // The key lookup reports whether more is due, and the scan's cursor does not move.
             return is_cut;
         }
         if rows >= look.rows && heads == 0 {
             self.keyed_rows = (self.keyed_rows * 2).min(KEYED_ROWS.1);
             let strangers = found.scan.map_or(0, |scan| scan.strangers);
-            // A lookup of every key would visit all dead index entries.
+            // No key lookups while vacuum is held back: visiting every key would read all dead index entries.
             if self.mark.is_none()
                 && look.rows >= KEYED_ROWS.1
                 && strangers * FOLLOWERS_OF_OTHERS < look.rows
             {
                 self.find_keys = FindKeys::OneByOne;
-                // On from where the last look ended: else those behind many keys were never reached.
+                // Resume after the last key that was looked up. Restarting could starve the keys that sort last.
                 self.next_keys.behind.get_or_insert(i64::MIN);
                 self.swept_keyed = None;
                 return true;
@@ -206,14 +208,14 @@ impl Cursors {
     }
 }
 
-/// What holds for all handlers of a turn.
+/// The parts of a dispatch cycle's result that apply to all of its handlers.
 pub(super) struct Learned {
     pub(super) pass: Pass,
-    /// Where a look begins that goes on from nowhere.
+    /// The cursor from which a handler is scanned once it has caught up. See `Search::recent`.
     pub(super) recent: Cursor,
-    /// The limit ended the look at unkeyed deliveries, or at keyed ones.
+    /// Whether a limit of the claim cut the unkeyed scan short. `is_keyed_cut` is the same for the keyed scan.
     pub(super) is_unkeyed_cut: bool,
     pub(super) is_keyed_cut: bool,
-    /// Something keyed is due, and was not looked at.
+    /// Whether the cycle detected that keyed deliveries may be due, but did not scan them.
     pub(super) passed_keyed: bool,
 }

@@ -13,12 +13,11 @@ const SLOTS: usize = 6;
 const LIMIT: usize = 8;
 const TURNS: usize = 400;
 const SEEDS: u64 = 30;
-/// How long a turn takes while there is more to do, in milliseconds.
+/// The simulated duration of a dispatch cycle while more deliveries are due, in milliseconds.
 const TURN: i64 = 50;
 
-/// Turns within which a delivery is handed out that can be claimed: a second until a sweep begins,
-/// the rest of the sweep that was on its way, and the next one, each with a normal turn between two
-/// of its own.
+/// The most cycles that a claimable delivery may wait: one second until a sweep begins, plus the rest of a running
+/// sweep and all of the next one. Sweeps count double, because their cycles alternate with normal ones.
 fn most_turns(most_due: usize) -> usize {
     let second = usize::try_from(1_000 / TURN).unwrap();
     let sweep = HANDLERS + most_due.div_ceil(LIMIT);
@@ -31,24 +30,24 @@ struct Row {
     key: Option<i64>,
     lane: u8,
     due: i64,
-    /// Turns since it can be claimed.
+    /// The number of cycles for which the delivery has been claimable.
     waited: usize,
 }
 
-/// The tables, and a worker. The id of a row is its sequence too.
+/// A model of the deliveries table and one worker. A row's id also serves as its sequence number.
 struct World {
     rng: fastrand::Rng,
     search: Search,
     rows: BTreeMap<i64, Row>,
-    /// The deliveries of each key.
+    /// The ids of the pending deliveries of each handler and key.
     runs: HashMap<(usize, i64), BTreeSet<i64>>,
     held: HashSet<i64>,
     last_id: i64,
     now: i64,
-    /// Lanes below this one are the worker's.
+    /// The worker owns the lanes with numbers below this one.
     lanes: u8,
     most_due: usize,
-    /// A planted fault: sweeps find nothing.
+    /// An injected fault that makes sweeps find nothing, to prove that the test can fail.
     is_sweep_blind: bool,
 }
 
@@ -101,13 +100,13 @@ impl World {
         }
     }
 
-    /// What others do between two turns.
+    /// Simulates what publishers and other workers do between two cycles: new events and changes of lane ownership.
     fn happen(&mut self, seed: u64) {
         let burst = if self.rng.u8(0..40) == 0 { 60 } else { 3 };
         for _ in 0..self.rng.usize(0..burst) {
             let handler = self.rng.usize(0..HANDLERS);
             let key = self.rng.bool().then(|| self.rng.i64(0..9));
-            // Some commit long after they were stored, some are delayed.
+            // Some events commit long after their timestamp, and some have a delay.
             let due = match self.rng.u8(0..10) {
                 0 => self.now - self.rng.i64(0..90_000),
                 1 => self.now + self.rng.i64(0..3_000),
@@ -117,7 +116,7 @@ impl World {
         }
         let is_free = self.runs.get(&(0, 99)).is_none_or(BTreeSet::is_empty);
         if seed.is_multiple_of(10) && is_free && self.rng.u8(0..30) == 0 {
-            // A key waits for its first delivery, and has more followers than a scan reads.
+            // Block a key with a head that is not due yet, and give it more followers than the largest scan reads.
             self.publish(0, Some(99), self.now + 4_000);
             (0..1_100).for_each(|_| self.publish(0, Some(99), self.now - 10));
         }
@@ -129,7 +128,7 @@ impl World {
         }
     }
 
-    /// Deliveries end: most completed, some to be tried again later, some given back.
+    /// Ends a random subset of the in-flight deliveries: most complete, some are retried later, and some are released.
     fn settle(&mut self) {
         let held: Vec<i64> = self.held.iter().copied().collect();
         for id in held {
@@ -158,7 +157,7 @@ impl World {
         }
     }
 
-    /// The first delivery of a key, unless one of it is in hand.
+    /// Returns the head of a key, if it is due and no delivery of that key is in flight.
     fn head(&self, handler: usize, key: i64) -> Option<i64> {
         let first = *self.runs.get(&(handler, key))?.first()?;
         let is_of_it =
@@ -167,7 +166,7 @@ impl World {
         (!is_busy && self.rows[&first].due <= self.now).then_some(first)
     }
 
-    /// What is due behind a cursor, in its order.
+    /// Models one scan: returns the ids of the due deliveries after the cursor of `look`, in due order.
     fn behind(&self, ask: &Ask, look: Option<Look>, keyed: bool) -> Vec<i64> {
         let Some(look) = look.filter(|look| look.rows > 0) else {
             return Vec::new();
@@ -186,7 +185,7 @@ impl World {
         ids
     }
 
-    /// The answer of the server, which records what it hands out.
+    /// Models the claim statement: runs the scan plan, and marks the claimed deliveries as in flight.
     fn answer(&mut self, asks: &Asks) -> Read {
         let only_unkeyed =
             asks.want_only_unkeyed() && self.held.iter().all(|id| self.rows[id].key.is_none());
@@ -260,7 +259,7 @@ impl World {
         read
     }
 
-    /// The look-ups of keys one by one, and the keys that became free.
+    /// Returns the keys to claim directly: those found by key lookups, and those whose run ended earlier.
     fn keys(&mut self, asks: &mut Asks) -> Vec<GoesOn> {
         let mut all = Vec::new();
         for ask in &mut asks.handlers {
@@ -287,7 +286,7 @@ impl World {
         all
     }
 
-    /// One turn of the worker. Whether more may be due.
+    /// Runs one dispatch cycle of the worker. Returns whether more deliveries may be due.
     fn turn(&mut self, sweep: bool) -> bool {
         let mut held = [0; HANDLERS];
         self.held
@@ -327,7 +326,7 @@ impl World {
         more
     }
 
-    /// Counts how long everything waits that can be claimed. What waits too long.
+    /// Updates how long each claimable delivery has waited. Returns the id of one that has waited too long, if any.
     fn find_starved(&mut self) -> Option<i64> {
         let due = self.rows.values().filter(|row| row.due <= self.now);
         self.most_due = self.most_due.max(due.count());
@@ -353,12 +352,12 @@ impl World {
         starved
     }
 
-    /// A whole history. What was starved in it.
+    /// Runs a whole random scenario. Returns the id of a delivery that was starved, if any.
     fn run(mut self, seed: u64) -> Option<i64> {
         let mut more = false;
         (0..TURNS).find_map(|_| {
             self.happen(seed);
-            // Without more to do, the worker polls.
+            // When nothing more is due, the worker waits for its next poll.
             self.now += if more { TURN } else { 1_000 };
             self.settle();
             more = self.turn(!more);

@@ -1,20 +1,22 @@
-//! Decides whether vacuum is held back. This is pure state without I/O.
+//! Decides whether vacuum is held back, which means that an old snapshot or a replication slot keeps it from removing
+//! the rows of completed deliveries. This is pure state without I/O.
 
 use std::time::{Duration, Instant};
 
 use crate::postgres::background::{instant, passed_since};
 
-/// Vacuum counts as held back if it must still respect a transaction that began this long ago.
+/// The interval between two checks. Vacuum counts as held back if the xmin horizon is still older than the previous
+/// check.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
-/// After a failed survey, the session works without marks for this long.
+/// After the query that computes the low-water marks has failed, the session works without them for this long.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// What a session has seen of the oldest transaction id that vacuum must respect.
+/// A session's latest check of the xmin horizon, the oldest transaction id that vacuum must respect.
 #[derive(Debug, Default)]
 pub(crate) struct Horizon {
-    /// When it was last checked, and how long the next check waits.
+    /// When the horizon was last checked, and how long to wait before the next check.
     checked: Option<(Instant, Duration)>,
-    /// The next transaction id at that time.
+    /// The server's next transaction id at the last check.
     next_id: i64,
     pub(crate) is_held_back: bool,
 }

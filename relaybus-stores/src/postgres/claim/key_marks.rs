@@ -1,10 +1,11 @@
 //! Where the search for a key's first delivery starts while vacuum is held back. This is pure state without I/O.
 //!
-//! A key's mark is the sequence number before the run that this session last claimed.
+//! A key's low-water mark is the sequence number just before the run that this session last claimed. Starting there
+//! skips the dead index entries of the key's completed deliveries.
 //!
-//! **Invariant:** every pending delivery at or below its key's mark has *returned*: it was requeued, handed over or added
-//! to a stored event. That holds whoever owns the lane, because a run starts at its key's first delivery, and
-//! publishers commit a key's events in the order of their numbers.
+//! **Invariant:** every pending delivery at or below its key's mark has *returned*: it was requeued, reassigned from
+//! another handler, or added to a stored event. That holds whichever session owns the lane, because a run starts at its
+//! key's first delivery, and publishers commit a key's events in the order of their sequence numbers.
 //!
 //! Returned deliveries have an index of their own. A claim reads it in the same snapshot as the run, so a mark never
 //! changes what the claim returns. There are two exceptions:
@@ -16,13 +17,13 @@
 
 use std::collections::HashMap;
 
-/// The keys in each of the two generations.
+/// The number of keys in each of the two generations of marks. When the newer one is full, the older one is dropped.
 const GENERATION: usize = 50_000;
 
 /// A handler's number and a key's number.
 pub(crate) type Key = (i16, i64);
 
-/// The marks of the most recently claimed keys.
+/// The low-water marks of the most recently claimed keys: for each, the sequence number after which its head is sought.
 #[derive(Debug, Default)]
 pub(crate) struct KeyMarks {
     server: String,
@@ -31,7 +32,7 @@ pub(crate) struct KeyMarks {
 }
 
 impl KeyMarks {
-    /// Forgets the marks of any other server.
+    /// Forgets all marks unless they came from `server`, which identifies a server by its start time.
     pub(crate) fn keep_for(&mut self, server: &str) {
         if self.server != server {
             *self = Self {
@@ -41,7 +42,7 @@ impl KeyMarks {
         }
     }
 
-    /// Records that a run starts at `sequence`.
+    /// Sets the key's mark to just before a claimed run that starts at `sequence`.
     pub(crate) fn claimed(&mut self, key: Key, sequence: i64) {
         if self.newer.len() >= GENERATION {
             self.older = std::mem::take(&mut self.newer);
@@ -49,7 +50,7 @@ impl KeyMarks {
         self.newer.insert(key, sequence - 1);
     }
 
-    /// Records that a scan has found a pending delivery.
+    /// Records that a scan has found a pending delivery of the key. A mark that would hide this delivery is dropped.
     pub(crate) fn saw(&mut self, key: Key, sequence: i64) {
         if self.of(key).is_some_and(|mark| sequence <= mark) {
             self.newer.remove(&key);
@@ -57,7 +58,8 @@ impl KeyMarks {
         }
     }
 
-    /// The marks of these keys as the claim takes them: names and values in turn.
+    /// Returns the marks of these keys as alternating names and values, the input format of `jsonb_object`. A last pair
+    /// identifies the server that they came from.
     pub(crate) fn pairs(&self, keys: Vec<Key>) -> Vec<String> {
         let pair = |key: Key| Some([format!("{} {}", key.0, key.1), self.of(key)?.to_string()]);
         let mut pairs: Vec<String> = keys.into_iter().filter_map(pair).flatten().collect();

@@ -15,7 +15,8 @@ use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
 impl Inner {
-    /// The keys that a claim goes on with.
+    /// Returns the keys that the claim takes directly: those whose run ends in this cycle, those found by key lookups,
+    /// and those whose run ended earlier.
     pub(super) async fn keys_that_go_on(
         &self,
         session: &mut PostgresSession,
@@ -38,7 +39,7 @@ impl Inner {
         Ok(keys)
     }
 
-    /// Adds the keys of a handler whose first delivery is due, where they are looked up.
+    /// Runs the handler's key lookup, if the scan plan has one, and adds the keys whose head can be claimed to `keys`.
     async fn look_keys_up(
         &self,
         session: &mut PostgresSession,
@@ -63,7 +64,7 @@ impl Inner {
             last = Some(key);
             let is_ours = u8::try_from(lane).is_ok_and(|lane| own.lanes.claimed().has(lane));
             let is_paused = paused.contains(&(own.id, key));
-            // Counted as found, a key that stays in hand would call for one claim after another.
+            // Exclude keys that stay in flight. Counting them as found would make the dispatcher claim in a busy loop.
             let stays = session.runs.contains_key(&(own.id, key))
                 && !ended
                     .keys
@@ -82,7 +83,7 @@ impl Inner {
     }
 }
 
-/// Its key, when it is due, and its lane.
+/// Parses a row of the key lookup: the key, the due time of its head, and its lane.
 fn first_of_key(row: &PgRow) -> std::result::Result<(i64, Time, i16), sqlx::Error> {
     Ok((
         row.try_get_unchecked(0)?,
@@ -91,9 +92,12 @@ fn first_of_key(row: &PgRow) -> std::result::Result<(i64, Time, i16), sqlx::Erro
     ))
 }
 
-/// Keys whose run ends with this turn, in lanes that are still claimed from. A sweep takes each key
-/// from its beginning: so it finds lower sequences that came back to a hot key. A key that was in hand
-/// meanwhile makes up for that when its run ends.
+/// Returns the keys whose run ends in this cycle, in lanes that the session still claims from. They normally continue
+/// after their last sequence number.
+///
+/// A sweep cycle continues no keys. It reads each key from its beginning, and so finds deliveries with lower sequence
+/// numbers that were requeued into a hot key. A key that was in flight during a sweep missed that, so it restarts from
+/// its beginning when its run ends.
 fn ended_keys(session: &PostgresSession, ended: &Ended, asks: &Asks) -> Vec<GoesOn> {
     let goes_on = |&(number, key, after): &(i16, i64, i64)| {
         let handler = session.place_of_number(number)?;

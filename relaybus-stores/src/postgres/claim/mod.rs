@@ -13,8 +13,8 @@
 //! deliveries in one snapshot. A session parks only a key that it holds, and claims that key again only after the
 //! settlement has returned, so no claim can miss the row.
 //!
-//! `search` decides which deliveries are scanned and which are skipped. While vacuum is held back, scans start at
-//! low-water marks: see `survey` and `key_marks`.
+//! `search` decides which deliveries are scanned and which are skipped. While an old snapshot holds vacuum back, scans
+//! start at low-water marks, which skip dead index entries: see `survey` and `key_marks`.
 //!
 //! # Races and failures
 //!
@@ -61,8 +61,8 @@ use crate::postgres::inner::Inner;
 use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::session::PostgresSession;
 
-/// Deliveries in hand beyond which nothing is claimed: what fits into the session's row. The turn
-/// says so, because more may be due.
+/// The most deliveries that a session may have in flight, which is as many ids as fit into its row. At this limit a
+/// dispatch cycle claims nothing and sets `Turn::full`, because more deliveries may be due.
 const MAX_HELD: usize = 900;
 
 impl Inner {
@@ -82,7 +82,7 @@ impl Inner {
         self.rename_if_due(session).await?;
         session.finish(request.finished);
         self.follow_the_clock(session, request).await?;
-        // These reads come first, so that nothing can fail between a claim and its return.
+        // Read the queues and rate limits before claiming, so that a failed read cannot lose the claim's result.
         let mut found = Vec::new();
         for search in request.searches {
             found.push(self.search_queues(session, search, request.now).await?);
@@ -127,7 +127,8 @@ impl Inner {
         Ok(turn)
     }
 
-    /// Sends a turn that claims without queues, or claims nothing. Returns its answer, and whether more may be due.
+    /// Sends a dispatch cycle that claims in due order (not from queues), or claims nothing. Returns its result, and
+    /// whether more deliveries may be due.
     async fn send_in_due_order(
         &self,
         session: &mut PostgresSession,
@@ -147,7 +148,8 @@ impl Inner {
         Ok((answer, more))
     }
 
-    /// The part of a turn about other sessions: takes over dead ones, shares the lanes.
+    /// The part of a dispatch cycle that concerns other sessions: rebalances the lanes, suspends sessions that have
+    /// lost their liveness lock, and takes over dead sessions.
     async fn look_around(
         &self,
         session: &mut PostgresSession,
@@ -171,7 +173,7 @@ impl Inner {
         let mut taken = 0;
         if session.may_take_over() {
             if request.renew.is_some() {
-                // The own lease first: a takeover walks over what is due.
+                // Renew this session's lease first, because a takeover may have to scan all due deliveries.
                 self.send_settled(session, request, &Ended::default())
                     .await?;
             }
@@ -186,6 +188,7 @@ impl Inner {
         Ok(())
     }
 
+    /// Collects the request's completions in id order, and works out which runs end with them.
     fn ended(&self, session: &PostgresSession, request: &TurnRequest<'_>) -> Ended {
         let mut ended = Ended::default();
         let late_before = self.late_before(request.now);
@@ -232,7 +235,8 @@ impl Inner {
         ended
     }
 
-    /// Takes in the answer: forgets what ended, and builds what is handed out.
+    /// Applies the statement's result to the session: forgets the completed deliveries, dead-letters unreadable ones,
+    /// and builds the `Turn` for the dispatcher.
     async fn conclude(
         &self,
         session: &mut PostgresSession,
@@ -247,7 +251,7 @@ impl Inner {
             exhausted,
             ..
         } = answer;
-        // A call that is dropped from here on has claimed what nobody knows.
+        // If this call fails or is cancelled from here on, the session's row lists deliveries that `held` lacks.
         session.dirty = true;
         let mut unseen = summary.picks != picked.len();
         let mut parked: Vec<Parked> = Vec::new();
@@ -268,7 +272,8 @@ impl Inner {
             if let Some(held) = held {
                 session.forget(lease.position);
                 if answers[place] == Settled::Lost {
-                    // Its key is not free: what was handed out behind it goes back unseen.
+                    // The completion was rejected, so the key is still blocked. Discard the later deliveries of that
+                    // key that this cycle claimed, before the dispatcher sees them.
                     let before = picked.len();
                     picked.retain(|one| {
                         held.key.is_none()
@@ -284,8 +289,8 @@ impl Inner {
         for (handler, key) in exhausted {
             session.search.key_claimed(handler, key);
         }
-        // An event was deleted by hand, or a key turned out not to be free: the row lists more than
-        // what is in hand.
+        // The session's row lists more deliveries than are in flight if some claimed ones were not returned: their
+        // event was missing or unreadable, or their key turned out to be blocked.
         session.dirty = unseen;
         let mut turn = Turn::new(answers, runs_of(session, picked), false);
         turn.lanes = turn
@@ -306,8 +311,8 @@ impl Inner {
         Ok(turn)
     }
 
-    /// What became of the completions: those that the turn did not find where they were claimed are
-    /// completed by their places in the index.
+    /// Returns the outcome of each of the request's completions. A delivery that the cycle's statement did not delete
+    /// by its `ctid` is first retried through the due-order index.
     async fn complete_missed(
         &self,
         session: &mut PostgresSession,
@@ -335,8 +340,8 @@ impl Inner {
         Ok(answers)
     }
 
-    /// Completes by its place in the index what the turn did not find where it was claimed. Whether
-    /// it was there.
+    /// Deletes a completed delivery through the due-order index, for when its `ctid` is outdated or unknown. Returns
+    /// whether the row was deleted.
     async fn complete_by_place(
         &self,
         session: &mut PostgresSession,
@@ -365,7 +370,7 @@ impl Inner {
     }
 }
 
-/// What a claim looks at.
+/// Plans the scan for a claim, over the requested handlers that belong to this session and are not paused.
 fn ask(session: &mut PostgresSession, claim: &ClaimRequest<'_>, request: &TurnRequest<'_>) -> Asks {
     let free = claim.handlers.iter().filter_map(|slots| {
         let handler = session.place_of(&slots.handler)?;
@@ -386,7 +391,7 @@ fn ask(session: &mut PostgresSession, claim: &ClaimRequest<'_>, request: &TurnRe
     session.search.ask(free, claim)
 }
 
-/// The runs of a claim; what they hold is in hand now.
+/// Groups the claimed deliveries into runs, and records them in the session as in flight.
 fn runs_of(session: &mut PostgresSession, picked: Vec<Picked>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     let mut last = None;

@@ -2,8 +2,8 @@
 //!
 //! A queued claim completes, records and fences exactly as any other claim. Only its choice of rows differs.
 //!
-//! While the index of the queues is missing or invalid, all deliveries of a handler count as those of the default queue,
-//! and are claimed in due order. The dispatcher treats them like deliveries whose publisher did not know queues, so rate
+//! While the queue index is missing or invalid, all deliveries of a handler count as those of the default queue, and
+//! are claimed in due order. The dispatcher treats them like deliveries from a publisher without queue support, so rate
 //! limits still apply. Each search that finds a delivery checks the index again.
 
 use relaybus::Result;
@@ -82,7 +82,7 @@ impl Inner {
                 .ok()
                 .and_then(|index| reads.get(index));
             one.claimed.queue = read.map(|read| read.queue.clone());
-            // Each delivery is a run of its own.
+            // The statement returns the queue's position in `run`. Replace it, as each delivery is a run of its own.
             one.run = one.id;
         }
         Ok(Answer {
@@ -110,7 +110,8 @@ impl Inner {
                 .bind("limit", int(SEARCH_STEP))
                 .bind("mark", Time::from(mark))
         };
-        // A visit to each queue steps over all dead index entries. A short backlog shows the due queues without that.
+        // Probing each queue would step over all dead index entries. So read the oldest due deliveries first: if there
+        // are only a few, they already show every queue that is due.
         if search.after.is_none() || mark != NO_MARK {
             let binds: Binds = binds().bind("now", Time::from(now));
             let rows: Vec<PgRow> = session.ask(TURN, &self.sql.oldest_queued, binds).await?;
@@ -131,7 +132,7 @@ impl Inner {
     }
 }
 
-/// Reads the result of a search for the handler at `place`, and records whether the queues have their index.
+/// Parses the result of a queue search for the handler at index `place`, and records whether the queue index is valid.
 fn entries(
     session: &mut PostgresSession,
     place: usize,
@@ -154,7 +155,7 @@ fn entries(
     Ok(vec![QueueEntry::new(QueueId::default(), now)])
 }
 
-/// No delivery in the queues of this handler is due before the returned time.
+/// Returns the low-water mark of the handler at index `place`: no delivery in its queues is due before this time.
 fn mark_of(session: &PostgresSession, place: usize) -> Timestamp {
     let of = |marks: &Marks| marks.of(session.handlers[place].id);
     session

@@ -23,8 +23,8 @@
 //! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor. While such keys fill the
 //!    claims, the scan for other keys is skipped.
 //! 7. *Start at the low-water marks*, while there are any. A blocked key would hold its handler's mark back, so a sweep
-//!    then also skips the keyed deliveries that earlier sweeps have passed. Rule 6 finds those when their key's run ends.
-//!    They are swept again after a late commit, an admin action or a change of lanes, and if a freed key is not
+//!    then also skips the keyed deliveries that earlier sweeps have passed. Rule 6 finds those when their key's run
+//!    ends. They are swept again after a late commit, an admin action or a change of lanes, and if a freed key is not
 //!    claimed between two sweeps.
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
@@ -44,60 +44,63 @@ use super::asks::{
 use super::cursors::{Cursors, FindKeys, Learned};
 use crate::postgres::marks::{Mark, NO_MARK};
 
-/// A sweep begins at least this often,
+/// The longest time between the starts of two sweeps, unless a sweep has failed.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// and after failures at least this often.
+/// The upper limit of the interval between sweeps, which doubles after each failed sweep.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// How far before now a look begins that goes on from nowhere, when nobody knows which transactions
-/// are open.
+/// How far back a scan starts after the previous one has caught up, if the age of the oldest open transaction is
+/// unknown.
 const LOOK_BACK: Duration = Duration::from_secs(30);
-/// How much earlier than its transaction an event may have got its time: the clocks' difference,
-/// and what it waited for.
+/// How much earlier than the start of its transaction an event's timestamp may be. This allows for clock skew and for
+/// time that the publisher spent waiting.
 const LOOK_BACK_MARGIN: Duration = Duration::from_secs(1);
-/// Handlers that one claim looks at.
+/// The most handlers that one claim scans.
 const WINDOW: usize = 64;
-/// Handlers that a claim looks at beside those that should fill it, while claims are full.
+/// While claims are full, a claim scans only the handlers that are expected to fill it, plus this many.
 const SPARE_HANDLERS: usize = 4;
-/// Of a handler that shares the turn with others that have as much to do, a claim takes this many
-/// at least: what was published together is read together, and no handler waits for the whole
-/// backlog of another.
+/// The smallest share of a claim that a handler gets when several handlers have a backlog. Deliveries that were
+/// published together are then read together, and no handler waits for the whole backlog of another.
 const FAIR_ROWS: usize = 20;
-/// While claims are full, every so many of them look whether anything keyed is due.
+/// While claims are filled by unkeyed deliveries alone, only one claim in this many checks for due keyed deliveries.
 const KEYED_LOOK_EVERY: u8 = 8;
-/// Keys that are remembered because they became free.
+/// The most freed keys (keys whose run has ended) that a session remembers in order to claim them directly.
 const MAX_FREED: usize = 1_024;
 
-/// Where a session has looked, and where it looks next.
+/// A session's scan state: how far each handler's deliveries have been scanned, and what to scan next.
 #[derive(Debug)]
 pub(crate) struct Search {
     handlers: Vec<Cursors>,
-    /// The handler that a turn begins with: a normal one, and one of a sweep.
+    /// The position in the handler rotation at which the next cycle starts: one for normal cycles, one for sweeps.
     first: [usize; 2],
-    /// Handlers that normal turns have not looked at yet.
+    /// How many handlers the current rotation of normal cycles has not scanned yet.
     unseen: usize,
-    /// When the last sweep began, and the last that was not begun by a partial claim.
+    /// When the last sweep began. `all_swept_at` is the same, but ignores sweeps begun by a claim for only some
+    /// handlers.
     swept_at: Option<Timestamp>,
     all_swept_at: Option<Timestamp>,
-    /// From the beginning of a sweep to the next one.
+    /// The current interval between the starts of two sweeps.
     pause: Duration,
     is_sweeping: bool,
-    /// The kind of the last turn, and whether it or the one before it left something.
+    /// The kind of the last cycle.
     last: Pass,
+    /// Whether the last normal cycle, or a sweep cycle since then, may have left due deliveries unclaimed.
     was_full: bool,
-    /// The last turn was one of a sweep, and has not been answered.
+    /// Whether the last cycle was part of a sweep and has not returned a result. The next cycle treats that as a
+    /// failure.
     is_unanswered: bool,
-    /// The last claim found as much as it could hand out.
+    /// Whether the last claim was full: it claimed as many runs as its limit allowed.
     is_deep: bool,
-    /// The last claim found nothing keyed.
+    /// Whether the last claim found no keyed deliveries.
     only_unkeyed: bool,
     /// See `Asks::keys_run_deep`.
     keys_run_deep: bool,
-    /// Claims since the last one that looked for something keyed.
+    /// The number of claims that have skipped the check for keyed deliveries since the last one that made it.
     passed: u8,
-    /// The start of the oldest transaction that was open at the last sweep, where that is known.
+    /// The start of the oldest transaction that was open at the last sweep, minus a safety margin. `None` if unknown.
     open_since: Option<Timestamp>,
-    /// Keys whose run ended and that no claim has gone on with since, and their lanes. What follows
-    /// may be older than a claim looks. The flag is set once a sweep has begun since.
+    /// The keys, by handler index and key, whose run has ended and that no claim has continued since. Their next
+    /// deliveries may lie before the scan cursor, so they are claimed directly. The value is the key's lane, and
+    /// whether a sweep has begun since the key was freed.
     freed: HashMap<(usize, i64), (u8, bool)>,
 }
 
@@ -123,7 +126,7 @@ impl Search {
         }
     }
 
-    /// Which handlers a turn looks at, from where, and how far.
+    /// Plans the scan of the next dispatch cycle: which handlers it reads, from which cursors, and how many rows.
     pub(crate) fn ask(&mut self, mut free: Vec<Free>, claim: Claim) -> Asks {
         free.retain(|one| one.slots > 0 && one.lanes > 0);
         if free.is_empty() {
@@ -131,8 +134,8 @@ impl Search {
             return Asks::default();
         }
         let pass = self.choose_pass(&mut free, claim);
-        // Each kind of turn goes round by itself: taking turns, they would else meet the same
-        // handlers every time.
+        // Normal cycles and sweep cycles each have their own position in the rotation. With a shared one, each kind
+        // would get the same handlers every time while the two alternate.
         let first = self.first[pass as usize] % free.len();
         free.rotate_left(first);
         let is_at_work = |one: &&Free| self.handlers[one.handler].is_at_work;
@@ -178,8 +181,8 @@ impl Search {
         }
     }
 
-    /// Begins a sweep when it is time for one. A turn of a sweep looks only at those of the handlers
-    /// that it has not come to the end of.
+    /// Decides whether the next cycle is normal or part of a sweep, and starts a sweep if one is due. For a sweep
+    /// cycle, removes from `free` the handlers that the sweep has finished.
     fn choose_pass(&mut self, free: &mut Vec<Free>, claim: Claim) -> Pass {
         if std::mem::take(&mut self.is_unanswered) {
             (self.is_sweeping, self.swept_at) = (false, Some(claim.now));
@@ -188,7 +191,7 @@ impl Search {
         }
         let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= self.pause;
         let is_time = match claim.is_partial {
-            // Its success would end the pause after a failure that another handler has caused.
+            // No partial sweep during a backoff: its success would end a backoff that another handler caused.
             true => self.pause == SWEEP_EVERY && self.swept_at.is_none_or(is_over),
             false => self.all_swept_at.is_none_or(is_over),
         };
@@ -208,7 +211,8 @@ impl Search {
                 handler.begin_sweep(claim.now.before(LOOK_BACK_MARGIN));
             }
         }
-        // What came meanwhile is behind a sweep that is past it.
+        // While claims are full, a normal cycle follows each sweep cycle, so that new deliveries need not wait until
+        // the sweep ends.
         let is_normals_turn = self.last == Pass::Sweep && self.was_full;
         if !self.is_sweeping || is_normals_turn {
             return Pass::Normal;
@@ -223,7 +227,7 @@ impl Search {
         Pass::Sweep
     }
 
-    /// Moves on by what a turn read. Whether more may be due.
+    /// Advances the cursors according to a cycle's result. Returns whether more deliveries may be due.
     pub(crate) fn learn(&mut self, asks: &Asks, read: &Read) -> bool {
         if asks.is_empty() {
             return false;
@@ -273,8 +277,8 @@ impl Search {
             || all.any(|handler| handler.next_keys.behind.is_some())
     }
 
-    /// The next turn begins behind the handlers whose turn it was; at the same ones when something
-    /// keyed is due among them. How many had their turn.
+    /// Advances the handler rotation past the handlers that this cycle served, and returns their number. The rotation
+    /// stays in place if the cycle detected due keyed deliveries without scanning them.
     fn move_on(&mut self, asks: &Asks, read: &Read, turn: &Learned) -> usize {
         let served = read.found.iter().rposition(|found| found.unkeyed > 0);
         let (step, looked) = match served {
@@ -292,9 +296,9 @@ impl Search {
             Keyed::Asked { is_due } => !is_due,
             Keyed::Scanned => asks.handlers.iter().all(Ask::looks_at_keyed),
         };
-        // What a scan is full of hides the rest.
+        // A scan that is full of other sessions' rows may hide rows in this session's lanes.
         let may_be_ours = |scan: &Scan| scan.ours > 0 || scan.rows >= KEYED_ROWS.0;
-        // What only a sweep finds is handed out by a sweep that looks at everything.
+        // If the next cycle continues a sweep of keyed deliveries, it needs the statement that can claim them.
         let awaits_sweep = |ask: &Ask| self.handlers[ask.handler].swept_keyed.is_some();
         let is_swept_next = self.is_sweeping && asks.pass == Pass::Normal;
         looked
@@ -303,8 +307,8 @@ impl Search {
             && !(is_swept_next && asks.handlers.iter().any(awaits_sweep))
     }
 
-    /// Where a look begins that goes on from nowhere: before everything that is in a transaction
-    /// which is still open. What commits later is behind that, or the next sweep finds it.
+    /// Returns the cursor from which a handler is scanned once it has caught up: just before the start of the oldest
+    /// open transaction. A delivery that commits later either lies after this cursor or is found by the next sweep.
     fn recent(&self, now: Timestamp) -> Cursor {
         let from = self.open_since.unwrap_or_else(|| now.before(LOOK_BACK));
         Cursor {
@@ -313,18 +317,19 @@ impl Search {
         }
     }
 
-    /// The oldest open transaction is this old; nothing when that is not known.
+    /// Records the age of the oldest open transaction, or `None` if it is unknown. It determines how far back scans
+    /// start.
     pub(crate) fn look_back_to(&mut self, now: Timestamp, open_for: Option<Duration>) {
         self.open_since = open_for.map(|age| now.before(age.saturating_add(LOOK_BACK_MARGIN)));
     }
 
-    /// Leaves a handler's deliveries without a key to claims from queues.
+    /// Stops scanning a handler's unkeyed deliveries, because they are claimed through scheduling queues instead.
     pub(crate) fn leave_to_queues(&mut self, handler: usize) {
         let handler = &mut self.handlers[handler];
         (handler.is_scheduled, handler.is_at_work) = (true, false);
     }
 
-    /// The session got lanes of a handler that others looked after.
+    /// Restarts a handler's scans from the beginning, because the session has acquired lanes that it has not scanned.
     pub(crate) fn begin_anew(&mut self, handler: usize) {
         let handler = &mut self.handlers[handler];
         (handler.unkeyed, handler.keyed) = (Cursor::START, Cursor::START);
@@ -335,24 +340,26 @@ impl Search {
         self.handlers[handler].set_mark(mark);
     }
 
-    /// Whether the last turn was a sweep that may have skipped the deliveries of a freed key.
+    /// Whether the last cycle was a sweep that started at a low-water mark, and so may have skipped the deliveries of a
+    /// freed key.
     pub(crate) fn has_skipped_keys(&self) -> bool {
         let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
         self.last == Pass::Sweep && self.freed.keys().any(is_marked)
     }
 
-    /// An unkeyed delivery was given back as it was: the next look begins before it.
+    /// Moves the cursor back before an unkeyed delivery that was released with its due time unchanged, so that the next
+    /// scan finds it again.
     pub(crate) fn given_back(&mut self, handler: usize, at: Timestamp, id: i64) {
         let before = Cursor { at, id: id - 1 };
         let handler = &mut self.handlers[handler];
         handler.unkeyed = handler.unkeyed.min(before);
     }
 
-    /// The run of a key ended.
+    /// Records that a key's run has ended, so that a later claim can take the key's next deliveries directly.
     pub(crate) fn key_freed(&mut self, handler: usize, key: i64, lane: u8) {
         self.freed.insert((handler, key), (lane, false));
         if self.freed.len() > MAX_FREED {
-            // The scans find them, from the beginning.
+            // There are too many keys to remember. Restart the keyed scans from the beginning, which finds them all.
             self.freed.clear();
             for handler in &mut self.handlers {
                 handler.keyed = Cursor::START;
@@ -361,13 +368,13 @@ impl Search {
         }
     }
 
-    /// A claim has gone on with a key.
+    /// Forgets a freed key, because a claim has taken its next run or found nothing to take.
     pub(crate) fn key_claimed(&mut self, handler: usize, key: i64) {
         self.freed.remove(&(handler, key));
     }
 
-    /// Keys that became free and can be claimed by this turn, so many at most. A sweep finds them
-    /// by itself.
+    /// Returns up to `most` freed keys for this cycle to claim directly, and forgets those in lanes that the session
+    /// has lost. Returns none for a sweep cycle, which finds keys by scanning.
     pub(crate) fn freed_keys(
         &mut self,
         asks: &Asks,
@@ -410,7 +417,7 @@ mod tests {
         }
     }
 
-    /// So many unkeyed deliveries were handed out, the last one due then.
+    /// A result in which `count` unkeyed deliveries were claimed, the last of them due at `last`.
     fn unkeyed(count: usize, last: i64) -> Found {
         Found {
             unkeyed: count,
@@ -419,7 +426,7 @@ mod tests {
         }
     }
 
-    /// A scan of nothing but followers of a key that waits.
+    /// A result in which the keyed scan read only followers of a blocked key.
     fn followers(ask: &Ask) -> Found {
         let rows = ask.keyed.map_or(0, |look| look.rows);
         let scan = Scan {
@@ -438,7 +445,7 @@ mod tests {
     struct Turns(Search);
 
     impl Turns {
-        /// The first sweep is over, and found nothing.
+        /// A search whose first sweep has finished without finding anything.
         fn begun(handlers: usize) -> Self {
             let mut turns = Self(Search::new(handlers));
             while turns.take(0, |_| Found::default()).1 {}
@@ -460,7 +467,7 @@ mod tests {
             self.0.ask(free.collect(), claim)
         }
 
-        /// A turn that finds this for each ask. What it asked, and whether there is more.
+        /// Runs one cycle in which `found` gives each handler's result. Returns the plan, and whether more may be due.
         fn take(&mut self, now: i64, found: impl Fn(&Ask) -> Found) -> (Asks, bool) {
             let asks = self.ask(now);
             let found: Vec<Found> = asks.handlers.iter().map(found).collect();
@@ -473,7 +480,7 @@ mod tests {
             (asks, more)
         }
 
-        /// Where the next turn looks for unkeyed deliveries of the only handler.
+        /// Plans the next cycle, and returns its kind and the first handler's range of unkeyed deliveries.
         fn next(&mut self, now: i64) -> (Pass, Option<Look>) {
             let asks = self.ask(now);
             (asks.pass, asks.handlers[0].unkeyed)
@@ -519,7 +526,7 @@ mod tests {
             passes.push(if asks.pass == Pass::Sweep { 's' } else { 'n' });
         }
         assert_eq!(passes, "nnnsnsns");
-        // It walks on from its own place.
+        // The sweep continues from its own cursor, not from that of the normal cycles.
         assert_eq!(turns.next(2_001).1.map(|look| look.from), Some(cursor(7)));
     }
 
@@ -596,7 +603,7 @@ mod tests {
         turns.take(1, |_| unkeyed(LIMIT, 0));
         let looks =
             |turns: &mut Turns| turns.take(2, |_| unkeyed(LIMIT, 0)).0.handlers[0].looks_at_keyed();
-        // Such a turn only asks whether something keyed is due.
+        // Force the state in which cycles only check whether a keyed delivery is due.
         turns.0.only_unkeyed = true;
         let mut seen = Vec::new();
         for _ in 0..16 {
@@ -628,7 +635,7 @@ mod tests {
         assert_eq!(asks.pass, Pass::Sweep);
         let rows = asks.handlers[0].keyed.map_or(0, |look| look.rows);
         assert!(rows > 1, "the scan is tried again");
-        // Keys that were looked up before it are not looked up again until all others were.
+        // After a sweep, the key lookup resumes where it stopped instead of returning to the first key.
         let cursors = &mut turns.0.handlers[0];
         cursors.next_keys.behind = Some(5);
         while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {

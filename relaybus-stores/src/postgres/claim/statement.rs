@@ -24,18 +24,18 @@ use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
 use crate::statements::Statement;
 
-/// Deliveries that the runs of one claim may add up to, beside the limit of runs.
+/// The default for how many followers the runs of one claim may have in total. The claim's limit counts only runs.
 const RUN_BUDGET: usize = 256;
-/// The same where runs are long: about what a session holds.
+/// The cap on the followers of one claim when runs are long. It equals the most deliveries that a session can hold.
 const LONG_RUNS_BUDGET: usize = 900;
-/// How often a turn is sent whose session's row moves meanwhile.
+/// How many times a cycle's statement is sent if an earlier statement keeps updating the session's row concurrently.
 const ATTEMPTS: usize = 3;
 
-/// The place and the id of a delivery whose event cannot be read.
+/// The `ctid` and id of a delivery whose event cannot be decoded.
 type Unreadable = (Tid, i64);
 
 impl Inner {
-    /// A turn that claims nothing.
+    /// Sends a dispatch cycle that only completes deliveries and renews the lease, without claiming.
     pub(crate) async fn send_settled(
         &self,
         session: &mut PostgresSession,
@@ -57,11 +57,12 @@ impl Inner {
         })
     }
 
-    /// Sends a turn until the session's row has it: what it answers, and the rows behind that.
+    /// Sends a dispatch cycle's statement, and repeats it if it failed to update the session's row. Returns the summary
+    /// row and the delivery rows that follow it.
     ///
-    /// A turn finds the row where it was when the turn began. A turn before it that was given up
-    /// may still run and move the row meanwhile: then this one has deleted what completed, and done
-    /// nothing else. It goes again, with a new look at everything.
+    /// The statement finds the session's row by the `ctid` in its snapshot. An earlier statement that the worker
+    /// abandoned may still be running and update that row. The current statement then deletes the completed deliveries
+    /// but does nothing else, so it is sent again with a new snapshot.
     pub(super) async fn send_turn(
         &self,
         session: &mut PostgresSession,
@@ -82,8 +83,8 @@ impl Inner {
             let mut summary = Summary::read(&rows.remove(0)).map_err(failed)?;
             let last = summary.turn.ok_or(Error::SessionLost)?;
             if last >= turn {
-                // Others have set its number ahead. What completed counts, and is found
-                // gone the next time.
+                // Another worker has suspended the session by advancing its statement number. The completed deliveries
+                // were still deleted, and are reported as `Gone` when the caller resends them.
                 return Err(self.refused(session).await);
             }
             done.append(&mut summary.done);
@@ -102,7 +103,7 @@ impl Inner {
         ))
     }
 
-    /// A turn that claims.
+    /// Sends a dispatch cycle that claims in due order, using the cheapest statement that can run the scan plan.
     pub(crate) async fn send_claim(
         &self,
         session: &mut PostgresSession,
@@ -143,7 +144,7 @@ impl Inner {
         })
     }
 
-    /// Reads which keys a claim will find, and returns their marks.
+    /// Queries in advance which keys the claim will find, and returns their low-water marks as the bind `key_marks`.
     async fn key_marks(&self, session: &mut PostgresSession, asks: &Asks) -> Result<Vec<String>> {
         let named = asks.goes_on.iter();
         let mut keys: Vec<Key> = named
@@ -173,14 +174,14 @@ impl Inner {
     }
 }
 
-/// The deliveries in the rows of a claim, and the places and ids of those that cannot be read.
+/// Parses a claim's delivery rows. Returns the deliveries, and the `ctid` and id of those that cannot be decoded.
 pub(super) fn read_picked(
     session: &PostgresSession,
     rows: Vec<PgRow>,
 ) -> Result<(Vec<Picked>, Vec<Unreadable>)> {
     let (mut picked, mut unread) = (Vec::with_capacity(rows.len()), Vec::new());
     let name = |id: i16| session.handler(id).map(|own| own.name.clone());
-    // Each row is dropped when it is read: large events are in memory once.
+    // Drop each row as soon as it is parsed, so that large events are not held in memory twice.
     for row in rows {
         match Picked::read(&row, session.epoch, name) {
             Ok(one) => picked.extend(one),
@@ -192,7 +193,8 @@ pub(super) fn read_picked(
     Ok((picked, unread))
 }
 
-/// What is in hand, with what ends in this turn, and may be found again behind the cursors.
+/// Returns the ids of the held deliveries that lie after their handler's unkeyed cursor, including those that this
+/// cycle completes. The scan would find them again, so it must exclude them.
 fn found_again(session: &PostgresSession, asks: &[Ask]) -> Vec<i64> {
     let from: HashMap<i16, Cursor> = asks
         .iter()
@@ -213,8 +215,8 @@ fn found_again(session: &PostgresSession, asks: &[Ask]) -> Vec<i64> {
         .collect()
 }
 
-/// The parts of a question about unkeyed or keyed deliveries: rows, and the two
-/// halves of the cursors.
+/// Builds the array binds for the unkeyed or the keyed scan, with one element per handler: the row limits, the cursors'
+/// due times and the cursors' ids.
 fn part(asks: &[Ask], of: fn(&Ask) -> Option<Look>) -> (Vec<i32>, Vec<Time>, Vec<i64>) {
     let nothing = Look {
         rows: 0,
@@ -269,7 +271,8 @@ fn unkeyed_binds(
         .bind("bytes", long(claim.bytes))
 }
 
-/// Followers that the runs of a claim may have together. Who asks for long runs gets ten whole ones.
+/// How many followers the runs of a claim may have in total: enough for ten full runs, within fixed bounds, and at
+/// least the claim's limit.
 fn run_budget(claim: &ClaimRequest<'_>) -> usize {
     let ten_runs = claim.run_length.saturating_mul(10);
     ten_runs
@@ -345,8 +348,8 @@ fn claim_binds(
         .bind("bytes", long(claim.bytes))
 }
 
-/// The number and the binds that every turn has, and whether it writes the session's
-/// row in any case.
+/// Returns the next statement number, the binds that all dispatch cycle statements share, and whether the statement
+/// must update the session's row even if it claims nothing.
 fn settle_binds(
     session: &mut PostgresSession,
     request: &TurnRequest<'_>,
@@ -354,7 +357,7 @@ fn settle_binds(
 ) -> (i64, Binds, bool) {
     let ending: HashSet<i64> = ended.ids.iter().chain(&ended.dropped).copied().collect();
     let record = request.renew.is_some() || session.dirty || !ended.dropped.is_empty();
-    // Until the answer is there, the row may list other deliveries than those that are held.
+    // Until the response arrives, the row's in-flight list may differ from `session.held`.
     session.dirty = true;
     let turn = session.next_turn();
     let binds = Binds::default()

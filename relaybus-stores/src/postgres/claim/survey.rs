@@ -1,4 +1,5 @@
-//! Starts, updates and drops a session's low-water marks. `marks` has their invariant.
+//! Creates, updates and drops a session's low-water marks. The query that computes them is called the *survey*. The
+//! module `marks` documents their invariant.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -13,13 +14,15 @@ use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::marks::Marks;
 
 impl Inner {
-    /// Surveys at every sweep while vacuum is held back. A failure must not keep the turn from renewing its lease.
+    /// While vacuum is held back, recomputes the low-water marks at every sweep and whenever they are stale. Otherwise
+    /// drops them. An error is only logged, because it must not keep the dispatch cycle from renewing the lease.
     pub(super) async fn update_marks(
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) {
-        // A claim without a known outcome may have skipped keys, and a new server may have lost completions.
+        // The marks are unreliable after a claim with an unknown outcome, which may have skipped keys, and after a
+        // reconnect, because the server may have lost completions in a crash or failover.
         let are_doubtful: bool = std::mem::take(&mut session.connection.is_new) || session.dirty;
         if are_doubtful || !session.horizon.is_held_back {
             return self.drop_marks(session);
@@ -56,7 +59,8 @@ impl Inner {
         }
     }
 
-    /// The marks for counting the deliveries of all handlers. There are none unless a session has marks.
+    /// The store-wide low-water marks, which speed up the admin query that counts each handler's deliveries. They are
+    /// `None` unless a session has marks.
     pub(crate) fn count_marks(&self) -> MutexGuard<'_, Option<Marks>> {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner)
     }

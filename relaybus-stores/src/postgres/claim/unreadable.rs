@@ -12,7 +12,7 @@ use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
 
-/// The error of a delivery whose event is not there.
+/// The error message for a delivery whose event has been deleted.
 const GONE: &str =
     "the event of this delivery was deleted from the table of events: delete its deliveries too";
 
@@ -71,7 +71,7 @@ impl Inner {
     }
 }
 
-/// The parameters of a statement that dead-letters a session's unreadable deliveries.
+/// The binds shared by the statements that dead-letter deliveries with a missing or unreadable event.
 fn burial_binds(session: &PostgresSession, why: &'static str, now: Timestamp) -> Binds {
     let error = ErrorInfo::of(&Error::store(why, None)).to_json();
     let all = session.handlers.iter();

@@ -15,19 +15,21 @@ use crate::postgres::background::{instant, passed_since};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
-/// How often a session looks for its number: halts that come meanwhile set it ahead again.
+/// How many times `sign` tries to catch up with the row's statement number, which each further halt advances again.
 const ATTEMPTS: usize = 5;
 
 impl Inner {
-    /// Takes note of a session's error: one that was taken over needs no sign any more.
+    /// If `error` shows that the session was taken over, stops counting it among the sessions that need the liveness
+    /// lock.
     pub(crate) fn note_end(&self, error: &Error) {
         if matches!(error, Error::SessionLost) {
             self.wakeups.signs.closed();
         }
     }
 
-    /// Writes the session's sign into its row, by a numbered statement: what was sent before it and
-    /// runs later does nothing.
+    /// Writes the current key of the liveness lock, the request for lanes (`wants`) and the free-slot report to the
+    /// session's row. This advances the row's statement number, so an earlier statement that arrives late has no
+    /// effect. If another worker has halted the session, it adopts the row's number and tries again.
     pub(crate) async fn sign(&self, session: &mut PostgresSession, wants: bool) -> Result<()> {
         const SIGNING: &str = "update the session's liveness lock";
         let failed = |error| store_error(SIGNING, error);
@@ -59,14 +61,15 @@ impl Inner {
         ))
     }
 
-    /// Whether the session's row tells of a sign that is not there any more, or does not tell of
-    /// the one that is.
+    /// Whether the session's row needs `sign`: the liveness lock has been lost or replaced since the row was written,
+    /// or the outcome of the last write is unknown.
     pub(crate) fn must_sign(&self, session: &PostgresSession) -> bool {
         session.unsigned || session.mark != self.wakeups.signs.mark()
     }
 
-    /// A statement did not find the session's row with a lower number: it was taken over, or
-    /// halted. Then it goes on.
+    /// Handles a statement that was rejected because the session's row is missing or has a higher statement number.
+    /// Returns `SessionLost` if the session was taken over. If it was only halted, resumes it and returns a retryable
+    /// error.
     pub(crate) async fn refused(&self, session: &mut PostgresSession) -> Error {
         match self.sign(session, session.wants).await {
             Ok(()) => Error::store_retryable(
@@ -77,8 +80,9 @@ impl Inner {
         }
     }
 
-    /// Halts the sessions whose sign is missed for the first time. Whether lanes became free. Where
-    /// that takes long, the others are left to the takeover that follows: the own lease comes first.
+    /// Halts the sessions whose liveness lock is found missing for the first time. Returns whether any lanes were
+    /// freed. After `LONG` it leaves the remaining sessions to the later takeover, so that this session can renew its
+    /// lease in time.
     pub(crate) async fn halt_silent(
         &self,
         session: &mut PostgresSession,
@@ -92,7 +96,7 @@ impl Inner {
             match self.halt(session, key).await {
                 Ok(some) => freed |= some,
                 Err(error) => {
-                    // What is open ends with the connection.
+                    // Closing the connection rolls back the open transaction.
                     session.connection.hang_up();
                     return Err(store_error(
                         "suspend a session that lost its liveness lock",
@@ -104,8 +108,8 @@ impl Inner {
         Ok(freed)
     }
 
-    /// Frees the lanes of a process's sessions in which nothing is in flight, if its sign
-    /// is still missing.
+    /// Halts the sessions that use the liveness lock `key`, if that lock is still free: releases their lanes that have
+    /// no delivery in flight. Returns whether any lanes were freed.
     async fn halt(
         &self,
         session: &mut PostgresSession,
@@ -117,7 +121,7 @@ impl Inner {
             .rows(&self.sql.lock_silent, Binds::default().bind("life", key))
             .await?;
         let mut freed = false;
-        // All sessions of a process have its key.
+        // There may be several rows, because all sessions of a process share one lock key.
         for row in &rows {
             let dead = Locked::read(row)?;
             let pairs = connection
@@ -156,8 +160,8 @@ impl Inner {
     }
 }
 
-/// The handlers of which session `no` owns lanes that have nothing in flight, and their
-/// lanes without these.
+/// Finds the lanes of session `no` that have no delivery in flight. Returns the handlers that have such lanes and, for
+/// each, the new value of `owners` with those lanes freed.
 fn idle_lanes(
     pairs: &[PgRow],
     held: &[HeldRow],

@@ -35,17 +35,18 @@ use crate::postgres::inner::Inner;
 use crate::postgres::marks::{Marks, NO_MARK};
 
 const SHARING: &str = "distribute lanes among the workers";
-/// How often lanes are computed again when other workers have changed the row. What is left waits for the next sweep.
+/// How many times a lane change is attempted when other workers change the handler's row concurrently. Any remaining
+/// change waits for the next sweep.
 const ATTEMPTS: usize = 5;
 
-/// The lanes of a handler, as they were read.
+/// A handler's lane owners as read from its row, with one session number per lane.
 struct Table {
     place: usize,
     owners: Vec<u8>,
     epoch: i64,
 }
 
-/// The lanes of a handler that a session hands back, and how many it takes.
+/// A planned change to one handler's lanes: release the lanes in `back`, and acquire up to `take` free ones.
 struct Move {
     table: Table,
     back: Mask,
@@ -53,7 +54,7 @@ struct Move {
 }
 
 impl Move {
-    /// The owners after session `no` has made this move.
+    /// Returns the lane owners after session `no` has applied this change.
     fn after(&self, no: i16) -> Vec<u8> {
         let before: &[u8] = &self.table.owners;
         let mut owners: Vec<u8> = self.back.and(Mask::owned(before, no)).freed_in(before);
@@ -66,8 +67,8 @@ impl Move {
 }
 
 impl Inner {
-    /// Reads the lanes and the other sessions, and then hands back and takes lanes. Returns the keys of the liveness locks
-    /// that are missing.
+    /// Reads the lane owners and the other sessions, then releases and acquires lanes. Returns the keys of other
+    /// sessions' liveness locks that are missing.
     pub(crate) async fn share_lanes(
         &self,
         session: &mut PostgresSession,
@@ -99,7 +100,7 @@ impl Inner {
             };
             let (id, load) = (own.id, Load::of(request, &own.name, |lane| lane));
             let decision: Decision = own.lanes.look(&seen, &load, || busy_lanes(held, id));
-            // While the session is dirty, its row may list deliveries that it does not know of.
+            // Release no lanes while the session is dirty: its row may list in-flight deliveries that `held` lacks.
             let back: Mask = if session.dirty {
                 Mask::default()
             } else {
@@ -108,7 +109,7 @@ impl Inner {
             if decision.has_new {
                 session.search.begin_anew(table.place);
             }
-            // Only a sweep scans every handler, so new lanes call for one.
+            // Only a sweep scans every handler, so request one as soon as the session gains lanes.
             let is_unscanned: bool =
                 (decision.has_new || decision.take > 0) && session.has_turned && !request.sweep;
             let waits = [
@@ -129,18 +130,21 @@ impl Inner {
         }
         self.move_lanes(session, moves).await?;
         full.sort_unstable();
-        // A session that was only opened gets nothing for it: it may never come.
+        // A session asks for lanes only after its first dispatch cycle, because it might never start dispatching.
         if (wants != session.wants || full != session.full) && session.has_turned {
             session.full = full;
             self.sign(session, wants).await?;
             if session.unsure {
-                // It was halted after it had read its lanes: they may be others' by now.
+                // Another worker halted the session after it read its lanes, so they may have new owners.
                 return Err(self.refused(session).await);
             }
         }
         Ok(silent)
     }
 
+    /// Runs the statement `shares`. Returns the lane owners of each handler, the other sessions' reports, and the keys
+    /// of missing liveness locks. Also updates the session's view of pauses, expired leases, open transactions and
+    /// vacuum.
     async fn see_lanes(
         &self,
         session: &mut PostgresSession,
@@ -174,7 +178,7 @@ impl Inner {
             tables.extend(table_of(row, session).map_err(failed)?);
         }
         if tables.len() < session.handlers.len() {
-            // Somebody emptied or restored the tables: the numbers are others now.
+            // The tables were emptied or restored, so the cached handler numbers are no longer valid.
             self.forget_handlers();
             return Err(Error::SessionLost);
         }
@@ -187,7 +191,7 @@ impl Inner {
         Ok((tables, reports, first.try_get("silent").map_err(failed)?))
     }
 
-    /// Those of the others whose lease has ended.
+    /// Returns the sessions among `others` whose lease has expired.
     pub(crate) fn ended_of(&self, others: &[Other], steady: Timestamp) -> Vec<Other> {
         let mut sightings = self
             .sightings
@@ -248,7 +252,8 @@ impl Inner {
     }
 }
 
-/// The lanes in a row of `shares`, if its handler still has the number that the session knows.
+/// Parses the lane owners in a row of `shares`. Returns `None` unless the row's handler has the number and name that
+/// the session knows.
 fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<Table>> {
     let id: Option<i16> = row.try_get_unchecked(0)?;
     let Some(place) = id.and_then(|id| session.place_of_number(id)) else {
@@ -263,7 +268,7 @@ fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<Table
     Ok((session.handlers[place].name.as_str() == name).then_some(table))
 }
 
-/// The other sessions as a row tells of them, from this column on.
+/// Parses the other sessions' owners and leases from four parallel array columns, starting at the column `first`.
 pub(crate) fn others_of(row: &PgRow, first: usize) -> std::result::Result<Vec<Other>, sqlx::Error> {
     let owners: Option<Vec<String>> = row.try_get_unchecked(first)?;
     let Some(owners) = owners else {
@@ -286,7 +291,7 @@ pub(crate) fn others_of(row: &PgRow, first: usize) -> std::result::Result<Vec<Ot
         .collect())
 }
 
-/// Whether the session's row was there with a lower number.
+/// Whether `move_lanes` passed its fencing check: the session's row existed and had a lower statement number.
 fn has_number(rows: &[PgRow]) -> Result<bool> {
     Ok(first_or_default::<Option<i16>>(SHARING, rows, 0)?.is_some())
 }

@@ -45,30 +45,30 @@ use crate::postgres::args::Time;
 use crate::postgres::background::{instant, passed_since};
 use crate::statements::Statement;
 
-/// From the first look without a sign to the takeover: [`ALARM_TIME`], and what the process may
-/// need to hear of the loss.
+/// The time between first finding a liveness lock missing and taking its sessions over: [`ALARM_TIME`], plus time for a
+/// live process to notice that it has lost the connection.
 const GRACE: Duration = ALARM_TIME.saturating_add(Duration::from_millis(500));
-/// The least time between two tries to take over a session whose grace has ended.
+/// The minimum delay between two attempts to take over a session whose grace period has ended.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(100);
 
-/// A locked key, and the start of the server at which it was locked.
+/// Identifies a liveness lock: its advisory lock key, and the start time of the server on which it was acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) key: i64,
     pub(crate) start: Time,
 }
 
-/// The sign of a store's process.
+/// The state of a store's liveness lock, which all of its sessions in this process share.
 #[derive(Debug, Default)]
 pub(crate) struct Signs(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     mark: Option<Mark>,
-    /// The start of the server that the last connection was to.
+    /// The start time of the server on which the lock was last acquired. A different value reveals a restart.
     start: Option<Time>,
     alarms: Vec<LeaseAlarm>,
-    /// Sessions that were opened and not closed.
+    /// The number of sessions that are still open.
     sessions: usize,
 }
 
@@ -77,12 +77,13 @@ impl Signs {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the sessions of this process write into their rows.
+    /// The lock that this process currently holds, if any. Its sessions write the lock's key to their rows.
     pub(crate) fn mark(&self) -> Option<Mark> {
         self.lock().mark
     }
 
-    /// Rings this too from now on: before a session of it reads the mark.
+    /// Registers an alarm to ring when the lock is lost. A session must call this before it reads `mark`, or it could
+    /// miss a loss.
     pub(crate) fn add(&self, alarm: LeaseAlarm) {
         let mut state = self.lock();
         state.alarms.retain(LeaseAlarm::is_heard);
@@ -98,12 +99,13 @@ impl Signs {
         state.sessions = state.sessions.saturating_sub(1);
     }
 
-    /// Whether a session may still have handlers that run.
+    /// Whether the lock must be kept, because a session is still open and its handlers may be running.
     pub(crate) fn are_needed(&self) -> bool {
         self.lock().sessions > 0
     }
 
-    /// A connection has locked a key.
+    /// Records a newly acquired lock. If the server has restarted since the previous one, withdraws the alarms, because
+    /// a lock from before a restart cannot cause a takeover.
     pub(crate) fn begin(&self, mark: Mark) {
         let mut state = self.lock();
         let restarted = state
@@ -116,7 +118,7 @@ impl Signs {
         }
     }
 
-    /// The connection is lost.
+    /// Records that the lock's connection was lost, and rings the alarm of every session.
     pub(crate) fn lose(&self) {
         let mut state = self.lock();
         if state.mark.take().is_some() {
@@ -124,13 +126,14 @@ impl Signs {
         }
     }
 
-    /// The server says that it is starting or ending.
+    /// Withdraws the alarms, because the server reports that it is starting up or shutting down, which causes no
+    /// takeover.
     pub(crate) fn note_restart(&self) {
         self.lock().alarms.iter().for_each(LeaseAlarm::calm);
     }
 }
 
-/// Locks a fresh key on a connection that listens.
+/// Acquires a liveness lock with a new random key on the listening connection.
 pub(crate) async fn lock_key(
     listener: &mut PgListener,
     statement: &Statement,
@@ -145,12 +148,12 @@ pub(crate) async fn lock_key(
     })
 }
 
-/// Sessions of others whose sign a session misses, by their keys, and since when.
+/// The keys of other workers' liveness locks that this session has found missing, and when it first noticed each.
 #[derive(Debug, Default)]
 pub(crate) struct Missed(HashMap<i64, Instant>);
 
 impl Missed {
-    /// Takes over what a look has found. The keys that are new.
+    /// Replaces the set of missing locks with the result of the latest check. Returns the keys that are newly missing.
     pub(crate) fn update(&mut self, keys: &[i64]) -> Vec<i64> {
         self.0.retain(|key, _| keys.contains(key));
         let mut new: Vec<i64> = keys
@@ -158,14 +161,14 @@ impl Missed {
             .copied()
             .filter(|key| !self.0.contains_key(key))
             .collect();
-        // The sessions of one process have one key.
+        // A key can appear several times, because all sessions of a process share it.
         new.sort_unstable();
         new.dedup();
         self.0.extend(new.iter().map(|&key| (key, instant())));
         new
     }
 
-    /// Those that were missed long enough.
+    /// Returns the keys that have been missing for the whole grace period, so that their sessions can be taken over.
     pub(crate) fn ripe(&self) -> Vec<i64> {
         self.0
             .iter()
@@ -174,8 +177,8 @@ impl Missed {
             .collect()
     }
 
-    /// When the next one will have been; soon where a takeover that is due had to give way to
-    /// somebody's lock.
+    /// Returns the time until the next grace period ends. It is at least `TAKEOVER_PAUSE`, which paces the retries of
+    /// an overdue takeover that found a row locked.
     pub(crate) fn ripens_in(&self) -> Option<Duration> {
         self.0
             .values()

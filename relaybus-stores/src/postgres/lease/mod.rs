@@ -37,7 +37,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const OPENING: &str = "open a session";
 const CLOSING: &str = "close a session";
 const LOOKING: &str = "look up a delivery";
-/// How often a number is tried that others want at the same moment.
+/// How many times opening a session tries to allocate a session number when other workers compete for the same one.
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
@@ -51,7 +51,7 @@ impl Inner {
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
         } else if !self.sql.has_looked() {
-            // Only the revised statements respect keys that other workers have parked.
+            // Check for schema additions: only the statements that use them respect keys parked by other workers.
             self.look_for_additions().await?;
         }
         if self.builder.scheduling && !self.sql.has_queues() {
@@ -82,17 +82,18 @@ impl Inner {
                 session.search.leave_to_queues(place);
             }
         }
-        // Its sign is there before its row tells of it.
+        // Acquire the liveness lock before the session's row refers to it.
         attend(&self.wakeups).await;
         self.wakeups.signs.add(request.alarm.clone());
         self.insert_session(&mut session, request).await?;
         self.wakeups.signs.opened();
         self.record_session_revision(&mut session).await;
-        // What is free is taken at once; a failure here is repaired by the first sweep.
+        // Acquire free lanes immediately. If this fails, the first dispatch cycle tries again.
         let mut look: TurnRequest<'_> = TurnRequest::new(request.now);
         look.steady = request.steady;
         session.unsure = self.share_lanes(&mut session, &look).await.is_err();
-        // A session that was dropped here would keep its lanes until its lease ends.
+        // Ignore an error here: returning it would drop the session, which would keep its lanes until its lease
+        // expires.
         let newest = self
             .stored_later(&mut session, request.now)
             .await
@@ -108,8 +109,8 @@ impl Inner {
     ) -> Result<()> {
         let failed = |error| store_error(OPENING, error);
         let ids: Vec<i16> = report::list(session);
-        // Near the server's time, for people, and for workers of the version before,
-        // which judge by that.
+        // Leases are measured in monotonic time. This offset keeps the stored expiry close to the server's wall-clock
+        // time, for operators and for workers of older releases, which compare the expiry with that clock.
         session.ahead = request
             .now
             .as_micros()
@@ -172,7 +173,7 @@ impl Inner {
         self.end_session(&mut session, now).await
     }
 
-    /// Hands back everything and deletes the session's row, in one transaction.
+    /// Releases the session's deliveries and lanes and deletes its row, in one transaction.
     pub(crate) async fn end_session(
         &self,
         session: &mut PostgresSession,
@@ -180,7 +181,7 @@ impl Inner {
     ) -> Result<()> {
         let failed = |error| store_error(CLOSING, error);
         if self.must_sign(session) {
-            // Others may have halted it: then its number is behind.
+            // Another worker may have halted the session. Catch up with the row's statement number first.
             match self.sign(session, false).await {
                 Err(Error::SessionLost) => {
                     self.wakeups.signs.closed();
@@ -198,8 +199,8 @@ impl Inner {
         if let Some(row) = rows.first() {
             let mut own = Locked::read(row).map_err(failed)?;
             if !session.dirty {
-                // The row may list what was settled since. Without the primary key, looking for that
-                // would scan everything that is due.
+                // The row may still list deliveries that have finished since it was written. On a table without the
+                // primary key, searching for them would scan all due deliveries.
                 own.in_flight.retain(|id| session.held.contains_key(id));
             }
             self.free(&mut session.connection, &own, &Freeing::closed(now))
@@ -208,7 +209,7 @@ impl Inner {
         }
         session.connection.run("COMMIT").await.map_err(failed)?;
         self.wakeups.signs.closed();
-        // What was handed back is anybody's now.
+        // Wake the other dispatchers, which can now claim the released deliveries.
         self.wakeups.published();
         Ok(())
     }
@@ -236,7 +237,8 @@ impl Inner {
         })
     }
 
-    /// Reads the claims and the location of a lease's row. Waits for a transaction that may still be completing it.
+    /// Reads `claims` and the `ctid` of a lease's delivery. Waits up to 500 ms for a transaction that may be completing
+    /// it.
     pub(crate) async fn row_of(
         &self,
         what: &str,
@@ -255,7 +257,7 @@ impl Inner {
         self.ask(what, text, binds).await
     }
 
-    /// Which of these deliveries are anywhere: not where they were claimed, but not gone either.
+    /// Returns those of `ids` whose delivery still exists, with any due time or as a dead letter.
     pub(crate) async fn locate(&self, ids: &[i64], handlers: &[i16]) -> Result<Vec<i64>> {
         let binds = Binds::default().bind("ids", ids).bind("handlers", handlers);
         let rows = self.ask(LOOKING, &self.sql.locate, binds).await?;

@@ -1,12 +1,13 @@
 //! Gives a session's row new unique keys while vacuum is held back.
 //!
-//! Every claim leaves a version of the row. Whenever the row moves to another page, the unique indexes on its owner and
-//! its number check all versions with the same value. New values bound that cost.
+//! Every claim leaves a dead version of the row. Whenever the row moves to another page, the unique indexes on its
+//! owner and its session number check all versions with the same value. Changing both values bounds that cost.
 //!
-//! **Invariant:** the row's number and the number in its lanes change in one numbered statement, under the usual locks.
+//! **Invariant:** the session number changes in the session's row and in its lanes in one statement, which takes the
+//! usual locks and is fenced by its statement number.
 //!
 //! - *The response is lost, or the statement arrives late.* The session learns the outcome only from the `sign` that
-//!   follows. That statement finds the row under either owner, and its number fences a late rename.
+//!   follows. That statement finds the row under either owner, and its statement number fences a late rename.
 //! - *A takeover runs at the same time.* It reads the number from the row that it has locked.
 //! - *Another session takes the same number.* The rename fails as a whole.
 
@@ -16,14 +17,15 @@ use super::session::PostgresSession;
 use crate::postgres::args::Binds;
 use crate::postgres::inner::Inner;
 
-/// A renamed row's owner is the session's name, this text, a number and `)`. `lock_session` has the same text.
+/// A renamed row's owner consists of the session's name, this string, a number and `)`. The SQL statement
+/// `lock_session` contains the same string.
 const SUFFIX: &str = " (row ";
-/// The row is renamed after it has moved through this many pages, and a few more for each handler, because a rename
-/// leaves a version of every handler's row.
+/// The row is renamed once it has moved to another page `PAGES` times, plus `PAGES_PER_HANDLER` times for each handler,
+/// because a rename also leaves a dead version of every handler's row.
 const PAGES: usize = 32;
 const PAGES_PER_HANDLER: usize = 8;
 
-/// The name under which the session of a row was opened.
+/// Returns the name under which a session was opened: its row's `owner` without the suffix that a rename adds.
 pub(crate) fn session_name(owner: &str) -> &str {
     let is_number = |rest: &str| {
         rest.strip_suffix(')')
@@ -59,7 +61,7 @@ impl Inner {
         }
         self.sign(session, session.wants).await?;
         if session.unsure {
-            // It was halted meanwhile, so its lanes may have new owners.
+            // Another worker halted the session in the meantime, so its lanes may have new owners.
             return Err(self.refused(session).await);
         }
         Ok(())

@@ -1,8 +1,8 @@
-//! What a session's row tells other workers about its free slots.
+//! How a session reports in its row which of its handlers have free slots. Other workers use this to balance lanes.
 //!
-//! The column `handlers` lists the session's handlers, then [`SEPARATOR`], and then again those for which it has no slot to
-//! spare. Every other reader, in every release, asks only whether the list contains a handler, so it gets the same answer.
-//! The list of release 0.4.0 has no separator.
+//! The column `handlers` lists the session's handlers, then [`SEPARATOR`], and then repeats those that have no spare
+//! slot. All other code that reads the column, in every release, only checks whether it contains a handler, so the
+//! repeats do not affect it. Release 0.4.0 writes no separator.
 
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -10,22 +10,24 @@ use sqlx::postgres::PgRow;
 use super::session::PostgresSession;
 use crate::lanes::sharing::{Rival, Slots};
 
-/// No handler has this number.
+/// Separates the two lists in the column `handlers`. No handler has this number.
 const SEPARATOR: i16 = -1;
 
-/// The report of another session.
+/// Another session's row, reduced to the handlers, free slots and request for lanes that lane balancing needs.
 #[derive(Debug)]
 pub(super) struct Report {
     no: u8,
     wants: bool,
     holds_deliveries: bool,
-    /// Both are sorted.
+    /// The numbers of the session's handlers, sorted.
     handlers: Vec<i16>,
+    /// The handlers without a spare slot, sorted. `None` if the session's release does not report them.
     full: Option<Vec<i16>>,
 }
 
 impl Report {
-    /// The session as a worker of `handler`, if it is one. `lanes` has the number of that handler's lanes per owner.
+    /// Describes this session as a competitor for the lanes of `handler`, or returns `None` if it does not run that
+    /// handler. `lanes` counts the handler's lanes by the number of the owning session.
     pub(super) fn rival(&self, handler: i16, lanes: &[usize; 256]) -> Option<Rival> {
         let is_in = |list: &Vec<i16>| list.binary_search(&handler).is_ok();
         is_in(&self.handlers).then(|| Rival {
@@ -36,7 +38,7 @@ impl Report {
     }
 }
 
-/// The value of a session's column `handlers`.
+/// Builds the value of the column `handlers` in the session's row.
 pub(super) fn list(session: &PostgresSession) -> Vec<i16> {
     let handlers = session.handlers.iter().map(|own| own.id);
     handlers
@@ -45,7 +47,7 @@ pub(super) fn list(session: &PostgresSession) -> Vec<i16> {
         .collect()
 }
 
-/// The reports in a row of `shares`, from the column `first` on.
+/// Parses the other sessions' reports from a row of the statement `shares`, starting at the column `first`.
 pub(super) fn read(row: &PgRow, first: usize) -> sqlx::Result<Vec<Report>> {
     let Some(numbers) = row.try_get_unchecked::<Option<Vec<i16>>, _>(first)? else {
         return Ok(Vec::new());

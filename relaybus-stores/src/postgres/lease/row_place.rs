@@ -2,15 +2,16 @@
 
 use crate::postgres::args::Tid;
 
-/// A row that is found by its place is found by its owner once in so many turns.
+/// While the session's row is being looked up by `ctid`, one dispatch cycle in this many uses the index on `owner`
+/// instead.
 const LOOK_BY_OWNER: u32 = 32;
 
-/// Where the session's row was last written.
+/// The `ctid` at which the session's row was last written.
 ///
-/// A look by its owner removes old versions of the row from its page, so that the row stays in it.
-/// While somebody holds an old snapshot, they cannot go: the row wanders through pages, and each
-/// look by its owner passes all versions. Then it is looked for where it was written last, until
-/// one of the looks by its owner in between finds that versions go again.
+/// Normally the row is looked up through the index on `owner`. That lets the server prune old versions, so the row
+/// stays on its page. While an old snapshot prevents pruning, the row moves from page to page, and each index lookup
+/// visits all of its versions. The row is then looked up by `ctid`, until an occasional index lookup shows that pruning
+/// works again.
 #[derive(Debug, Default)]
 pub(crate) struct RowPlace {
     at: Tid,
@@ -21,7 +22,8 @@ pub(crate) struct RowPlace {
 }
 
 impl RowPlace {
-    /// Where to look; nowhere, to look by its owner.
+    /// Returns the `ctid` at which the next statement should look for the row, or an invalid one to make it use
+    /// `owner`.
     pub(crate) fn hint(&mut self) -> Tid {
         self.turns = self.turns.wrapping_add(1);
         if self.wanders && !self.turns.is_multiple_of(LOOK_BY_OWNER) {
@@ -31,7 +33,7 @@ impl RowPlace {
         }
     }
 
-    /// It was written there by the turn of the last hint.
+    /// Records the `ctid` at which the row was written by the statement that received the last hint.
     pub(crate) fn moved(&mut self, to: Tid) {
         if self.at != Tid::default() && to.block != self.at.block {
             self.wanders = true;

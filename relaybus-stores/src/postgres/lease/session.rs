@@ -30,7 +30,7 @@ use crate::postgres::marks::Marks;
 use crate::statements::Statement;
 use crate::waking::Listener;
 
-/// A handler of this session, and the lanes of it that the session owns.
+/// One of the session's handlers, with the lanes that the session owns for it.
 #[derive(Debug)]
 pub(crate) struct Own {
     pub(crate) id: i16,
@@ -38,7 +38,7 @@ pub(crate) struct Own {
     pub(crate) lanes: Owned,
 }
 
-/// A delivery this session holds.
+/// A delivery that this session has claimed and not yet completed, settled or released.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
     pub(crate) tid: Tid,
@@ -56,70 +56,72 @@ pub(crate) struct Held {
 #[derive(Debug)]
 pub struct PostgresSession {
     pub(crate) owner: String,
-    /// The owner that the row has instead, if a rename with an unknown outcome was applied.
+    /// The new `owner` of the session's row while the outcome of a rename is unknown. The row has one of the two names.
     pub(crate) renamed: Option<String>,
     pub(crate) no: i16,
     pub(crate) epoch: i64,
     turn: i64,
     pub(crate) place: RowPlace,
     pub(crate) connection: SessionConnection,
-    /// How long what it takes over waits.
+    /// The attempt counting and retry delays for deliveries that this session takes over from a crashed worker.
     pub(crate) after_crash: AfterCrash,
-    /// Sessions of its process that count as workers, also before they are open.
+    /// The number of other sessions in this process. Lane balancing leaves them a share even before they are open.
     pub(crate) siblings: usize,
-    /// By their numbers.
+    /// The session's handlers, sorted by number. A handler's "place" is its index in this list.
     pub(crate) handlers: Vec<Own>,
     by_name: HashMap<HandlerId, usize>,
     /// The numbers of the handlers whose dead letters block their keys.
     pub(crate) parking: Vec<i16>,
     pub(crate) held: HashMap<i64, Held>,
-    /// The deliveries of each key that is in hand, in their order.
+    /// The ids of the in-flight deliveries of each handler and key, in sequence order.
     pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
-    /// Those keys that were in hand when a sweep came by.
+    /// The keys that a sweep could not check because they were in flight. Their next run starts from the key's
+    /// beginning.
     pub(crate) unswept: HashSet<(i16, i64)>,
-    /// Where it looks for deliveries.
+    /// The scan positions from which the session looks for due deliveries.
     pub(crate) search: Search,
-    /// The places of the scheduled handlers whose last search found the index of the queues missing or invalid.
+    /// The indexes in `handlers` of the scheduled handlers whose last search found the queue index missing or invalid.
     pub(crate) unindexed: HashSet<usize>,
     pub(crate) listener: Option<Arc<Listener>>,
     pub(crate) horizon: Horizon,
-    /// Present only while vacuum is held back.
+    /// The low-water marks at which scans start. Present only while vacuum is held back.
     pub(crate) marks: Option<Marks>,
     pub(crate) key_marks: KeyMarks,
-    /// What the row of the session lists is more than what is held.
+    /// Whether the in-flight list in the session's row may differ from `held`, so that the next cycle must rewrite it.
     pub(crate) dirty: bool,
-    /// A statement about lanes has not been answered: what is owned must be read again.
+    /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was halted.
     pub(crate) unsure: bool,
-    /// Its row says that it wants lanes that others have too many of.
+    /// Whether the session's row asks other workers to give up the lanes that they own beyond their share.
     pub(crate) wants: bool,
-    /// The numbers of the handlers for which it reports no spare slot, sorted.
+    /// The sorted numbers of the handlers for which the session reports that it has no spare slot.
     pub(crate) full: Vec<i16>,
-    /// When its lanes need another sweep.
+    /// The delay after which lane balancing needs another sweep. The next `Turn` passes it to the dispatcher.
     pub(crate) look_again: Option<Duration>,
-    /// What its row says of its sign of life, and whether that is not known.
+    /// The liveness lock that the session's row refers to.
     pub(crate) mark: Option<Mark>,
+    /// Whether the last write of the liveness lock or the owner to the session's row has an unknown outcome.
     pub(crate) unsigned: bool,
-    /// Sessions of others without theirs.
+    /// The liveness locks of other workers that this session has found missing.
     pub(crate) missed: Missed,
-    /// It took a turn, with lanes or without.
+    /// Whether the session has started at least one dispatch cycle, even if it owned no lanes.
     pub(crate) has_turned: bool,
     pub(crate) taken_over: usize,
-    /// What it has seen of the server's clock.
+    /// The session's observations of the server's clock, from which it detects backward jumps.
     pub(crate) clock: Seen,
-    /// How far its expiry in the row is ahead of the clock that measures its lease,
-    /// in microseconds.
+    /// The offset, in microseconds, that is added to a monotonic time to get the lease expiry stored in the session's
+    /// row.
     pub(crate) ahead: i64,
-    /// Sessions that have ended and are not taken over yet.
+    /// Other sessions whose lease has expired and that have not been taken over yet.
     pub(crate) ended: Vec<Other>,
-    /// When a takeover failed, and how long none is tried.
+    /// When the last takeover failed, and how long to wait before trying another.
     pub(crate) no_takeover: Option<(Instant, Duration)>,
-    /// With which of those that have ended the next takeovers begin.
+    /// The position in the list of dead sessions at which the next round of takeovers starts.
     pub(crate) next_dead: usize,
-    /// What the server's clock showed at the last look.
+    /// The server's time when the lanes were last read, until a `Turn` passes it to the dispatcher.
     pub(crate) told: Option<Timestamp>,
-    /// What it does not claim.
+    /// The paused handlers and keys, which the session does not claim.
     pub(crate) paused: PauseSet,
-    /// The pauses were read, and no turn has returned them since.
+    /// Whether `paused` has been reloaded and not yet passed to the dispatcher in a `Turn`.
     pub(crate) has_untold_pauses: bool,
 }
 
@@ -184,33 +186,33 @@ impl PostgresSession {
         rows.map_err(|error| store_error(what, error))
     }
 
-    /// Whether a session has ended, and this is a time to take it over.
+    /// Whether another session is dead, and takeovers are not backing off after a failure.
     pub(crate) fn may_take_over(&self) -> bool {
         let has_ended = !self.ended.is_empty() || !self.missed.ripe().is_empty();
         has_ended && !self.pauses_takeovers()
     }
 
-    /// Whether none is tried now, because one has failed.
+    /// Whether takeovers are backing off because the last one failed.
     pub(crate) fn pauses_takeovers(&self) -> bool {
         let is_pause = |(since, pause): (Instant, Duration)| passed_since(since) < pause;
         self.no_takeover.is_some_and(is_pause)
     }
 
-    /// The column of an expiry in steady time.
+    /// Converts a lease expiry in monotonic time to the value of the column `lease_expires_at`.
     pub(crate) fn expiry(&self, at: Timestamp) -> Time {
         Time::from(Timestamp::from_micros(
             at.as_micros().saturating_add(self.ahead),
         ))
     }
 
-    /// The number of the next statement.
+    /// Allocates the next statement number. The session's row rejects statements whose number is not above its own.
     pub(crate) fn next_turn(&mut self) -> i64 {
         self.turn += 1;
         self.turn
     }
 
-    /// Others missed its sign of life: it goes on from the number that they gave it, with the
-    /// lanes that it finds.
+    /// Records that another worker halted this session because its liveness lock was missing. The session adopts the
+    /// statement number from its row, and must then reread its lanes and rewrite its in-flight list.
     pub(crate) fn halted(&mut self, number: i64) {
         self.turn = self.turn.max(number);
         (self.unsure, self.dirty) = (true, true);
@@ -228,8 +230,8 @@ impl PostgresSession {
         self.place_of_number(id).map(|place| &self.handlers[place])
     }
 
-    /// Chooses the statement that dead-letters for this session, and completes its binds. Only a session with parking
-    /// handlers sends `parking`, which needs the column `parked`.
+    /// Chooses between the two variants of a statement that dead-letters, and completes its binds. Only a session with
+    /// handlers that park their keys sends the variant `parking`, which needs the column `parked`.
     pub(crate) fn dead_lettering<'s>(
         &self,
         plain: &'s Statement,
@@ -250,7 +252,7 @@ impl PostgresSession {
         })
     }
 
-    /// What it holds under this lease, if it does.
+    /// Returns the in-flight delivery of this lease, if the session holds it under the same fencing token.
     pub(crate) fn holds(&self, lease: &Lease) -> Option<&Held> {
         self.held
             .get(&lease.position)
@@ -271,7 +273,7 @@ impl PostgresSession {
         self.held.insert(id, held);
     }
 
-    /// Forgets a delivery; the run of its key ends with its last one.
+    /// Stops tracking a delivery as in flight. If it was the last one of its run, its key is recorded as free.
     pub(crate) fn forget(&mut self, id: i64) {
         let Some(held) = self.held.remove(&id) else {
             return;
@@ -289,7 +291,7 @@ impl PostgresSession {
         }
     }
 
-    /// The deliveries behind `id` in its run.
+    /// Returns the ids of the other in-flight deliveries in the run of the delivery `id`.
     pub(crate) fn rest_of(&self, held: &Held, id: i64) -> impl Iterator<Item = i64> {
         let run = held.key.and_then(|key| self.runs.get(&(held.handler, key)));
         run.into_iter()
@@ -298,7 +300,7 @@ impl PostgresSession {
             .filter(move |&other| other != id)
     }
 
-    /// The ids it holds, without those that end now.
+    /// Returns the sorted ids of the in-flight deliveries, except those in `ending`.
     pub(crate) fn running(&self, ending: &HashSet<i64>) -> Vec<i64> {
         let mut running: Vec<i64> = self
             .held
@@ -310,7 +312,7 @@ impl PostgresSession {
         running
     }
 
-    /// Forgets what ended without a statement of this session.
+    /// Stops tracking deliveries that need no further write, such as those completed in their handler's transaction.
     pub(crate) fn finish(&mut self, finished: &[Lease]) {
         for lease in finished {
             if self.holds(lease).is_some() {
@@ -320,13 +322,13 @@ impl PostgresSession {
     }
 }
 
-/// The lanes of a handler in which something is in hand.
+/// Returns the lanes in which a handler has deliveries in flight.
 pub(crate) fn busy_lanes(held: &HashMap<i64, Held>, handler: i16) -> Mask {
     let of_it = held.values().filter(|held| held.handler == handler);
     of_it.map(|held| held.lane).collect()
 }
 
-/// The number of a lease's key, and its claims as the column holds them.
+/// Returns a lease's values for the columns `key` (the hash of its ordering key) and `claims` (its fencing counter).
 pub(crate) fn columns_of(lease: &Lease) -> (Option<i64>, i32) {
     (
         lease.key.as_ref().map(|key| key_number(key.as_str())),

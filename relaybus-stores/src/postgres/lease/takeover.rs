@@ -10,9 +10,9 @@
 //! 2. Lock every handler row in which the session owns lanes.
 //! 3. Lock the deliveries that the session may have been running. If one is already locked, its handler's
 //!    transaction may still commit. In that case roll back, retry later, and continue with the next dead session.
-//! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for each delivery
-//!    that may have started: every delivery without a key, and the first of each key, unless `AfterCrash` spares it. From its second attempt on,
-//!    such a delivery backs off as it would after a failure.
+//! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for each delivery that
+//!    may have started: every delivery without a key, and the first of each key, unless `AfterCrash` exempts it. From
+//!    its second attempt on, such a delivery backs off as it would after a failure.
 //! 5. Free the session's lanes and delete its row, which frees its session number.
 //!
 //! The worker that performs the takeover does not receive the deliveries; they are claimed as usual afterwards. If
@@ -40,20 +40,21 @@ use crate::postgres::inner::Inner;
 use crate::statements::Statement;
 
 const TAKING_OVER: &str = "take over a session";
-/// Dead sessions that one sweep takes over at most, and how long it may have taken when it goes on
-/// with another one: a takeover walks over what is due, and the own lease must not end meanwhile.
+/// The most dead sessions that one sweep takes over.
 const TAKEOVERS: usize = 32;
+/// A sweep starts no further takeover or halt once it has spent this long on them. Each may scan all due deliveries,
+/// and the session's own lease must not expire meanwhile.
 pub(super) const LONG: Duration = Duration::from_millis(500);
-/// After a takeover that failed this many times as long as it took are left to the turns.
+/// After a failure, takeovers pause for this many times the duration of the failed round, to leave time for
+/// dispatching.
 const PAUSE: u32 = 10;
 
-/// Opens a transaction about lanes. Everybody who takes lanes waits for the rows that it locks, so
-/// a process that is stopped in the middle of it must not keep them: the server ends it after half
-/// a second without a word.
+/// Begins a transaction that changes lanes. Every worker that acquires lanes waits for the rows that it locks, so a
+/// frozen process must not keep those locks: the server ends the transaction after it has been idle for 500 ms.
 pub(crate) const BEGIN: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '500ms'";
 
-/// A row of `sessions`, locked.
+/// A row of `sessions` that the current transaction has locked.
 pub(crate) struct Locked {
     pub(crate) owner: String,
     pub(crate) no: i16,
@@ -72,7 +73,7 @@ impl Locked {
     }
 }
 
-/// A delivery that a session may be running, locked.
+/// A row of the statement `held_rows`: a delivery that a session may be running.
 pub(crate) struct HeldRow {
     id: i64,
     tid: Tid,
@@ -100,17 +101,17 @@ impl HeldRow {
 }
 
 impl HeldRow {
-    /// Its key, and its place there.
+    /// Returns the delivery's handler and key, if it has a key, and its sequence number.
     fn in_its_key(&self) -> (Option<(i16, i64)>, i64) {
         (self.key.map(|key| (self.handler, key)), self.sequence)
     }
 }
 
-/// Why a session's deliveries become free.
+/// Whether a session's deliveries are released because it crashed or because it closed, and at what time.
 #[derive(Clone, Copy)]
 pub(crate) struct Freeing<'a> {
-    /// It crashed: what it may have started is charged, and waits as this says. Nothing when it
-    /// hands back what it holds.
+    /// After a crash, the rules for counting an attempt and delaying the deliveries that may have started. `None` if
+    /// the session is closing and releases its own deliveries.
     crash: Option<&'a AfterCrash>,
     now: Timestamp,
 }
@@ -147,13 +148,13 @@ impl<'a> Freeing<'a> {
     }
 }
 
-/// A handler in whose lanes a session is, its row locked.
+/// The locked row of a handler in which the session being ended owns lanes.
 struct Pairs {
     handler: i16,
     name: HandlerId,
-    /// The lanes of the session.
+    /// The lanes that the session owns.
     lanes: Mask,
-    /// The owners of all lanes without it.
+    /// The new value of the column `owners`, with the session's lanes freed.
     others: Vec<u8>,
 }
 
@@ -171,9 +172,9 @@ impl Pairs {
 }
 
 impl Inner {
-    /// Takes over the sessions that have ended, or whose sign of life was missed long enough. How
-    /// many. One of whose deliveries is being completed waits for the next look, and keeps nobody
-    /// from the others. One that fails is tried again later: the turn goes on.
+    /// Takes over the sessions whose lease has expired or whose liveness lock has been missing for the grace period,
+    /// and returns how many. A session with a locked delivery, which its handler may be completing, is skipped until
+    /// the next sweep. An error is logged and postpones further takeovers, but does not fail the dispatch cycle.
     pub(crate) async fn take_over_ended(
         &self,
         session: &mut PostgresSession,
@@ -193,8 +194,8 @@ impl Inner {
         let mut taken = 0;
         let freeing = Freeing::crashed(&session.after_crash, now);
         let mut dead: Vec<_> = silent.chain(ended).collect();
-        // Each look begins behind the last one: a session whose takeover takes long, or never
-        // succeeds, keeps nobody from the others.
+        // Each round starts where the previous one stopped, so that a takeover that is slow or never succeeds cannot
+        // starve the others.
         let first = session.next_dead % dead.len().max(1);
         dead.rotate_left(first);
         for (lock, binds) in dead.into_iter().take(TAKEOVERS) {
@@ -208,7 +209,7 @@ impl Inner {
             {
                 Ok(freed) => taken += usize::from(freed),
                 Err(error) => {
-                    // What is open ends with the connection.
+                    // Closing the connection rolls back the open transaction.
                     session.connection.hang_up();
                     let pause = passed_since(began) * PAUSE;
                     session.no_takeover = Some((instant(), pause));
@@ -221,8 +222,8 @@ impl Inner {
         taken
     }
 
-    /// Takes over the session that `lock` finds, which looks once more whether it is dead. Whether
-    /// it did: something of it may be locked.
+    /// Takes over one session. The statement `lock` finds and locks its row, and checks again that it is dead. Returns
+    /// `false` if no such row could be locked, or if one of the session's deliveries is locked.
     async fn take_over_one(
         &self,
         connection: &mut SessionConnection,
@@ -232,8 +233,8 @@ impl Inner {
     ) -> std::result::Result<bool, sqlx::Error> {
         connection.run(BEGIN).await?;
         let rows = connection.rows(lock, binds).await?;
-        // The sessions of a process have one sign. The time chooses among them, so that one with a
-        // locked delivery keeps nobody from the others.
+        // All sessions of a process share one liveness lock, so there may be several rows. Pick one pseudo-randomly by
+        // the time, so that a session with a locked delivery cannot block the takeover of the others.
         let any = usize::from(freeing.now.as_micros().to_le_bytes()[0]) % rows.len().max(1);
         let freed = match rows.get(any) {
             Some(row) => self.free(connection, &Locked::read(row)?, freeing).await?,
@@ -245,8 +246,8 @@ impl Inner {
         Ok(freed)
     }
 
-    /// Frees everything of a session whose row is locked, and deletes the row. `false` when a
-    /// delivery of it is locked.
+    /// Releases the deliveries and lanes of a session whose row is locked, and deletes the row. After a crash, returns
+    /// `false` without changing anything if another transaction has locked one of the deliveries.
     pub(crate) async fn free(
         &self,
         connection: &mut SessionConnection,
@@ -280,8 +281,8 @@ impl Inner {
         Ok(true)
     }
 
-    /// Gives each delivery that the session may have been running a new claim. `false` when one of
-    /// them is locked.
+    /// Increments `claims` on each delivery that the session may have been running, which invalidates its fencing
+    /// token. If one of them is locked, a takeover returns `false`, whereas a closing session waits for the lock.
     async fn free_deliveries(
         &self,
         connection: &mut SessionConnection,
@@ -331,7 +332,8 @@ impl Inner {
     }
 }
 
-/// The deliveries in lanes that the session owns. What its row lists in others is another's by now.
+/// Parses the rows of `held_rows`, and keeps the deliveries in lanes that the session still owns. Any others in its
+/// in-flight list may already belong to another session.
 fn read_held(rows: &[PgRow], pairs: &[Pairs]) -> std::result::Result<Vec<HeldRow>, sqlx::Error> {
     let all: std::result::Result<Vec<HeldRow>, _> = rows.iter().map(HeldRow::read).collect();
     let is_owned = |row: &HeldRow| {

@@ -1,11 +1,14 @@
--- What keeps the cost of a claim flat while vacuum is held back. `marks` and `claim/key_marks` have the invariants.
+-- Statements that keep the cost of a claim constant while vacuum is held back, by starting scans at low-water marks.
+-- `marks.rs` and `claim/key_marks.rs` document the invariants.
 
 -- name: next_xid
 (pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))
 
 -- name: horizon
--- The next transaction id, and 1 if vacuum must still respect one before `earlier_xid`, provided that marks pay off and have their
--- index. A new session has no earlier id, and takes the one a thousand transactions ago. This connection's own `backend_xmin` covers every open writer, prepared or not.
+-- Returns the next transaction id, and 1 if low-water marks should be used, otherwise 0. They are used if the xmin
+-- horizon is older than `earlier_xid`, the table has at least 2000 dead rows, and the index that the marks need is
+-- valid. A new session has no earlier id, and uses the id of 1000 transactions ago. This connection's own
+-- `backend_xmin` covers every open writer, including prepared transactions.
 ARRAY[{>next_xid}, CASE WHEN {>next_xid} - coalesce(nullif(:earlier_xid::bigint, 0), {>next_xid} - 1000) >= greatest(0,
     (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
      WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
@@ -14,7 +17,7 @@ ARRAY[{>next_xid}, CASE WHEN {>next_xid} - coalesce(nullif(:earlier_xid::bigint,
     WHERE indexrelid = to_regclass('{schema}.{returned}') AND indisvalid AND pg_stat_get_dead_tuples(indrelid) >= 2000) END]
 
 -- name: server
--- Tells a failover or a restart, which a pooler can hide from the connection.
+-- The server's start time. A change reveals a failover or a restart, which a pooler can hide from the connection.
 extract(epoch FROM pg_postmaster_start_time())::text
 
 -- name: unkeyed_mark
@@ -24,26 +27,31 @@ coalesce((:unkeyed_marks::timestamptz[])[array_position(:marked::smallint[], h.i
 coalesce((:keyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)], '-infinity')
 
 -- name: survey
--- The new marks of the handlers `wanted`, or of all. It ignores the old marks if the number of admin steps or the server has changed.
+-- Computes the new low-water marks of the handlers in `wanted`, or of all handlers if it is null. The search starts at
+-- the old marks, unless an admin action has run a step or the server has changed since they were computed.
 -- binds: wanted ceiling first_action steps server number writers writer_numbers marked unkeyed_marks keyed_marks sessions_mark
 WITH actions AS MATERIALIZED (
+  -- actions: the total number of steps that recent admin actions have committed.
   SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
-    -- The margin covers actions that have a number and have not committed their first step.
+    -- The margin of 64 covers actions that have drawn a number but not yet committed their first step.
     SELECT coalesce(:first_action::bigint,
       (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (
+  -- s: whether the old marks must be ignored, the last delivery id that was drawn, and the open transactions.
   SELECT a.*, {>server} AS server, (a.steps, {>server}) IS DISTINCT FROM (:steps::bigint, :server::text) AS is_full,
     coalesce(pg_sequence_last_value({numbers_literal}), 0) AS number,
     ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(pg_current_snapshot()) x
       UNION ALL SELECT generate_series(pg_snapshot_xmax(pg_current_snapshot())::text::bigint, {>next_xid} - 1)) AS writers
   FROM actions a
 ), arrived AS MATERIALIZED (
+  -- arrived: the earliest due times among the deliveries that may have been committed since the last survey.
   SELECT d.handler, min(d.available_at) FILTER (WHERE d.key IS NULL) AS unkeyed, min(d.available_at) FILTER (WHERE d.key IS NOT NULL) AS keyed
   FROM {deliveries} d WHERE NOT (SELECT is_full FROM s) AND d.id > (
     SELECT least(:number::bigint, min(w.number)) FROM unnest(:writers::bigint[], :writer_numbers::bigint[]) AS w(id, number)
     WHERE pg_visible_in_snapshot(w.id::text::xid8, pg_current_snapshot()))
   GROUP BY 1
 ), marks AS MATERIALIZED (
+  -- marks: each handler's earliest pending due time, unkeyed and keyed, but no later than `ceiling`.
   SELECT h.id, CASE WHEN s.is_full THEN '-infinity' ELSE least(a.keyed, :ceiling::timestamptz) END AS changed,
     least(a.unkeyed, :ceiling, ({>oldest_live} AND d.key IS NULL
       AND d.available_at >= CASE WHEN s.is_full THEN '-infinity' ELSE {>unkeyed_mark} END ORDER BY 1 LIMIT 1)) AS unkeyed,
@@ -61,12 +69,13 @@ FROM s
 SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.available_at < :ceiling
 
 -- name: due_keys
--- The keys that a claim with the same binds will find, and the lowest sequence number that it will see of each.
+-- The keys that a claim with the same binds will find, each with the lowest sequence number among its scanned rows.
 -- binds: now handlers masks keyed_rows keyed_at keyed_id keyed_limit
 SELECT s.handler, s.key, min(s.sequence) FROM ({>scan_keyed}) s WHERE s.ours GROUP BY 1, 2
 
 -- name: key_mark
--- The mark of the handler and key of `u`, lowered to before the first delivery that has returned to that key.
+-- The low-water mark of the handler and key of `u`, or -1 if it has none for this server. If a delivery at or below the
+-- mark is pending again, for example after a requeue, the mark is lowered to just before it.
 coalesce((SELECT least(m.mark, (
       SELECT r.sequence - 1 FROM {deliveries} r WHERE r.handler = u.handler AND r.key = u.key AND r.sequence <= m.mark
         AND r.dead < true AND (r.claims > 0 OR r.updated_at IS NOT NULL) ORDER BY r.sequence LIMIT 1))
@@ -74,7 +83,7 @@ coalesce((SELECT least(m.mark, (
       ->> (u.handler || ' ' || u.key))::bigint AS mark OFFSET 0) m), -1)
 
 -- name: rename_session
--- Gives the session's row a new owner and the next free number, and moves its lanes to that number.
+-- Gives the session's row a new owner and the next free session number, and reassigns its lanes to that number.
 -- binds: owner turn no renamed
 WITH free AS MATERIALIZED (
   SELECT n.no FROM (SELECT ((:no::smallint + g - 1) % 255 + 1)::smallint AS no FROM generate_series(1, 254) g) n

@@ -1,21 +1,23 @@
--- Parked keys. A parked dead letter is a row with both `dead` and `parked`. Its key and its sequence number stop every claim
--- of later deliveries; nothing else is written. Every statement that dead-letters a delivery sets or clears `parked`, because
--- release 0.2.0 does not clear it in a requeue.
+-- Parked keys. A parked dead letter is a row in which both `dead` and `parked` are true. That row alone blocks the key:
+-- claims skip all deliveries of the key with a higher sequence number. Every statement that dead-letters a delivery
+-- sets or clears `parked`, because a requeue by release 0.2.0 leaves the old value in place.
 
 -- name: is_parked
--- The cast keeps the planner away from the indexes of all dead letters.
+-- The cast keeps the planner from using the indexes that cover all dead letters.
 p.parked AND p.dead::int = 1
 
 -- name: parks
--- The assignment of a statement that may dead-letter the row `t`, for sessions with and without parking handlers.
+-- Sets `parked` in an UPDATE that may dead-letter the row `t`: to true if the row has a key and its handler parks keys,
+-- and otherwise to null.
 {#parks}, parked = CASE WHEN {#settles}s.dead AND {/settles}t.key IS NOT NULL AND t.handler = ANY(:parking::smallint[]) THEN true END{/parks}{^parks}{>unparks}{/parks}
 
 -- name: unparks
 {#revised}, parked = NULL{/revised}
 
 -- name: first_parked
--- For a session, which avoids sorts: only the index of parked dead letters has this order. While that index is still being
--- built, the planner reads an index of all dead letters. With the cast of `is_parked`, each claim would scan the table.
+-- Selects the first parked dead letter, on a session's connection. Sorts are disabled there, so the planner uses the
+-- index of parked dead letters, the only one with this order. While that index is still being built, it reads an index
+-- of all dead letters. The cast in `is_parked` would prevent that, and each claim would scan the table.
 p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 
 -- name: parked_at

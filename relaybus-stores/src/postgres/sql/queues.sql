@@ -1,17 +1,20 @@
--- Queues and rate limits. `dead < true` means `NOT dead`. Only the index of queues has this predicate together with
--- `key IS NULL`, so the planner takes that index for these statements, and never takes it for another.
+-- Statements for scheduling queues and rate limits. `dead < true` means `NOT dead`. Only the queue index has this
+-- predicate together with `key IS NULL`, so the planner uses that index for these statements and for no others.
 --
--- That index is built in the background, and a statement that needs it would meanwhile scan the table for each queue. So
--- both searches report in their third column whether it is valid, and the part `unindexed` reads in due order instead.
+-- The queue index is built in the background, and until then a statement that needs it would scan the table once per
+-- queue. So both searches (`oldest_queued` and `first_of_queues`) report in their third column whether the index is
+-- valid. While it is not, claims use the variant `unindexed`, which reads in due order.
 
 -- name: turn_queued
--- A dispatch cycle that claims from the queues of one handler. In a delivery's row, `rn` is the place of its queue in
--- `queues`. The rows keep the order of the queues because the lateral join is a nested loop.
+-- A dispatch cycle that claims from the queues of one handler. In a delivery's row, `rn` is the position of its queue
+-- in `queues`. The rows keep the order of the queues because the lateral join is a nested loop.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late limit handler mask
 -- binds: queues queue_rows queue_at queue_id skipped bytes row_at
 {>completed}{>kept}, own AS MATERIALIZED (
+  -- own: the deliveries that this session holds or is completing, which must not be claimed again.
   SELECT unnest(:running::bigint[] || :done_ids::bigint[]) AS id
 ), weighed AS MATERIALIZED (
+  -- weighed: the claimable deliveries of each queue, each with the total size of the events before it.
   SELECT c.*, sum(c.size) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
     SELECT h.rn, x.* FROM (
       SELECT q.*, :mask::bytea AS mask
@@ -22,6 +25,7 @@
         {#unindexed}d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL{/unindexed} AND {>due_after_cursor}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
+  -- picked: the deliveries to claim, which are those that start within the byte limit.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
@@ -45,7 +49,7 @@ WHERE d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL AND d.avai
 ORDER BY d.available_at, d.id LIMIT :limit::int
 
 -- name: first_of_queues
--- One index lookup for each queue.
+-- Returns the earliest due time of each queue whose name sorts after `after`, with one index lookup per queue.
 -- binds: handler limit mark after
 WITH RECURSIVE q AS (
   SELECT :after::text COLLATE "C" AS queue, NULL::timestamptz AS available_at, 0 AS n, {>has_queue_index} AS has_index
@@ -66,7 +70,8 @@ SELECT queue, available_at, has_index FROM q WHERE n > 0 OR NOT has_index ORDER 
   (SELECT {tenant_of_headers} FROM (SELECT :headers::json AS headers) one){/queues}
 
 -- name: queues_of_batch
--- The queues and tenants of a batch's events, by id. Unlike a join, a lookup in this object keeps the order of the rows.
+-- Looks up an event's queue and tenant by its id, in a JSON object built from the batch. Unlike a join, this keeps the
+-- order of the rows.
 (SELECT jsonb_object_agg(encode(b.id, 'hex'), jsonb_build_array({queue_of_headers}, {tenant_of_headers}))
   FROM (SELECT unnest(:ids::bytea[]) AS id, unnest(:headers::json[]) AS headers) b WHERE headers IS NOT NULL) -> encode(id, 'hex')
 
@@ -74,7 +79,8 @@ SELECT queue, available_at, has_index FROM q WHERE n > 0 OR NOT has_index ORDER 
 SELECT h.name AS handler, r.tenant, r.until FROM {rate_limits} r JOIN {handlers} h ON h.id = r.handler
 
 -- name: add_rate_limits
--- Also deletes expired limits, except those that it is about to write. Rows are locked in one order.
+-- Stores or extends rate limits, and deletes the other limits that have expired. Rows are written in a fixed order to
+-- avoid deadlocks.
 -- binds: handlers tenants ends now
 WITH n AS MATERIALIZED (
   SELECT handler, tenant, max(until) AS until

@@ -1,4 +1,4 @@
--- Sessions and their lanes: opening, signs of life, sharing, takeover.
+-- Statements for sessions and their lanes: opening a session, liveness locks, lane balancing and takeover.
 
 -- name: insert_session
 -- binds: owner expiry handlers life clock ahead lease
@@ -12,7 +12,7 @@ ON CONFLICT (no) DO NOTHING RETURNING no, epoch
 SELECT 255 - count(*) AS free FROM {sessions}
 
 -- name: ends
--- When a session's lease ends by the clock that measures it, in microseconds.
+-- The lease expiry of session `s` on its worker's monotonic clock, in microseconds.
 ((extract(epoch FROM s.lease_expires_at) * 1000000)::bigint - s.ahead)
 
 -- name: others
@@ -29,25 +29,25 @@ WITH u AS (
 SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner IN (:owner, :renamed)
 
 -- name: locks_since
--- When the server's locks began, in microseconds: with its start, or with the crash of a backend, at
--- which its start stays. Resetting the server's statistics by hand is taken for one, which only makes
--- signs of life void.
+-- The time since which the server has kept its advisory locks, in microseconds: its start, or its last recovery from a
+-- backend crash. Such a crash releases all locks and resets the statistics, but does not change the start time. A
+-- manual reset of the statistics looks the same, and merely invalidates the existing liveness locks.
 (extract(epoch FROM greatest(pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time())) * 1000000)::bigint
 
 -- name: start_in_key
--- The half of a sign's key that tells since when the server had its locks as it was locked: of two
--- starts it is never the same but by an accident of one in four billion.
+-- The low 32 bits of a liveness lock's key, which identify the server start during which it was acquired. Two starts
+-- have the same value only by a chance of one in four billion.
 ({>locks_since} & 4294967295)
 
 -- name: silent
--- Whether the sign of life of session `s` is missing. The start is read only where the lock is free,
--- for it costs more.
+-- Whether the liveness lock of session `s` is missing: it is free, and was acquired since the server last started. The
+-- start time is more expensive to read, so it is checked only if the lock is free.
 CASE WHEN s.life IS NULL THEN false
     WHEN pg_try_advisory_xact_lock_shared(s.life) THEN s.life & 4294967295 = {>start_in_key} ELSE false END
 
 -- name: lock_key
--- Locks a key that nobody else has. Neither the net nor a timeout is to end this connection before the
--- lease of its sessions.
+-- Acquires a liveness lock with a new random key. Also resets the TCP timeouts to the system defaults and disables the
+-- idle timeout, so that the server does not close this connection before the leases of its sessions expire.
 SELECT k.key, {>locks_since}, pg_advisory_lock(k.key)::text,
   set_config('tcp_keepalives_idle', '0', false), set_config('tcp_user_timeout', '0', false),
   CASE WHEN current_setting('idle_session_timeout', true) IS NOT NULL THEN set_config('idle_session_timeout', '0', false) END
@@ -65,12 +65,13 @@ SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.owner = :owner AN
 UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING owner, no, in_flight, scan_to
 
 -- name: halt
--- Sets a session's number far ahead: no turn of it that is on its way hands anything out.
+-- Advances a session's statement number by 2^40, so that any statement it has already sent claims nothing.
 UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 
 -- name: shares
--- The owners of the lanes of each of the session's handlers. One of the rows also has the other sessions, and their reports if
--- they live. The function stands in for `pg_stat_activity`, which joins two catalogs for every connection.
+-- Returns the lane owners of each of the session's handlers, one row per handler. One of the rows also has the leases
+-- of the other sessions, and the free-slot reports of those that are alive. `pg_stat_get_activity` replaces the view
+-- `pg_stat_activity`, which joins two catalogs for every connection.
 -- binds: owner ended sessions_mark earlier_xid
 WITH live AS MATERIALIZED (
   SELECT owner, no, handlers, wants, cardinality(in_flight) > 0 AS holds, life, lease_expires_at, ahead, lease, clock
@@ -81,7 +82,8 @@ WITH live AS MATERIALIZED (
     {>ends} AS ends, coalesce(s.lease, 0) * 1000::bigint AS lease, coalesce(s.clock, 0)::bigint AS clock
   FROM live s WHERE s.owner <> :owner
 ), o AS MATERIALIZED (
-  -- How long the oldest open transaction has been open that may have written, or waits to. Those of other users are not told, nor when a prepared one began.
+  -- o: the age of the oldest open transaction that may have written or is waiting for a lock. `hidden` means that the
+  -- age is unreliable, because other users' transactions or prepared transactions are not included.
   SELECT extract(epoch FROM clock_timestamp()
       - min(a.xact_start) FILTER (WHERE a.backend_xid IS NOT NULL OR a.wait_event_type = 'Lock'))::float8 AS age,
     coalesce(bool_or(a.backend_type IS NULL), false) OR EXISTS (SELECT 1 FROM pg_prepared_xacts p WHERE p.database = current_database()) AS hidden
@@ -100,7 +102,8 @@ LEFT JOIN x ON h.id IS NULL OR h.id = me.handlers[1]
 WHERE me.owner = :owner
 
 -- name: move_lanes
--- Replaces the owners of each handler with `after` if they still are `before`. Returns the owners that each has then.
+-- Replaces each handler's lane owners with `after` if they still equal `before`. Returns each handler's resulting
+-- owners.
 -- binds: owner turn handlers before after
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING no
@@ -122,8 +125,8 @@ WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) >
 EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
 
 -- name: held_rows
--- Deliveries that a session may be running. The cast keeps the planner away from the indexes of due deliveries. Tables of
--- revision 3 have no primary key, so `a` and `b` each scan one of those indexes instead.
+-- The deliveries that a session may be running. The cast keeps the planner from using the due-order indexes. Tables of
+-- revision 3 have no primary key, so there `a` and `b` each scan one of those indexes instead.
 -- binds: handlers scan_to in_flight
 WITH by_id AS MATERIALIZED (
   SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d

@@ -1,7 +1,7 @@
--- Ending attempts, and finding deliveries by their place in an index.
+-- Statements that complete, retry, release or dead-letter deliveries, look them up, and adjust them after a clock jump.
 
 -- name: settle
--- Ends attempts that did not complete, and rewrites what the session runs in the same statement.
+-- Retries, releases or dead-letters deliveries, and updates the session's in-flight list in the same statement.
 -- binds: owner turn running now at ids claims charges dead due errors error_ids failures parking
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn, in_flight = :running::bigint[] WHERE owner = :owner AND turn < :turn RETURNING 1
@@ -20,11 +20,12 @@ WITH me AS MATERIALIZED (
 SELECT EXISTS (SELECT 1 FROM me) AS alive, (SELECT array_agg(id) FROM u) AS applied
 
 -- name: by_key
--- The planner takes an index only where the text says which of the two it is.
+-- The planner can use one of the two partial due-order indexes only if the statement says whether the key is null.
 d.key IS {#keyed}NOT {/keyed}NULL
 
 -- name: complete
--- One delivery by its place in the index, and its traces.
+-- Deletes one completed delivery, found through the due-order index. Also records a late completion for purges, and
+-- copies the delivery to the history table if that is enabled.
 WITH done AS (
   DELETE FROM {deliveries} d
   WHERE d.handler = :handler AND d.available_at = :due_at::timestamptz AND d.id = :id AND d.claims = :claims AND NOT d.dead
@@ -39,23 +40,27 @@ WITH done AS (
 ){>kept}
 
 -- name: complete_alone
--- By a session itself: the delivery if it was there.
+-- Completes a delivery on the session's own connection. Returns its id if the row was deleted.
 -- binds: late_before now handler due_at id claims
 {>complete}
 SELECT id FROM done
 
 -- name: complete_in
--- In a transaction that has the mark of its `BEGIN`: whether it has, and the delivery if it was there.
--- From here on the client reads nothing but this answer: if it never acknowledges it, its machine is lost, and
--- the row must not stay locked for a quarter of an hour. Other systems than Linux would log that they cannot.
+-- Completes a delivery in its handler's transaction. Returns 1 if this is still the transaction that the store began,
+-- and the delivery's id if the row was deleted.
+--
+-- It also sets a TCP timeout. This response is all that the client has left to read, so a missing acknowledgement means
+-- that its machine is down, and the row must not stay locked for the default quarter of an hour. The timeout is set
+-- only on Linux, because servers on other systems would log that they do not support it.
 -- binds: late_before now handler due_at id claims
 {>complete}
 SELECT (current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open')::int::bigint, (SELECT id FROM done),
   CASE WHEN version() LIKE '%linux%' THEN set_config('tcp_user_timeout', '15000', true) END
 
 -- name: place
--- Waits for a transaction that may be completing it, or that nobody ends any more: so who asks does not keep
--- one of the store's few connections for long, and asks again.
+-- Returns a delivery's fencing counter and ctid, after waiting for any transaction that may be completing it. That
+-- transaction may be abandoned, so the lock timeout keeps the caller from occupying one of the store's few connections
+-- for long. The caller retries after a timeout.
 -- binds: handler due_at id
 SELECT claims, ctid AS tid FROM {deliveries} d
 WHERE d.handler = :handler AND d.available_at = :due_at AND d.id = :id AND NOT d.dead AND {>by_key}
@@ -63,7 +68,7 @@ WHERE d.handler = :handler AND d.available_at = :due_at AND d.id = :id AND NOT d
 FOR UPDATE
 
 -- name: locate
--- Where deliveries are now that are not where they were. Walks over a handler's deliveries.
+-- Finds deliveries by id, whatever their due time, including dead letters. It may scan the handlers' whole backlog.
 -- binds: ids handlers
 SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE NOT d.dead AND d.key IS NULL AND d.handler = ANY(:handlers::smallint[]) AND d.id = ANY(:ids::bigint[])
 UNION ALL SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE NOT d.dead AND d.key IS NOT NULL AND d.handler = ANY(:handlers::smallint[]) AND d.id = ANY(:ids::bigint[])
@@ -77,13 +82,13 @@ dead = true, claims = t.claims + 1, updated_at = :now::timestamptz, last_error =
 {#parks}RETURNING t.handler, t.key, t.sequence, t.parked{/parks}
 
 -- name: bury_broken
--- Buries what a turn has claimed and nobody can read.
+-- Dead-letters claimed deliveries whose events cannot be decoded.
 -- binds: handlers error_ids now error at ids parking
 UPDATE {deliveries} t SET {>buried}
 WHERE t.ctid = ANY(:at::tid[]) AND t.id + 0 = ANY(:ids::bigint[]) AND NOT t.dead {>parked_keys}
 
 -- name: bury_gone
--- Buries what the session's row lists and no event explains.
+-- Dead-letters the deliveries in the session's in-flight list whose events no longer exist.
 -- binds: handlers error_ids now error owner parking
 WITH mine AS MATERIALIZED (SELECT unnest(in_flight) AS id FROM {sessions} WHERE owner = :owner),
 a AS MATERIALIZED (
@@ -101,7 +106,7 @@ UPDATE {deliveries} t SET {>buried}
 FROM (SELECT tid FROM a UNION ALL SELECT tid FROM b) x WHERE t.ctid = x.tid AND NOT t.dead {>parked_keys}
 
 -- name: bring_forward
--- Makes due what waits for a clock that was set back.
+-- Makes deliveries due immediately that a backward clock jump has moved into the future.
 -- binds: owner turn handlers masks now in_hand retries latest rows was_due
 WITH me AS MATERIALIZED (
   SELECT 1 FROM {sessions} WHERE owner = :owner AND turn < :turn FOR UPDATE
@@ -120,7 +125,8 @@ WITH me AS MATERIALIZED (
 SELECT count(*) AS moved FROM u
 
 -- name: is_to_be_brought_forward
--- Up to `was_due` everything was due; of what is behind that, events without a delay, and `retries`.
+-- Selects the deliveries that a clock jump has delayed: those that were already due at `was_due`, those of events
+-- without a delay and, if `retries` is set, scheduled retries.
 d.available_at > :now::timestamptz AND d.available_at <= :latest::timestamptz
       AND get_bit(h.mask, d.lane) <> 0 AND d.id <> ALL(:in_hand::bigint[])
       AND (d.available_at <= :was_due::timestamptz OR (:retries::boolean AND d.claims > 0)

@@ -1,21 +1,24 @@
--- The turn: deletes what completed, claims what is due, and records it in the session's row. One
--- statement, one commit.
+-- The dispatch cycle (turn). One statement, and so one commit, deletes the completed deliveries, claims due ones, and
+-- records the claim in the session's row.
 --
--- `running` are the deliveries that stay in hand; `done_at`, `done_ids` and `done_claims` tell what
--- completed by its place in the table, `late` which of it is recorded. `always` writes the session's
--- row even where nothing was claimed. `row_at` is where that row was last written: while somebody
--- holds an old snapshot, no version of it can be removed, and by its owner every turn would pass all.
+-- `running` has the ids of the deliveries that stay in flight. `done_at`, `done_ids` and `done_claims` have the ctid,
+-- id and fencing counter of each completed delivery, and `late` has the ids of those whose completion time must be
+-- recorded for purges. `always` updates the session's row even if nothing is claimed. `row_at` is the ctid at which
+-- that row was last written. It avoids a lookup by owner, which visits every dead version of the row while an old
+-- snapshot prevents pruning.
 
 -- name: delete_done
 DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
-  -- `+ 0` keeps the planner from the primary key: the address is cheaper.
+  -- `+ 0` keeps the planner from using the primary key, because the lookup by ctid is cheaper.
   WHERE d.ctid = t.at AND d.id + 0 = t.id AND d.claims = t.claims AND NOT d.dead
 
 -- name: completed
 WITH done AS (
+  -- done: deletes the completed deliveries whose fencing tokens are still valid.
   {>delete_done}
   RETURNING d.id, d.event_id, d.handler, d.attempts, d.available_at
 ), late AS (
+  -- late: records the completion time of events that were completed long after they were stored, for purges.
   INSERT INTO {completions} AS c (event_id, completed_at)
   SELECT DISTINCT x.event_id, :now::timestamptz FROM done x JOIN unnest(:late::bigint[]) AS l(id) USING (id) ORDER BY 1
   ON CONFLICT (event_id) DO UPDATE SET completed_at = greatest(c.completed_at, EXCLUDED.completed_at)
@@ -23,12 +26,14 @@ WITH done AS (
 
 -- name: kept
 {#history}, kept AS (
+  -- kept: copies the completed deliveries to the history table.
   INSERT INTO {completed} (id, handler, attempts, available_at, completed_at, event_id)
   SELECT id, handler, attempts, available_at, :now::timestamptz, event_id FROM done ON CONFLICT (event_id, handler) DO NOTHING
 ){/history}
 
 -- name: session_row
 place AS MATERIALIZED (
+  -- place: the ctid and statement number of the session's row, found by the ctid hint or else by its owner.
   SELECT x.ctid AS tid, x.turn FROM {sessions} x WHERE x.ctid = :row_at::tid AND x.owner = :owner
   UNION ALL SELECT x.ctid, x.turn FROM {sessions} x WHERE x.owner = :owner LIMIT 1
 )
@@ -38,8 +43,9 @@ UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timest
     lease_expires_at = greatest(s.lease_expires_at, coalesce(:expiry::timestamptz, s.lease_expires_at)),
 
 -- name: recorded
--- The end of every turn that claims: finds the session's row and records the claimed deliveries in it.
+-- The last steps of every claiming statement: they find the session's row and record the claimed deliveries in it.
 {>session_row}, rec AS MATERIALIZED (
+  -- rec: renews the lease and writes the in-flight list, unless the statement number is outdated.
   {>renew_session}
     in_flight = :running::bigint[] || ARRAY(SELECT id FROM picked)
   WHERE s.ctid = (SELECT tid FROM place) AND s.owner = :owner AND s.turn < :turn AND (:always::boolean OR EXISTS (SELECT 1 FROM picked))
@@ -67,29 +73,31 @@ d.available_at <= :now::timestamptz
 EXISTS (SELECT 1 FROM weighed WHERE before >= :bytes) AS heavy
 
 -- name: no_scan
--- The columns about keyed deliveries, in a statement that scans none.
+-- Placeholders for the result columns of the keyed scan, for statements that do not scan keyed deliveries.
 NULL::smallint[] AS handlers, NULL::bigint[] AS rows, NULL::bigint[] AS ours, NULL::timestamptz[] AS ats, NULL::bigint[] AS ids,
   NULL::bigint[] AS heads, NULL::bigint[] AS strangers
 
 -- name: no_summary
--- The columns of the first row, in the rows of deliveries.
+-- Placeholders for the summary columns in the delivery rows. Only the first row of the result has a summary.
 NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
 
 -- name: picked_events
--- OFFSET keeps the look-up of each event one by its id: with a large backlog the planner believes that thousands are picked,
--- and would read all events instead.
+-- The events of the claimed deliveries. The join with `rec` returns no rows unless the claim was recorded. `OFFSET 0`
+-- forces one lookup by id for each event: with a large backlog, the planner expects thousands of claimed rows and would
+-- scan the whole table instead.
 e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload
 FROM rec CROSS JOIN picked k CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id = k.event_id OFFSET 0) e
 
 -- name: no_delivery
--- The columns of deliveries in the row that has none: their types are those of all rows.
+-- Placeholders for the delivery columns in the summary row. Their casts set the column types of the whole union.
 NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS handler, NULL::bigint AS key, NULL::bigint AS sequence,
   NULL::smallint AS lane, NULL::int AS attempts, NULL::int AS claims, NULL::timestamptz AS available_at,
   NULL::bytea AS event_id, NULL::timestamptz AS created_at, NULL::timestamptz AS occurred_at, NULL::text AS type, NULL::text AS source,
   NULL::text AS event_key, NULL::bytea AS correlation_id, NULL::bytea AS causation_id, NULL::json AS headers, NULL::json AS payload
 
 -- name: scan_keyed
--- The mask is behind the limit: followers in the lanes of others may be a million, and are no reason to read on.
+-- Reads each handler's due keyed deliveries after its cursor. The lane mask only flags rows, after the limit. As a
+-- filter, it could make the scan read a million followers in other sessions' lanes.
 SELECT x.*, get_bit(h.mask, x.lane) <> 0 AS ours
 FROM unnest(:handlers::smallint[], :keyed_rows::int[], :keyed_at::timestamptz[], :keyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
 CROSS JOIN LATERAL (
@@ -103,16 +111,19 @@ LIMIT :keyed_limit::int
 {#marks} AND d.sequence > h.mark{/marks}
 
 -- name: turn
--- Everything. `on_handlers`, `on_keys` and `on_after` are keys that go on behind a sequence, `busy_*`
--- those that are in flight or paused. The `unkeyed_*` and `keyed_*` say how many rows to read behind which cursor.
--- `bytes` is what the events may have together; the last one may have more.
+-- The full dispatch cycle, which claims both unkeyed and keyed deliveries. `on_handlers`, `on_keys` and `on_after` list
+-- the keys to claim directly, each after a sequence number. `busy_*` list the keys that are in flight or paused.
+-- `unkeyed_*` and `keyed_*` give each handler's row limit and cursor. `bytes` limits the total size of the events,
+-- which only the last claimed event may exceed.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late run_length
 -- binds: run_budget busy_handlers busy_keys on_handlers on_keys on_after limit handlers slots
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id keyed_limit bytes
 -- binds: key_marks row_at
 {>completed}{>kept}, own AS MATERIALIZED (
+  -- own: the deliveries that this session holds or is completing, which must not be claimed again.
   SELECT unnest(:running::bigint[] || :done_ids::bigint[]) AS id
 ), unkeyed AS MATERIALIZED (
+  -- unkeyed: the claimable deliveries without a key, ranked within each handler by due time.
   SELECT c.*, row_number() OVER (PARTITION BY c.handler ORDER BY c.available_at, c.id) AS n FROM (
     SELECT x.* FROM {>unkeyed_cursors}
     CROSS JOIN LATERAL (
@@ -120,10 +131,13 @@ LIMIT :keyed_limit::int
       {>due_unkeyed_rows}) x
     LIMIT :limit::int) c
 ), scanned AS MATERIALIZED (
+  -- scanned: due keyed deliveries in all lanes, read only to discover their keys.
   {>scan_keyed}
 ), heads AS MATERIALIZED (
+  -- heads: the keys that this claim may take, scanned or named directly, except those in flight or paused.
   SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, CASE WHEN max(u.after) < 0 THEN {>key_mark} ELSE -1 END AS mark{/marks}{#revised},
-    -- Where a parked dead letter ends the run. While these handlers have none, one lookup serves all keys.
+    -- The sequence number at which a parked dead letter ends the run. If these handlers have no parked dead letters,
+    -- one lookup establishes that for all keys.
     coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>first_parked})
       THEN {>parked_at} END, 9223372036854775807) AS parked_at{/revised} FROM (
     SELECT handler, key, -1::bigint AS after, available_at AS at FROM scanned WHERE ours
@@ -131,6 +145,7 @@ LIMIT :keyed_limit::int
   WHERE (u.handler, u.key) NOT IN (SELECT b.h, b.k FROM unnest(:busy_handlers::smallint[], :busy_keys::bigint[]) AS b(h, k))
   GROUP BY 1, 2
 ), runs AS MATERIALIZED (
+  -- runs: for each key, the consecutive due deliveries from its head, within the run length and the run budget.
   SELECT h.after, h.at, r.* FROM heads h CROSS JOIN LATERAL (
     SELECT x.*, bool_and(x.available_at <= :now::timestamptz) OVER w AS due, bool_and(x.claims = 0) OVER w AS clean, row_number() OVER w AS pos,
       bool_and(x.claims IN (0, coalesce(x.error_id, 0))) OVER w AS rejoins, first_value(x.id) OVER w AS first
@@ -142,14 +157,17 @@ LIMIT :keyed_limit::int
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
-  -- `settle.rs` explains `rejoins`.
-  -- One with claims may have been requeued or handed over together with earlier ones, which lie before `after`.
+  -- A delivery that was claimed before runs alone, unless `rejoins` exempts it (see `settle.rs`). It may also have been
+  -- requeued or reassigned together with earlier deliveries that lie before `after`, so its run must start at the key's
+  -- true head.
   WHERE r.due AND (r.clean OR (r.pos = 1 OR r.rejoins) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
 ), firsts AS MATERIALIZED (
+  -- firsts: ranks each handler's claimable keys, the directly named ones first and the others by due time.
   SELECT handler, key, row_number() OVER (PARTITION BY handler ORDER BY after DESC, at NULLS FIRST) AS n FROM runs WHERE pos = 1
 ), chosen AS MATERIALIZED (
+  -- chosen: interleaves unkeyed deliveries and keys, and the handlers, up to each handler's slots and the limit.
   SELECT z.* FROM (
     SELECT y.handler, y.key, y.id, y.hn, row_number() OVER (ORDER BY y.hn, y.handler) AS rn FROM (
       SELECT x.*, row_number() OVER (PARTITION BY x.handler ORDER BY x.n, x.kind) AS hn FROM (
@@ -158,6 +176,7 @@ LIMIT :keyed_limit::int
     JOIN unnest(:handlers::smallint[], :slots::int[]) AS s(h, slots) ON s.h = y.handler WHERE y.hn <= s.slots) z
   WHERE z.rn <= :limit::int
 ), weighed AS MATERIALIZED (
+  -- weighed: the deliveries of the chosen runs, each with the total size of the events before it.
   SELECT p.*, sum(p.size) OVER (ORDER BY p.rn, p.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
     SELECT c.rn, 1::bigint AS pos, u.id, u.event_id, u.handler, u.key, u.sequence, u.lane, u.attempts, u.claims, u.available_at, u.size, u.tid
     FROM chosen c JOIN unkeyed u ON u.id = c.id
@@ -165,6 +184,7 @@ LIMIT :keyed_limit::int
     SELECT c.rn, r.pos, r.id, r.event_id, r.handler, r.key, r.sequence, r.lane, r.attempts, r.claims, r.available_at, r.size, r.tid
     FROM chosen c JOIN runs r ON r.handler = c.handler AND r.key = c.key) p
 ), picked AS MATERIALIZED (
+  -- picked: the deliveries to claim, which are those that start within the byte limit.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint ORDER BY rn, pos
 ), {>recorded}
 SELECT (SELECT array_agg(id) FROM done) AS done, {>outcome}, (SELECT count(*) FROM unkeyed) AS unkeyed, {>is_heavy},
@@ -182,17 +202,21 @@ SELECT {>no_summary},
   {>picked_events}
 
 -- name: turn_unkeyed
--- While nothing keyed is at work or known to be due: far less to plan and to run. `own` is what is in
--- hand or ends here and may be found behind the cursors. It tells whether anything keyed is due.
+-- A dispatch cycle that claims only unkeyed deliveries, which is far cheaper to plan and run. It is used while no keyed
+-- delivery is in flight or known to be due, and reports whether one has become due. `own` has the deliveries after the
+-- cursors that the session holds or is completing.
 -- binds: owner now turn running done_at done_ids done_claims expiry always own limit handlers
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_handlers keyed_masks keyed_at keyed_id
 -- binds: bytes row_at
 WITH done AS (
+  -- done: deletes the completed deliveries whose fencing tokens are still valid.
   {>delete_done}
   RETURNING d.id{#history}, d.event_id, d.handler, d.attempts, d.available_at{/history}
 ){>kept}, own AS MATERIALIZED (
+  -- own: the deliveries that this session holds or is completing, which must not be claimed again.
   SELECT unnest(:own::bigint[]) AS id
 ), weighed AS MATERIALIZED (
+  -- weighed: the claimable deliveries, each with the total size of the events before it.
   SELECT c.*, sum(c.size) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
     SELECT x.* FROM {>unkeyed_cursors}
     CROSS JOIN LATERAL (
@@ -200,11 +224,13 @@ WITH done AS (
       {>due_unkeyed_rows}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
+  -- picked: the deliveries to claim, which are those that start within the byte limit.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
   {>no_scan},
-  -- The first few tell; where all of them are in the lanes of others, the whole turn looks on.
+  -- Checks only the first 32 due keyed deliveries of each handler. If all 32 are in other sessions' lanes, it still
+  -- reports true, so that the next cycle scans further with the full statement.
   EXISTS (
     SELECT 1 FROM unnest(:keyed_handlers::smallint[], :keyed_masks::bytea[], :keyed_at::timestamptz[], :keyed_id::bigint[]) AS h(hid, mask, cat, cid)
     CROSS JOIN LATERAL (
@@ -221,9 +247,10 @@ SELECT {>no_summary},
   {>picked_events}
 
 -- name: settle_turn
--- Claims nothing.
+-- A dispatch cycle that only completes deliveries and renews the lease, without claiming.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late row_at
 {>completed}{>kept}, {>session_row}, rec AS (
+  -- rec: renews the lease and writes the in-flight list, if requested and the statement number is not outdated.
   {>renew_session} in_flight = :running::bigint[]
   WHERE s.ctid = (SELECT tid FROM place) AND s.owner = :owner AND s.turn < :turn::bigint AND :always::boolean
   RETURNING s.ctid AS tid
@@ -232,7 +259,8 @@ SELECT (SELECT array_agg(id) FROM done) AS done, (SELECT turn FROM place) AS tur
   (SELECT tid FROM rec) AS recorded
 
 -- name: loose
--- The first delivery of each key of a handler, without its followers. One that waits behind a parked dead letter is never due.
+-- The key lookup, a loose index scan: returns the head of each key of a handler without reading its followers. A head
+-- that waits behind a parked dead letter is reported with the due time infinity.
 -- binds: handler behind keys
 WITH RECURSIVE k AS (
   (SELECT d.handler, d.key, d.sequence, d.available_at, d.lane, 1 AS n FROM {deliveries} d
