@@ -1,7 +1,8 @@
 //! Lists deliveries and events.
 //!
-//! No document says that it is processing: that is what the sessions list. Whatever a caller gives
-//! reaches a query as a text in a filter, where it is never an operator or the name of a field.
+//! A delivery's document does not record that it is being processed, so that status is derived from the session
+//! documents, which list their claimed deliveries. Caller input reaches a query only as a value in a filter, never as
+//! an operator or a field name, so it cannot inject query syntax.
 
 use std::collections::HashMap;
 
@@ -23,7 +24,8 @@ const LISTING: &str = "list what is stored";
 
 type Processing = HashMap<DeliveryId, Lease>;
 
-/// The deliveries that have this number: `u`, `d`, `x`, `z` or `e`. One index answers it.
+/// Returns a filter for the deliveries that have the numeric field `time`: `u`, `d`, `x`, `z` or `e` (see `documents`).
+/// The conditions are ranges that match every value, so that one partial index can serve the filter.
 pub(super) fn having(time: &str) -> Document {
     doc! { "h": { "$gte": "" }, time: { "$gte": i64::MIN } }
 }
@@ -44,7 +46,8 @@ impl Inner {
         found.dedup_by(|a, b| a.1.id == b.1.id);
         let mut next = None;
         if let Some((behind, _)) = found.get(limit) {
-            // Two processes may have drawn one position: a page does not end between the two.
+            // Two processes may have assigned the same position. Do not end the page between two deliveries with the
+            // same cursor value, because the next page would skip the second.
             let before = found.partition_point(|(place, _)| place < behind);
             found.truncate(if before == 0 { limit } else { before });
             next = found.last().map(|(place, _)| place.clone());
@@ -65,7 +68,8 @@ impl Inner {
         Ok(DeliveryPage { deliveries, next })
     }
 
-    /// The first of each state that is asked for.
+    /// Builds one query for each requested delivery state. Each returns the first matches in list order, at least one
+    /// more than `limit`, so that the caller can detect a further page.
     fn listed(
         &self,
         query: &DeliveryQuery,
@@ -118,7 +122,8 @@ impl Inner {
 
     pub(super) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
-        // A comparison matches values of its own type: texts come first, then UUIDs.
+        // A MongoDB range comparison matches only values of the same BSON type, so the two id types need separate
+        // queries: string ids are listed first, then UUIDs.
         let uuids = doc! { "$gte": Binary { subtype: BinarySubtype::Uuid, bytes: vec![0; 16] } };
         let ranges = match query.after.as_ref().map(event_id) {
             Some(uuid @ Bson::Binary(_)) => vec![doc! { "$gt": uuid }],
@@ -170,7 +175,8 @@ fn conditions(query: &DeliveryQuery, state: Document) -> Vec<Document> {
     all
 }
 
-/// Its place in the list, and the record without the time of storing, which is the event's.
+/// Converts a document into its list cursor and its delivery record. The record's `stored_at` is a placeholder, which
+/// the caller replaces with the time from the event's document.
 fn record(row: Row, processing: &Processing) -> Option<(DeliveryCursor, DeliveryRecord)> {
     let id = row.delivery_id()?;
     let (due_at, is_parked) = (row.shown_due_at(), row.is_parked());

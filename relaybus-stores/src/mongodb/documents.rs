@@ -1,35 +1,36 @@
-//! The documents of the collection `outbox`: what their fields mean, and how they are read.
+//! The layout of the documents in the collection `outbox`, and the code that parses them.
 //!
-//! An event's document is also the delivery of its first handler. Each further handler has a small
-//! document *apart*, with `_id: { e: <event id>, h: <handler> }`; so has the first one of a large
-//! event. Times are microseconds. What is null, zero or the default is left out.
+//! An event's document also holds the delivery for the event's first handler. Each further handler gets a small
+//! *separate delivery document* (`apart` in identifiers), with `_id: { e: <event id>, h: <handler> }`. For a large
+//! event, the first handler gets one too. Times are in microseconds. Fields that are null, zero or the default are
+//! omitted.
 //!
-//! | field | of | is |
+//! | Field | Belongs to | Meaning |
 //! | --- | --- | --- |
-//! | `n`, `t` | both | position in the order of storing, type |
-//! | `k` or `ko` | both | the key; `ko` where the event is outside of its order |
-//! | `b` | both | bytes of payload and headers, of a large event |
-//! | `at`, `oc`, `s`, `co`, `ca` | event | stored, occurred, source, correlation, causation |
-//! | `da` | event | when it is due, if it was published with a delay |
-//! | `p`, `hd` | event | payload and headers as JSON text, which keeps every byte |
-//! | `hs` | event | every handler that it ever had a delivery for, but those that handed it over |
-//! | `g` | event | how often one did |
-//! | `h` | delivery | the handler; gone with the completion, unless a history is kept |
-//! | `l` | delivery | its bucket, while it is pending or processing |
-//! | `u` or `d` | delivery | when it is due, without or with `k`; `v` once it has ended |
-//! | `q`, `tn` | delivery | its queue, unless that is the default one; its tenant, in the high-priority queue |
-//! | `pv` | delivery | when it was due, while it is a parked dead letter |
-//! | `y` | delivery | it waits on purpose: a delay or a retry |
-//! | `c`, `a`, `err` | delivery | claims that ended, attempts, the last failure |
-//! | `x`, `z` | delivery | when it died, when it completed |
-//! | `e` | delivery | the id of its error, while it is dead |
-//! | `ff`, `fl` | delivery | its first failure and its last nine: the line `m` under the claims `c` |
-//! | `ro`, `ra` | delivery | the session for which an early takeover reserved it, and its attempts until then |
-//! | `rj` | delivery | it may rejoin a run while `c` has this value |
-//! | `i` | delivery | how often a commit in doubt was looked up |
+//! | `n`, `t` | both | the position (a number that orders events as they were stored); the event type |
+//! | `k` or `ko` | both | the ordering key; `ko` if the event is exempt from per-key ordering |
+//! | `b` | both | the size of payload and headers in bytes, only for a large event |
+//! | `at`, `oc`, `s`, `co`, `ca` | event | time stored, time occurred, source, correlation id, causation id |
+//! | `da` | event | the due time, if the event was published with a delay |
+//! | `p`, `hd` | event | payload and headers as JSON text, which preserves every byte |
+//! | `hs` | event | every handler that ever had a delivery of it, unless that was reassigned by a hand-over |
+//! | `g` | event | the number of hand-overs (reassignments of a delivery to another handler) |
+//! | `h` | delivery | the handler; removed on completion, unless the completion history is kept |
+//! | `l` | delivery | the bucket, while the delivery is pending or processing |
+//! | `u` or `d` | delivery | the due time: `u` without `k`, `d` with `k`; renamed to `v` once it is dead or completed |
+//! | `q`, `tn` | delivery | the queue, unless it is the default one; the tenant, only in the high-priority queue |
+//! | `pv` | delivery | the previous due time, while the delivery is a parked dead letter |
+//! | `y` | delivery | set if the delivery is deliberately scheduled for later, by a delay or a retry |
+//! | `c`, `a`, `err` | delivery | the claim counter (the number of ended claims), the attempts, the last error |
+//! | `x`, `z` | delivery | when it was dead-lettered; when it completed |
+//! | `e` | delivery | the id of its error group, while it is a dead letter |
+//! | `ff`, `fl` | delivery | the first failure and the last nine, each with its text `m` and claim counter `c` |
+//! | `ro`, `ra` | delivery | the session that it is reserved for (see `lease::reservation`); its attempts before that |
+//! | `rj` | delivery | the delivery may be claimed as part of a run again while `c` has this value |
+//! | `i` | delivery | how often a worker checked whether a commit with an unknown outcome completed it |
 //!
-//! A dead letter that parks its key keeps `l`, and has `d` at [`PARKED`]. A claim therefore finds it as the first
-//! delivery of its key, which is never due. Dead-lettering, requeueing and discarding each write this one document.
+//! A dead letter that parks its key keeps `l`, and its `d` is set to [`PARKED`]. A claim therefore finds it as the head
+//! of its key, and that head is never due. Dead-lettering, requeueing and discarding each write only this one document.
 
 use std::collections::BTreeMap;
 
@@ -45,15 +46,15 @@ use relaybus::store::{DeliveryId, ERASED_HEADERS, Lease, LeaseToken, StoredCopy,
 
 use crate::ids::{uuid_bytes, uuid_text};
 
-/// Bytes of payload and headers above which an event carries no delivery. A claim can then choose
-/// before it loads anything large, and a completion rewrites nothing large.
+/// The size of payload and headers, in bytes, above which an event's document holds no delivery. A claim can then
+/// choose deliveries before it loads a large payload, and a completion never rewrites a large document.
 pub(super) const LARGE: usize = 4_096;
 
-/// The due time of a parked dead letter. An extremely long delay saturates at `i64::MAX`, so this value is one less:
-/// an index alone can then tell the two apart.
+/// The due time of a parked dead letter. An extremely long delay saturates at `i64::MAX`, so this value is one less: a
+/// query can then distinguish the two from the index alone.
 pub(super) const PARKED: i64 = i64::MAX - 1;
 
-/// Groups of eight lanes: what sessions own.
+/// The number of buckets per handler. A bucket is a group of eight lanes, and is the unit that a session owns.
 pub(super) const BUCKETS: usize = 32;
 
 pub(super) fn bucket_of(lane: u8) -> u8 {
@@ -64,12 +65,12 @@ pub(super) fn lane(event: &EventId, key: Option<&OrderingKey>) -> u8 {
     lane_of(key.map_or(event.as_str(), OrderingKey::as_str))
 }
 
-/// The field that says when a delivery is due.
+/// Returns the name of the field that holds a delivery's due time: `d` with an ordering key, `u` without.
 pub(super) fn due_field(key: Option<&OrderingKey>) -> &'static str {
     if key.is_some() { "d" } else { "u" }
 }
 
-/// The values of `q` and `tn` for a delivery without a key, given its event's headers.
+/// Returns the queue (field `q`) and the tenant (field `tn`) of a delivery without a key, given its event's headers.
 pub(super) fn queue_fields(headers: &Headers) -> (Option<QueueId>, Option<String>) {
     if headers.is_empty() {
         return (None, None);
@@ -84,18 +85,19 @@ pub(super) fn queue_fields(headers: &Headers) -> (Option<QueueId>, Option<String
     )
 }
 
-/// The first of the 256 positions of a microsecond. They count from 2020 and last for 280 years.
+/// Converts a time into an event position, the number that orders stored events. Each microsecond has 256 positions,
+/// and this returns the first. Positions count from the year 2020 and last for 280 years.
 pub(super) fn position_at(time: Timestamp) -> i64 {
     let since = time.as_micros().saturating_sub(1_577_836_800_000_000);
     since.clamp(0, 1 << 53) << 8
 }
 
-/// A count as the server takes it.
+/// Converts a count to a 64-bit BSON integer, saturating at `i64::MAX`.
 pub(super) fn long(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// The `_id` of an event: 16 bytes for a UUID in its usual spelling, else the text.
+/// Returns the `_id` of an event's document: a binary UUID if the id is a UUID in canonical form, otherwise the string.
 pub(super) fn event_id(id: &EventId) -> Bson {
     match uuid_bytes(id.as_str()) {
         Some(bytes) => Bson::Binary(Binary {
@@ -106,12 +108,13 @@ pub(super) fn event_id(id: &EventId) -> Bson {
     }
 }
 
-/// The `_id` of a delivery apart.
+/// Returns the `_id` of a delivery that is stored in its own document, separately from its event.
 pub(super) fn apart_id(event: &EventId, handler: &HandlerId) -> Bson {
     doc! { "e": event_id(event), "h": handler.as_str() }.into()
 }
 
-/// Whether the delivery of a lease is apart; [`Row::lease`] puts that into its position.
+/// Whether the lease's delivery is stored in its own document, separately from its event. [`Row::lease`] encodes this
+/// in the lowest bit of the lease's position.
 pub(super) fn is_apart(lease: &Lease) -> bool {
     lease.position & 1 == 1
 }
@@ -128,12 +131,14 @@ pub(super) fn id_of(lease: &Lease) -> Bson {
     }
 }
 
-/// Matches those of the deliveries whose claim still stands. Every write of a claim has it.
+/// Returns the fencing filter: it matches those of the deliveries `ids` that are not finished and whose claim counter
+/// still equals `claims`. Every write for a claimed delivery uses it, so a write under an outdated claim matches
+/// nothing.
 pub(super) fn fence(ids: Vec<Bson>, claims: i64) -> Document {
     doc! { "_id": { "$in": ids }, "l": { "$exists": true }, "c": (claims != 0).then_some(claims) }
 }
 
-/// Takes the delivery out of the document of its event.
+/// Returns the update that removes the delivery's fields from an event's document, and keeps the event.
 pub(super) fn without_delivery() -> Document {
     let fields = [
         "h", "l", "u", "d", "v", "pv", "y", "x", "e", "err", "ff", "fl", "q", "tn",
@@ -141,7 +146,7 @@ pub(super) fn without_delivery() -> Document {
     doc! { "$unset": Document::from_iter(fields.map(|name| (name.to_owned(), 1.into()))) }
 }
 
-/// A document as it was read. What it lacks, or has of another type, is empty.
+/// A parsed outbox document. A field that is missing or has an unexpected BSON type is left empty.
 #[derive(Debug, Default)]
 pub(crate) struct Row {
     pub(super) id: Bson,
@@ -165,7 +170,7 @@ pub(crate) struct Row {
     pub(super) attempts: u32,
     pub(super) error: Option<String>,
     pub(super) error_id: Option<ErrorId>,
-    /// Lines of failures, by the claims that they ended.
+    /// The recorded failures, keyed by the claim counter of the claim that failed, so that they sort oldest first.
     pub(super) failures: BTreeMap<i64, String>,
     pub(super) died_at: Option<Timestamp>,
     pub(super) completed_at: Option<Timestamp>,
@@ -225,12 +230,12 @@ impl Row {
         matches!(self.id, Bson::Document(_))
     }
 
-    /// Whether it has a delivery that is pending, processing or dead.
+    /// Whether the document holds a delivery that is pending, processing or dead.
     pub(super) fn is_unfinished(&self) -> bool {
         self.bucket.is_some() || self.died_at.is_some()
     }
 
-    /// Whether the event is erased, provided that its headers were read.
+    /// Whether the event's payload has been erased. Always `false` if the query did not return the headers.
     pub(super) fn is_erased(&self) -> bool {
         self.headers.as_deref() == Some(ERASED_HEADERS)
     }
@@ -239,7 +244,7 @@ impl Row {
         self.bucket.is_some() && self.died_at.is_some()
     }
 
-    /// The due time that operators see.
+    /// Returns the due time to show to operators. For a parked dead letter, that is its due time before it was parked.
     pub(super) fn shown_due_at(&self) -> Timestamp {
         let before = self.due_before_parking.filter(|_| self.is_parked());
         Timestamp::from_micros(before.unwrap_or(self.due))
@@ -252,7 +257,7 @@ impl Row {
         ))
     }
 
-    /// The lease under which the session of `epoch` holds it.
+    /// Builds the lease for a claim of this delivery. `epoch` identifies the claiming session in the fencing token.
     pub(super) fn lease(&self, epoch: i64) -> Option<Lease> {
         let event = self.event_id.clone()?;
         let token = LeaseToken {
@@ -272,7 +277,8 @@ impl Row {
         ))
     }
 
-    /// What tells the event apart from another one with the same id, if the payload was read.
+    /// Returns the fields that distinguish this event from a different event with the same id, or `None` if the query
+    /// did not return the payload.
     pub(super) fn copy(&self) -> Option<StoredCopy<'_>> {
         let (payload, occurred_at) = (self.payload.as_ref()?, self.occurred_at.or(self.stored_at)?);
         Some(StoredCopy::new(
@@ -283,7 +289,7 @@ impl Row {
         ))
     }
 
-    /// Takes the event out of it, if it has a whole one.
+    /// Moves the event out of the row. Returns `None` if the row lacks the event's id, payload or time.
     pub(super) fn take_event(&mut self) -> Option<Envelope<RawPayload>> {
         let payload = self.payload.take()?;
         let mut event = Envelope::new(
@@ -305,7 +311,8 @@ impl Row {
     }
 }
 
-/// A whole number of either width: a shell that copies a document narrows them.
+/// Reads a 32-bit or 64-bit BSON integer. Both are accepted, because copying a document in a MongoDB shell can narrow
+/// its 64-bit integers.
 pub(super) fn number<N: TryFrom<i64>>(value: RawBsonRef<'_>) -> Option<N> {
     value
         .as_i64()
@@ -342,7 +349,8 @@ fn failure_in(failure: RawBsonRef<'_>) -> Option<(i64, String)> {
 
 fn event_in(id: RawBsonRef<'_>) -> Option<EventId> {
     match id {
-        // Only what `event_id` gives back as it is stored can be completed.
+        // Ignore a UUID that is stored as a string. `event_id` would encode it as binary, so a completion could never
+        // match the document.
         RawBsonRef::String(text) if uuid_bytes(text).is_none() => {
             Some(EventId::stored(text.to_owned()))
         }

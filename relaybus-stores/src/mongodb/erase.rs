@@ -2,9 +2,10 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! The deliveries are read first, and the update repeats the event's number of handlers and hand-overs, as a purge does.
-//! Whatever adds or moves a delivery changes one of the two. A requeue does not, but it matters only if dead letters
-//! lose their payloads, and then it has the same result as a requeue a moment later.
+//! The deliveries are read first. As in a purge, the update then matches an event only if its number of handlers and
+//! its number of hand-overs (reassigned deliveries) are unchanged. Any operation that adds or reassigns a delivery
+//! changes one of the two. A concurrent requeue changes neither, but it matters only if events with dead letters may be
+//! erased, and then the result is the same as if the requeue had come just after the erasure.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -20,7 +21,7 @@ use super::inner::Inner;
 use super::purge::deliveries_apart;
 
 const ERASING: &str = "erase payloads";
-/// The number of events that one page looks at.
+/// The number of events that `unerased_events` examines per page.
 const PAGE: usize = 2_000;
 
 impl Inner {
@@ -60,7 +61,8 @@ impl Inner {
         Ok(commands.update(changes.collect()).await? as u64)
     }
 
-    /// The cursor is the time and the position of the last event that was looked at.
+    /// Returns a page of the ids of events whose payload is not erased, oldest first. The cursor `after` holds the
+    /// storage time and the position of the last event examined.
     pub(super) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
         let cursor = after.and_then(|text| {
             let (at, position) = text.split_once(' ')?;

@@ -1,8 +1,8 @@
-//! How the driver's errors become the bus's, and get back to the driver.
+//! Converts the MongoDB driver's errors into relaybus errors, and back.
 //!
-//! A conflict of two transactions is a serialization failure. A server that cannot be reached or
-//! is not the primary is a retryable error of the store. Both keep the driver's error as their
-//! cause, with its labels: they decide whether a transaction may run again.
+//! A conflict between two transactions becomes a serialization failure. An unreachable server, or one that is not the
+//! primary, becomes a retryable store error. Both keep the driver's error as their source, because its error labels
+//! decide whether a transaction may be retried.
 
 use std::io;
 
@@ -30,10 +30,10 @@ pub(super) fn cause(error: &Error) -> Option<&DriverError> {
     std::error::Error::source(error)?.downcast_ref()
 }
 
-/// What an append does, for messages.
+/// The name of the append operation in error messages, as in "could not store events".
 pub(super) const STORING: &str = "store events";
 
-/// Among other causes, a hint names an index that is missing or unfinished.
+/// The server's error code `BadValue`. One cause is a query hint that names a missing or unfinished index.
 pub(super) const BAD_VALUE: i32 = 2;
 pub(super) const UNAUTHORIZED: i32 = 13;
 pub(super) const NO_COLLECTION: i32 = 26;
@@ -42,15 +42,17 @@ pub(super) const TOOK_TOO_LONG: i32 = 50;
 const WRITE_CONCERN_FAILED: i32 = 64;
 pub(super) const DUPLICATE: i32 = 11_000;
 
-/// `LockTimeout`, `WriteConflict`, `SnapshotTooOld`, `SnapshotUnavailable`, those of [`is_aborted`], and those of a chunk or
-/// database that has moved: `StaleEpoch`, `StaleDbVersion`, `StaleChunkHistory`, `MigrationConflict` and `StaleConfig`.
+/// The server error codes that count as a transaction conflict: `LockTimeout`, `WriteConflict`, `SnapshotTooOld`,
+/// `SnapshotUnavailable`, the two codes of [`is_aborted`], and the codes for a chunk or database that has moved to
+/// another shard (`StaleEpoch`, `StaleDbVersion`, `StaleChunkHistory`, `MigrationConflict` and `StaleConfig`).
 const CONFLICTS: [i32; 11] = [24, 112, 239, 246, 251, 290, 150, 249, 250, 272, 13_388];
-/// The server stops, is not the primary, or does not reach enough of the others.
+/// The server error codes that mean an outage: the server is shutting down, is not the primary, or cannot reach enough
+/// members of the replica set.
 const OUTAGES: [i32; 15] = [
     6, 7, 64, 89, 91, 134, 189, 262, 9_001, 10_107, 11_600, 11_601, 11_602, 13_435, 13_436,
 ];
 
-/// The server's number of the error behind one of the bus.
+/// Returns the MongoDB error code of the driver error that caused a relaybus error, if there is one.
 pub(super) fn code_in(error: &Error) -> Option<i32> {
     code(cause(error)?)
 }
@@ -71,7 +73,7 @@ pub(super) fn code(error: &DriverError) -> Option<i32> {
     }
 }
 
-/// Whether the transaction was rolled back, and may succeed when all of it runs again.
+/// Whether the transaction was rolled back, and may succeed if it is retried from the start.
 pub(super) fn is_transient(error: &DriverError) -> bool {
     error.contains_label(TRANSIENT_TRANSACTION_ERROR)
 }
@@ -108,7 +110,8 @@ pub(super) fn hidden_fault(error: &dyn std::error::Error) -> Option<relaybus::st
     }
 }
 
-/// The same of an error of the bus.
+/// Whether a relaybus error is a conflict or a transient transaction error, so that the whole transaction may be
+/// retried.
 pub(super) fn may_run_again(error: &Error) -> bool {
     is_conflict(error) || cause(error).is_some_and(is_transient)
 }
@@ -117,7 +120,7 @@ pub(super) fn is_conflict(error: &Error) -> bool {
     matches!(error, Error::SerializationFailure { .. })
 }
 
-/// Whether there is no primary that answers and reaches a majority.
+/// Whether the error means that there is no responsive primary that can reach a majority of the replica set.
 pub(super) fn is_outage(error: &DriverError) -> bool {
     matches!(
         *error.kind,
@@ -147,7 +150,8 @@ pub(super) fn timed_out() -> DriverError {
     io::Error::new(io::ErrorKind::TimedOut, "no primary responded in time").into()
 }
 
-/// The server says `ok` to a write command whose writes failed, or reached no majority.
+/// Turns a `writeConcernError` or the first of the `writeErrors` in a response into an `Err`. The server responds with
+/// `ok: 1` even if a command's writes failed or were not acknowledged by a majority.
 pub(super) fn checked(answer: Document) -> Result<Document, DriverError> {
     let refused = answer
         .get("writeErrors")
@@ -164,7 +168,7 @@ pub(super) fn checked(answer: Document) -> Result<Document, DriverError> {
     Err(ErrorKind::Write(failure).into())
 }
 
-/// The bus's error for what happened while the store did `what`.
+/// Converts a driver error into a relaybus error. `what` names the failed operation, for the message "could not ...".
 pub(super) fn store_error(what: &str, error: DriverError) -> Error {
     let (retryable, reason) = match (code(&error), &*error.kind) {
         (Some(code), _) if CONFLICTS.contains(&code) => {
@@ -206,7 +210,7 @@ pub(super) fn store_error(what: &str, error: DriverError) -> Error {
     }
 }
 
-/// The error of a document that is not BSON, or cannot become it.
+/// Returns the error for a document that cannot be decoded from BSON or encoded as BSON.
 pub(super) fn malformed(error: impl Into<relaybus::BoxError>) -> Error {
     let message = "could not encode or decode a document, see the cause";
     Error::store(message, Some(error.into()))

@@ -1,4 +1,4 @@
-//! What the clones of a store share.
+//! The state that all clones of a `MongoStore` share.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -22,11 +22,12 @@ use crate::background::within;
 use crate::lanes::ended_sessions::Sightings;
 use crate::optional_steps::OptionalSteps;
 
-/// A snapshot shows one state of the database, and lets two transactions commit that each wrote
-/// what the other has read.
+/// The strictest isolation level that the store supports. MongoDB's snapshot isolation is not serializable, because it
+/// allows write skew: two transactions can both commit although each wrote a document that the other read.
 pub(super) const STRICTEST: Option<IsolationLevel> = Some(IsolationLevel::RepeatableRead);
 
-/// Questions of operators at once. Each keeps a connection, of which the driver's default is ten.
+/// The maximum number of concurrent admin queries. Each occupies a connection, and the driver's default pool has only
+/// ten.
 const QUESTIONS: usize = 4;
 
 pub(super) struct Inner {
@@ -36,14 +37,16 @@ pub(super) struct Inner {
     pub(super) transactions: Arc<Transactions>,
     pub(super) key_lines: KeyLines,
     pub(super) subscriptions_version: Arc<SubscriptionsVersion>,
-    /// The least position that was not given out yet.
+    /// The lowest event position that this store has not assigned yet. It keeps positions increasing if the clock does
+    /// not.
     pub(super) next_position: Mutex<i64>,
-    /// Time and position of the last event that an unfinished purge has looked at.
+    /// Where an unfinished purge resumes: the storage time and the position of the last event that it examined.
     pub(super) purged_to: Mutex<Option<(i64, i64)>>,
     pub(super) sightings: Mutex<Sightings>,
-    /// The last heartbeat of each lost session that has no successor yet.
+    /// The time of the last heartbeat of each session that this store lost and that no new session has replaced yet.
     pub(super) lost_after: Mutex<Vec<relaybus::clock::Timestamp>>,
-    /// The server has answered a walk over keys out of their order.
+    /// Set once the server has returned the keys of a per-key scan (`page` in `claim::scan`) out of order. From then
+    /// on, that query sorts its results explicitly.
     pub(super) sorts_pages: AtomicBool,
     pub(super) together: Arc<Together>,
     pub(super) questions: Semaphore,
@@ -103,7 +106,8 @@ impl Inner {
         Ok(transaction)
     }
 
-    /// A transaction for the store's own work, which no option weakens.
+    /// Begins a transaction for the store's internal work. It ignores the user's `transaction_options`, and always uses
+    /// snapshot read concern and majority write concern.
     pub(super) async fn begin_own(&self, budget: Option<Duration>) -> Result<MongoTransaction> {
         let mut asked: TransactionOptions = TransactionOptions::default();
         asked.budget = budget;

@@ -83,10 +83,10 @@ use crate::delegate::delegate;
 use crate::optional_steps::{Goal, require_indexes};
 use inner::Inner;
 
-/// Connections of a client that the store opens, unless the URL has `maxPoolSize`. Each command
-/// that waits for a majority keeps one.
+/// The pool size of a client that the store creates, unless the URL sets `maxPoolSize`. It is large because each write
+/// occupies a connection while it waits for a majority.
 const CONNECTIONS: u32 = 100;
-/// How long closing waits for sessions and cursors of the store's own client to end.
+/// How long `close` waits for the driver sessions and cursors of the store's own client to end.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// The MongoDB store. See the [module documentation](self) for its guarantees.
@@ -128,7 +128,8 @@ impl MongoStore {
     /// Creates or upgrades the collections like `setup`, but returns only when every index is built.
     ///
     /// Use this method in a deployment step, as the CLI command `relaybus setup` does. The plain `setup` method builds
-    /// the indexes for purges and admin queries in the background, and logs a failed build instead of returning an error.
+    /// the indexes for purges and admin queries in the background, and logs a failed build instead of returning an
+    /// error.
     ///
     /// # Errors
     /// The errors of `setup`, and the error of any index build.
@@ -154,7 +155,8 @@ impl MongoStore {
     /// # Cancel safety
     /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
-        // A mistyped name must fail, not create and finalize an empty store.
+        // Verify first, so that a mistyped database name or prefix fails instead of creating and finalizing an empty
+        // store.
         self.verify().await?;
         require_indexes(&self.inner.missing_index_names().await?)?;
         self.complete_setup().await?;

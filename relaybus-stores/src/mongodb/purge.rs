@@ -1,14 +1,17 @@
-//! Retention: events whose deliveries have all completed, and dead letters.
+//! Retention: deletes old dead letters, and old events whose deliveries have all completed.
 //!
-//! Each step looks at a batch of old events and goes on behind it, so those that must stay hide
-//! nothing and no step reads a whole backlog.
+//! A purge works in steps. Each step examines one batch of old events, and the next step resumes after that batch.
+//! Events that must be kept therefore cannot block the purge of later ones, and no step reads a whole backlog.
 //!
-//! - *A publish adds a handler meanwhile.* It writes the event's list of handlers, and the delete
-//!   matches only the list that it has seen.
-//! - *A delivery is handed over meanwhile.* The event counts that, and the delete compares the count.
-//! - *Another purge was faster, and the id is stored anew.* The delete repeats the condition on age.
-//! - *A dead letter is requeued meanwhile.* It is deleted only while it is dead and not parked.
-//! - *A step stops half-way.* Records go before their event, which the next step finds again.
+//! - *A concurrent publish adds a handler to the event.* That extends the event's list of handlers, and the delete
+//!   matches only if the list still has the length that the purge read.
+//! - *A delivery is concurrently reassigned to another handler.* That increments the event's hand-over counter, which
+//!   the delete also compares.
+//! - *Another purge deletes the event first, and its id is published again.* The delete repeats the age condition, so
+//!   it does not match the new event.
+//! - *A dead letter is concurrently requeued.* The delete matches it only while it is dead and not parked.
+//! - *A step is interrupted.* Completed deliveries are deleted before their event, so a later step finds the event
+//!   again.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -22,7 +25,8 @@ use super::documents::{Row, apart_id, long, without_delivery};
 use super::inner::Inner;
 use super::settle::SOON;
 
-/// Time and position of the last event that a purge has looked at, unless it came to the end.
+/// Where a purge resumes: the storage time and the position of the last event that it examined. `None` starts from the
+/// oldest event.
 pub(super) type Place = Option<(i64, i64)>;
 
 impl Inner {
@@ -32,7 +36,8 @@ impl Inner {
         Ok(purged)
     }
 
-    /// One step, and where the next goes on once this one is committed.
+    /// Runs one purge step. Also returns where the next step resumes, which the caller stores only after this step has
+    /// committed.
     pub(super) async fn purge_by(
         &self,
         commands: &mut Commands<'_>,

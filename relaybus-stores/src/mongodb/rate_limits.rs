@@ -1,6 +1,8 @@
-//! The collection `rate_limits`: one document for a handler, or for one of its tenants, with the field `until`.
+//! The collection `rate_limits`. Each document limits a handler, or one tenant of a handler, until the time in its
+//! field `until`.
 //!
-//! They are not documents of `pauses`, because release 0.2.0 would pause the whole handler for one, and forever.
+//! Rate limits are not stored in the collection `pauses`, because release 0.2.0 would read such a document as a
+//! permanent pause of the whole handler.
 
 use mongodb::bson::{Document, RawDocument, doc};
 use relaybus::store::{RateLimit, Settlement};
@@ -45,7 +47,8 @@ impl Inner {
         Query::on(&self.server.rate_limits, doc! {}).then(doc! { "$set": { "is": "limit" } })
     }
 
-    /// For an operator, whose role may list only the collections of a store without scheduling.
+    /// Lists the stored rate limits for an operator. If scheduling is off, the operator's database user may lack access
+    /// to this collection, so an authorization error yields an empty list.
     pub(super) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
         match self
             .server
@@ -67,7 +70,7 @@ impl Inner {
         commands: &mut Commands<'_>,
         handler: &HandlerId,
     ) -> Result<usize> {
-        // Read outside the transaction, which a missing privilege would abort.
+        // Check outside the transaction first, because an authorization error inside it would abort it.
         if !self
             .list_rate_limits()
             .await?

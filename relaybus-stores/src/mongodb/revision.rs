@@ -1,4 +1,5 @@
-//! The schema revision of the collections: one document in `meta`, and the field `rv` of each session.
+//! The schema revision. One document in `meta` records the revision of the collections, and the field `rv` of each
+//! session document records the revision of that worker's code.
 
 use mongodb::bson::{RawDocument, doc};
 use relaybus::Result;
@@ -11,8 +12,8 @@ use crate::revision::{MINIMUM_READER, Marker, REVISION};
 const READING: &str = "read the schema revision";
 
 impl Inner {
-    /// The revision of the collections; those of release 0.2.0 have no document. Fails if this code is too
-    /// old for them.
+    /// Reads the schema revision of the collections, and fails if this code is too old for it. Collections that release
+    /// 0.2.0 created have no revision document, and count as that release's revision.
     ///
     /// Returns `None` if the user may not read `meta`, so that a role with privileges on each of the
     /// collections of release 0.2.0 keeps working.
@@ -30,7 +31,8 @@ impl Inner {
         Ok(Some(marker))
     }
 
-    /// Records this code's revision and a minimum reader, unless higher numbers are stored.
+    /// Records this code's schema revision and `minimum_reader`, the oldest revision that may start on these
+    /// collections. A higher stored value is kept.
     pub(super) async fn raise_marker(&self, minimum_reader: i64) -> Result<()> {
         let raise = doc! { "$max": { "version": minimum_reader, "revision": REVISION } };
         let update = doc! { "q": { "_id": "schema" }, "u": raise, "upsert": true };
@@ -43,7 +45,7 @@ impl Inner {
         self.raise_marker(REVISION).await
     }
 
-    /// The revision that each session has recorded, by owner.
+    /// Returns the name of each session that has recorded the schema revision of its code, with that revision.
     pub(super) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
         let query =
             Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": { "rv": 1 } });

@@ -1,16 +1,20 @@
-//! How a claim ends: completed, rescheduled, buried or released, always under its fence.
+//! Records the outcome of a claimed delivery: completed, rescheduled, dead-lettered or released. Every write checks the
+//! fencing token.
 //!
-//! The server tells only how many documents a command matched. When those are fewer than were
-//! asked for, they are read, and the session's document is written: it may have been taken over.
+//! The server reports only how many documents a command matched, not which. If it matched fewer than expected, the
+//! store reads the deliveries to find out. It also rewrites the session's document, which reveals whether the session
+//! was taken over.
 //!
-//! - *A command stops half-way*, or a fail-over keeps a part of it. Several completions of one key
-//!   go in a transaction: were only a later one kept, the earlier would run again after it.
-//! - *A chunk moves between shards.* A statement for several ids can then miss a document or count it twice, unless it is in a
-//!   transaction. So several completions go in one behind `mongos`.
-//! - *A commit is in doubt.* A read would see the state before a transaction that is still open. So
-//!   `inspect` writes, which waits for its end.
-//! - *Another session claims a settled run.* Its deliveries did not crash their worker, so `rj` lets them rejoin runs.
-//!   A takeover or an admin action of any release increments the claims, after which `rj` no longer matches.
+//! - *A command is interrupted*, or a failover keeps only some of its writes. Several completions of one key are
+//!   therefore written in a transaction: if only a later one survived, the earlier delivery would run again, out of
+//!   order.
+//! - *A chunk moves between shards.* Outside a transaction, a statement for several ids can then miss a document or
+//!   count it twice. On a sharded cluster, several completions are therefore always written in a transaction.
+//! - *The outcome of a handler's commit is unknown.* A read would return the state from before a transaction that is
+//!   still open. `inspect` therefore writes the delivery, which waits until that transaction has ended.
+//! - *Another session claims a run that was released.* A delivery that was claimed before normally runs alone, but
+//!   these did not crash their worker, so the field `rj` lets them form a run again. A takeover or an admin action,
+//!   from any relaybus release, increments the claim counter, after which `rj` no longer matches it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -33,8 +37,9 @@ use super::inner::Inner;
 use super::lease::reservation::without_delay;
 use super::lease::session::{Along, MongoSession};
 
-/// A delivery apart that completes this soon after its event leaves no trace. Retention counts from
-/// that much after the event at the earliest.
+/// A separate delivery document that completes within this time after its event was stored is deleted, unless the
+/// completion history is kept. Its completion time is then unknown, so the retention period starts no earlier than this
+/// long after the event was stored.
 pub(super) const SOON: Duration = Duration::from_secs(3_600);
 
 const COMPLETING: &str = "complete deliveries";
@@ -167,7 +172,8 @@ impl Inner {
         leases: &[&Lease],
         now: Timestamp,
     ) -> Result<bool> {
-        // Outside of a transaction the completion would stand without the handler's writes.
+        // If the handler has ended the transaction, the completion would be committed independently of the handler's
+        // writes.
         relaybus::store::StoreTransaction::check_open(transaction).await?;
         let mut commands = self.server.to(COMPLETING).inside(transaction);
         Ok(self.write_completions(&mut commands, leases, now).await? == leases.len())
@@ -253,7 +259,7 @@ impl Inner {
     }
 }
 
-/// What a verdict does to the delivery of a lease.
+/// Returns the update that applies a verdict (retry, postpone, dead-letter or release) to the lease's delivery.
 fn change(session: &MongoSession, verdict: &Verdict, lease: &Lease, now: Timestamp) -> Document {
     let due = due_field(lease.key.as_ref());
     let is_charged = matches!(
@@ -273,14 +279,16 @@ fn change(session: &MongoSession, verdict: &Verdict, lease: &Lease, now: Timesta
         Verdict::Bury { error, .. } => (burial(&lease.handler, due, error, now), error),
         Verdict::Release => return doc! { "$inc": counts, "$unset": { "y": 1 } },
     };
-    // Documents compare by their first field, so the least is the first failure.
+    // BSON documents compare by their first field, here the claim counter, so `$min` keeps the earliest failure in
+    // `ff`.
     let failure = doc! { "c": lease.token.claims, "m": Failure::line(now, error) };
     let last = doc! { "$each": [&failure], "$slice": 1 - long(FAILURES_KEPT) };
     change.extend(doc! { "$inc": counts, "$min": { "ff": failure }, "$push": { "fl": last } });
     change
 }
 
-/// Makes a dead letter of a delivery whose due time is in the field `due`, and charges nothing.
+/// Returns the update that dead-letters a delivery without counting an attempt. `due` is the name of the field that
+/// holds the delivery's due time.
 pub(super) fn burial(handler: &HandlerId, due: &str, error: &str, now: Timestamp) -> Document {
     doc! {
         "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0 },
@@ -288,7 +296,8 @@ pub(super) fn burial(handler: &HandlerId, due: &str, error: &str, now: Timestamp
     }
 }
 
-/// Like [`burial`], but the dead letter keeps its place in the order of its key. It was due at `due`.
+/// Like [`burial`], but the dead letter stays the head of its key and blocks the later deliveries. `due` is the due
+/// time that it had.
 pub(super) fn parking(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
     doc! {
         "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0, "d": PARKED, "pv": due, "y": true },

@@ -1,9 +1,10 @@
-//! Collections and indexes: creating them, and checking that they are there.
+//! Creates the collections and their indexes, and verifies that they exist.
 //!
-//! The indexes of the outbox are partial, so a delivery that has completed is in none. Each query
-//! of a claim implies the condition of exactly one of them, which leaves the planner no choice:
-//! queries that share a command cannot name their index. Those that are for operators alone have
-//! only deliveries that failed. The position `n` lets a page begin among many of one time.
+//! The outbox indexes are partial, so a completed delivery is in none of the indexes that claims use. A claim combines
+//! its queries in one command, where they cannot have index hints. Each query's filter therefore implies the partial
+//! filter of exactly one index, which leaves the query planner no choice. The indexes that only admin queries use
+//! contain only failed deliveries, except for the optional `history`. The position `n` is part of the index keys so
+//! that a page can begin in the middle of many entries with the same time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::background::warn_while_slow;
 use crate::optional_steps::Goal;
 use crate::revision::{MINIMUM_READER, REVISION};
 
-/// The counter of a key is deleted after a week without an event. The next one starts from the
-/// clock, far beyond it.
+/// The TTL of an ordering key's position counter: it is deleted after a week without an event. A new counter starts
+/// from the current time, which is far beyond the deleted value.
 const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
-/// An index that was dropped is built anew over everything that is stored.
+/// The timeout of an index build. It is long because a dropped index must be rebuilt over all stored documents.
 const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
-/// The indexes that neither a start, a publish nor a claim uses. Without them, purges and admin queries are slower.
+/// The indexes that startup, publishing and claiming do not need. Without them, purges and admin queries are slower.
 const OPTIONAL: [&str; 6] = ["dead", "age", "dead_order", "failing", "history", "idle"];
 
 impl Inner {
@@ -48,10 +49,12 @@ impl Inner {
         for (collection, mut wanted) in self.layout() {
             let found = self.indexes(collection).await?;
             if is_newer {
-                // Existing indexes keep their definitions.
+                // A newer release set up these collections, so keep its index definitions and create only missing
+                // indexes.
                 wanted.retain(|index| is_missing(index, &found));
             }
-            // A new collection gets all its indexes at once.
+            // On an existing collection, optional indexes are built in the background. A new one gets all indexes at
+            // once.
             if goal == Goal::Usable && !found.is_empty() {
                 let optional = wanted.extract_if(.., |index| is_optional(index));
                 let missing = Vec::from_iter(optional.filter(|index| is_missing(index, &found)));
@@ -63,7 +66,7 @@ impl Inner {
         self.drop_indexes(outdated).await?;
         if marker.is_some_and(|marker| marker.revision < REVISION) {
             match self.raise_marker(MINIMUM_READER).await {
-                // The collections are usable without the marker: see `schema_marker`.
+                // The user may not write `meta`. The collections are usable without the revision: see `schema_marker`.
                 Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {}
                 raised => raised?,
             }
@@ -81,13 +84,14 @@ impl Inner {
         warn_while_slow(Box::pin(self.upgrade()), warn).await
     }
 
-    /// Also creates the collection, which would make concurrent transactions conflict if they did it.
+    /// Builds the indexes, which also creates the collection if it is missing. If transactions created it implicitly
+    /// instead, concurrent ones would conflict.
     async fn create_indexes(&self, collection: &str, indexes: Vec<Document>) -> Result<()> {
         if indexes.is_empty() {
             return Ok(());
         }
         let names = Vec::from_iter(indexes.iter().map(name_of)).join(", ");
-        // By default the build waits for every voting member, and so for one that is down.
+        // By default, an index build waits for every voting member, so it would hang while one member is down.
         let create =
             doc! { "createIndexes": collection, "indexes": indexes, "commitQuorum": "majority" };
         let mut commands = self.server.to("create the collections").within(BUILD_LIMIT);
@@ -114,7 +118,8 @@ impl Inner {
         }
     }
 
-    /// An index that the server is still building is not listed as missing.
+    /// Returns the expected indexes that do not exist, as `collection.index`. An index that is still being built counts
+    /// as existing.
     pub(super) async fn missing_index_names(&self) -> Result<Vec<String>> {
         let mut names = Vec::new();
         for (collection, wanted) in self.layout() {
@@ -198,7 +203,8 @@ impl Inner {
             outbox.push(partial("history", &["z", "h"], &["z", "h"]));
         }
         if self.options.scheduling {
-            // Claims without queues have no condition on `n`, so the planner cannot take this index for them.
+            // This index covers only documents with `n`. Claims that do not use queues have no condition on `n`, so the
+            // query planner cannot choose it for them.
             outbox.push(partial("queued", &["h", "q", "u", "l", "n"], &["u", "n"]));
         }
         let idle =
@@ -237,7 +243,7 @@ fn is_missing(index: &Document, found: &[Bson]) -> bool {
     })
 }
 
-/// An index of the documents that have these fields.
+/// Returns the definition of a partial index on `key` that contains only the documents with all fields in `having`.
 fn partial(name: &str, key: &[&str], having: &[&str]) -> Document {
     doc! { "name": name, "key": each(key, 1.into()), "partialFilterExpression": each(having, doc! { "$exists": true }.into()) }
 }

@@ -4,12 +4,12 @@
 //!
 //! A claim sees all deliveries that one transaction has stored, or none, whichever shards hold them.
 //!
-//! | Threat | Rule |
+//! | Risk | Prevention |
 //! | --- | --- |
-//! | One shard answers before a commit and another after it, so a key's run has a gap | Runs are read in one snapshot |
-//! | A delivery is visible before its event on another shard, and would be dead-lettered | Events are read in a later snapshot |
+//! | Shards respond before and after a commit, which leaves a gap in a key's run | Runs are read in one snapshot |
+//! | A delivery is visible before its event, and would be dead-lettered | Events are read in a later snapshot |
 //! | A chunk moves during a completion | See `settle` |
-//! | An update changes the shard key, which MongoDB rejects | `start` rejects that key |
+//! | An update changes the shard key, which MongoDB rejects | `start` rejects such a shard key |
 
 use mongodb::bson::{Document, doc};
 use relaybus::{Error, Result};
@@ -18,7 +18,7 @@ use super::connection::server::PATIENCE;
 use super::inner::Inner;
 use super::options::PRIMARY;
 
-/// The fields of the outbox that change after the insert.
+/// The outbox fields that are updated after the insert, and therefore must not be part of a shard key.
 const CHANGING: [&str; 26] = [
     "p", "hd", "b", "hs", "g", "h", "l", "u", "d", "v", "q", "tn", "pv", "y", "c", "a", "err", "x",
     "z", "e", "ff", "fl", "ro", "ra", "rj", "i",

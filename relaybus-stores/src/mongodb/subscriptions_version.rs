@@ -1,8 +1,9 @@
-//! The version of the durable subscriptions, as this process last read it.
+//! Caches the version of the durable subscriptions, which publishers check to detect an outdated list of handlers.
 //!
-//! An insert cannot read another document, and a transaction would read an old snapshot. So a publisher trusts a
-//! version for [`LIFETIME`] after it sent the read, and whoever advances the version waits that long. While a process
-//! publishes, a task renews the version in the background, so a publish does not wait for it.
+//! The write of an event cannot check the version itself: an insert cannot read another document, and a transaction
+//! would read it from an old snapshot. A publisher therefore trusts a cached version for [`LIFETIME`] after it sent the
+//! read, and a process that changes the version waits that long. While a process is publishing, a background task
+//! refreshes the cache, so a publish does not have to wait for a read.
 //!
 //! A publish checks the version before its write and again after it, because the write may have stalled. If the second
 //! check fails, the bus adds the missing deliveries before the publish returns.
@@ -21,12 +22,13 @@ use super::error::{UNAUTHORIZED, code_in};
 use crate::background::{detach, instant, passed_since, pause};
 
 const LIFETIME: Duration = Duration::from_secs(2);
-/// Covers clocks that run at slightly different rates.
+/// Extra waiting time after a version change, because the clocks of other processes may run at slightly different
+/// rates.
 const MARGIN: Duration = Duration::from_millis(20);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// The renewals end when the process has not published for this long.
+/// The background refresh stops when the process has not published for this long.
 const IDLE: Duration = Duration::from_secs(60);
-/// The `_id` of the document in `meta`.
+/// The `_id` of the document in the collection `meta` that holds the version.
 const ID: &str = "subscriptions";
 
 #[derive(Debug)]
@@ -37,9 +39,9 @@ pub(super) struct SubscriptionsVersion {
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the last read was sent, and its result.
+    /// When the last read of the version was sent, and the version that it returned.
     read: Option<(Instant, i64)>,
-    /// When the last publish began. It is set for as long as the task renews the version.
+    /// When the last publish began. This is `Some` exactly while the background refresh task is running.
     published_at: Option<Instant>,
 }
 
@@ -49,7 +51,8 @@ impl SubscriptionsVersion {
         Arc::new(Self { server, state })
     }
 
-    /// Whether the handlers of the batch were chosen from subscriptions that may still be trusted.
+    /// Whether the batch's handlers were chosen from the current version of the subscriptions. Uses the cached version
+    /// unless that has expired.
     pub(super) async fn is_current(self: &Arc<Self>, batch: &AppendBatch) -> Result<bool> {
         let Some(version) = batch.subscriptions_version else {
             return Ok(true);
@@ -80,7 +83,8 @@ impl SubscriptionsVersion {
                 .first()
                 .and_then(|one| number_at(one, "version"))
                 .unwrap_or(0),
-            // A role with privileges on each collection of release 0.2.0 keeps working, without subscriptions.
+            // A database user with privileges only on the collections of release 0.2.0 cannot read `meta`. It keeps
+            // working, without durable subscriptions.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
                 if lock(&self.state).read.is_none() {
                     tracing::warn!(
@@ -99,8 +103,8 @@ impl SubscriptionsVersion {
         Ok(version)
     }
 
-    /// Sets a random version, so that a restored database is unlikely to reach one that a publisher has cached. Then
-    /// waits until no publisher trusts an earlier one.
+    /// Changes the version, then waits until every publisher's cached version has expired. The new version is random,
+    /// so that a database restored from a backup is unlikely to repeat a version that a publisher has cached.
     pub(super) async fn advance(&self) -> Result {
         let version = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
         let update =

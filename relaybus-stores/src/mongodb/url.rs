@@ -29,7 +29,8 @@ pub(super) fn error_of(url: &str, error: DriverError) -> Error {
     }
 }
 
-/// The name of the first option that the driver rejects. The rest of the URL is valid, so it is no part of a password.
+/// Returns the name of the first URL option that the driver rejects. The URL parses up to that option, so the name
+/// cannot be part of a password and is safe to show.
 fn rejected_option(url: &str) -> Option<&str> {
     let (base, query) = url
         .split_once('?')

@@ -1,17 +1,20 @@
-//! Wake-ups: one change stream a store tells of deliveries that were inserted and are due.
+//! Wakes dispatchers when deliveries become available. Each store opens one change stream, which reports inserted
+//! deliveries that are due immediately.
 //!
-//! It tells their handlers and buckets, so only their owners claim: see `waking`.
-//! It also tells when they became due. A claim does not read from the beginning, so one that a long
-//! transaction stored would lie behind it until the next sweep.
+//! Each change names the handler and the bucket, so only the session that owns the bucket claims (see `waking`). It
+//! also carries the due time. A claim resumes its scan where the previous claim stopped, so without that time it would
+//! miss, until the next sweep, a delivery that a long transaction committed with an earlier due time.
 //!
-//! While there is no stream, commits of this store wake its dispatchers and the poll finds the
-//! rest. A stream that comes back wakes once, for what it has missed. On a sharded cluster, commits of this store
-//! always wake, because `mongos` holds a change back for up to ten seconds until every shard has reported a later time.
+//! While no stream is open, this store's own commits wake its dispatchers, and polling finds the other deliveries. A
+//! reopened stream wakes them once, to cover the changes that it missed. On a sharded cluster, this store's own commits
+//! always wake its dispatchers, because `mongos` delays a change for up to ten seconds, until every shard has reported
+//! a later time.
 //!
-//! A stream occupies a connection. If the client's pool then has none for other commands, the store polls instead.
+//! A stream occupies a connection. If that leaves none in the client's pool for other commands, the store polls
+//! instead.
 //!
-//! An operator's step is heard as a [`bell`]. Listening for updates would make the server look into
-//! each completion.
+//! The stream watches only inserts, because watching updates would make the server inspect every completion. An admin
+//! action therefore announces itself by inserting a dummy document: see [`bell`].
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -29,16 +32,18 @@ use super::error::{DriverError, timed_out};
 use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
 use crate::waking::{Listeners, Targets};
 
-/// How long the server keeps a question for changes: an idle stream costs one command in that time.
+/// How long the server waits for changes before it answers a `getMore`. An idle stream costs one command per interval.
 const WAIT: Duration = Duration::from_secs(10);
-/// Pause before a new stream, doubled up to [`PATIENCE`].
+/// The initial delay before a failed change stream is reopened. It doubles with each failure, up to [`PATIENCE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// How long a command may take beside a new stream before the stream is suspected of using the last connection.
+/// If a test command takes this long while a new stream is open, the stream is suspected of occupying the pool's last
+/// connection.
 const STARVED_AFTER: Duration = Duration::from_secs(2);
-/// Pause after a stream has starved the pool.
+/// How long the store waits before it reopens a stream that had occupied the pool's last connection.
 const STARVED_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// What a session hears when anything may have changed, the pauses too.
+/// A special due time in a wake-up, meaning that anything may have changed. Sessions then scan from the beginning and
+/// reload the pauses.
 pub(super) const ANYTHING: i64 = i64::MIN;
 
 type Listener = Mutex<Option<AbortOnDrop>>;
@@ -46,7 +51,7 @@ type Listener = Mutex<Option<AbortOnDrop>>;
 #[derive(Debug, Default)]
 pub(super) struct Wakeups {
     pub(super) listeners: Listeners,
-    /// It ends with the last watch.
+    /// The task that reads the change stream. It is aborted when the last `WatchGuard` is dropped.
     listener: Mutex<Weak<Listener>>,
     is_listening: AtomicBool,
     is_stream_slow: AtomicBool,
@@ -54,7 +59,8 @@ pub(super) struct Wakeups {
 }
 
 impl Wakeups {
-    /// Without a server, only commits of this store wake.
+    /// Registers `wake` to be called when deliveries become available, and opens the change stream if necessary. If
+    /// `server` is `None`, no stream is opened, and only this store's own commits wake.
     pub(super) async fn watch(
         self: &Arc<Self>,
         server: Option<&Arc<Server>>,
@@ -84,7 +90,8 @@ impl Wakeups {
         })
     }
 
-    /// Where a session finds the earliest due time that was heard of since it last looked.
+    /// Registers a session, and returns a shared value that each wake-up lowers to the due time that it reports. The
+    /// session reads and resets the value in each dispatch cycle, and scans from that time.
     pub(super) fn earliest_heard(&self) -> Arc<AtomicI64> {
         let earliest = Arc::new(AtomicI64::new(i64::MAX));
         let mut all = lock(&self.heard);
@@ -93,14 +100,16 @@ impl Wakeups {
         earliest
     }
 
-    /// This store has committed something that is due.
+    /// Called after this store has committed a due delivery. Wakes its dispatchers, unless the change stream will do so
+    /// promptly.
     pub(super) fn committed(&self) {
         if !self.is_prompt() {
             self.listeners.watchers.wake();
         }
     }
 
-    /// Whether the stream reports every commit without delay.
+    /// Whether the change stream is open and reports every commit without delay, which it does not on a sharded
+    /// cluster.
     pub(super) fn is_prompt(&self) -> bool {
         self.is_listening.load(Ordering::Relaxed) && !self.is_stream_slow.load(Ordering::Relaxed)
     }
@@ -138,7 +147,8 @@ impl Wakeups {
         }
     }
 
-    /// Resolves if a command gets no answer while a new stream waits for changes.
+    /// Detects an exhausted connection pool: resolves if a test command times out after the stream has opened, and
+    /// otherwise never resolves.
     async fn starves(&self, server: &Server) {
         loop {
             pause(Duration::from_millis(100)).await;
@@ -162,7 +172,8 @@ impl Wakeups {
         self.is_stream_slow
             .store(server.is_sharded(), Ordering::Relaxed);
         self.is_listening.store(true, Ordering::Relaxed);
-        // Whoever still waits for it claims afterwards anyway.
+        // If `watch` is still waiting for the stream, its caller claims afterwards anyway. Otherwise wake all sessions,
+        // because changes may have been missed.
         if opened.is_none_or(|opened| opened.send(()).is_err()) {
             self.hear(ANYTHING);
         }
@@ -177,7 +188,8 @@ impl Wakeups {
             let commit = change.get_timestamp("clusterTime").ok();
             let due = change.get_i64("due").unwrap_or(ANYTHING);
             let targets = targets_of(&change).unwrap_or_else(Targets::everything);
-            // The changes of one commit come one by one.
+            // A transaction's inserts arrive as separate changes. Report the due time only for the first, or if it is
+            // earlier than before. For the others, it is enough to wake the sessions that own their buckets.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
                 last = Some((commit, due));
                 self.hear_of(due, &targets);
@@ -200,7 +212,7 @@ impl Wakeups {
     }
 }
 
-/// A [`bell`] has no handler.
+/// Returns the handler and bucket that a change names. Returns `None` for a [`bell`] document, which has no handler.
 fn targets_of(change: &Document) -> Option<Targets> {
     let bucket = u8::try_from(change.get_i32("l").ok()?).ok()?;
     Some(Targets::one(change.get_str("h").ok()?, bucket))
@@ -212,8 +224,8 @@ async fn answers_within(server: &Server, limit: Duration) -> bool {
         .is_some()
 }
 
-/// A document that streams take for a delivery without a due time. A transaction inserts and deletes
-/// it, so nobody else sees it.
+/// Returns a dummy document whose insert wakes all workers: their change streams treat it as a delivery without a
+/// handler or a due time. It is inserted and deleted in the same transaction, so no query ever sees it.
 pub(super) fn bell(id: ObjectId) -> RawDocumentBuf {
     rawdoc! { "_id": id, "l": 0 }
 }

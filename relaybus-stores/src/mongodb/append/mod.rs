@@ -1,12 +1,13 @@
-//! Publishing: read what is known, draw the positions, insert.
+//! Publishing: read the events that already exist under the batch's ids, assign positions, and insert the new
+//! documents.
 //!
-//! An insert that meets a known id would end the caller's transaction, so ids that may be known are
-//! read first. Read and insert see one snapshot: an id that another has stored since is a write
-//! conflict, and the next run finds it. Whatever is refused is refused before the first write.
+//! A duplicate key error would abort the caller's transaction, so ids that may already exist are read first. The read
+//! and the insert use the same snapshot. If another transaction stores the id in between, the insert fails with a write
+//! conflict, and the retry finds the event. An invalid batch is rejected before the first write.
 //!
-//! A conflict ends the transaction too. If the store opened it and the publish is its first
-//! command, nothing is lost by beginning anew, and the caller sees a wait. Otherwise it gets a
-//! serialization failure.
+//! A write conflict also aborts the transaction. If the store opened the transaction and the publish is its first
+//! command, no work is lost, so the store restarts the transaction and the caller only notices a delay. Otherwise the
+//! caller gets a serialization failure.
 
 mod plan;
 mod positions;
@@ -37,11 +38,12 @@ use plan::Plan;
 /// MiB, minus 256 KiB reserved for the key, the handlers and other metadata.
 pub const MAX_EVENT_BYTES: usize = (16 << 20) - (256 << 10);
 
-/// Which ids are read first.
+/// Selects the event ids that are checked for duplicates before the insert. Normally these are only the ids that the
+/// caller supplied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Doubt {
     GivenIds,
-    /// One that was said to be fresh was there.
+    /// Also check the ids that the bus generated, because an insert has failed with a duplicate key error.
     AllIds,
 }
 
@@ -92,7 +94,8 @@ impl Inner {
         Ok(appended)
     }
 
-    /// Rejects a batch whose subscriptions are outdated. `written` is the result of a write that has already happened.
+    /// Rejects a batch whose handlers were chosen from outdated subscriptions. If the batch has already been written,
+    /// `written` is that result, and the error lists the events that were stored.
     async fn check_subscriptions(&self, batch: &AppendBatch, written: Option<&Appended>) -> Result {
         if self.subscriptions_version.is_current(batch).await? {
             return Ok(());
@@ -133,7 +136,7 @@ impl Inner {
         loop {
             let mut transaction = self.begin_own(None).await?;
             let appended = match self.append(&mut transaction, batch).await {
-                // This transaction is rolled back, so nothing stays stored.
+                // This transaction is rolled back, so the error must not list any event as stored.
                 Err(Error::SubscriptionsChanged { .. }) => {
                     return Err(Error::subscriptions_changed(Vec::new()));
                 }
@@ -148,7 +151,7 @@ impl Inner {
         }
     }
 
-    /// Refuses what cannot be stored; the time of storing.
+    /// Rejects oversized events and unsupported servers. Returns the time to record as the batch's storage time.
     async fn admit(&self, batch: &AppendBatch) -> Result<Timestamp> {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
         self.server.require_fit().await?;
@@ -183,7 +186,8 @@ impl Inner {
                 _ => self.key_lines.take(key, &own.name),
             };
             if place.is_none() && own.may_rerun {
-                // As after the server's conflict, the transaction must not commit without its event.
+                // Another transaction holds this key's in-process lock. As after a write conflict on the server, this
+                // transaction must not be able to commit without its event.
                 own.is_torn.store(true, Ordering::Relaxed);
                 lock(&own.contended_keys).extend(lines_of(batch));
                 return Err(Error::SerializationFailure { source: None });
@@ -201,7 +205,8 @@ impl Inner {
         batch: &AppendBatch,
         now: Timestamp,
     ) -> Result<Appended> {
-        // Every answer of the server has a time.
+        // Every server response sets the session's operation time, so a session without one has sent no command yet. A
+        // reused handler session already has one, so its transaction is never restarted here.
         let is_first = session.operation_time().is_none();
         let (mut tries, mut doubt) = (
             Tries::within(own.budget.unwrap_or(PATIENCE)),
@@ -245,7 +250,8 @@ impl Inner {
         let mut plan = Plan::new(batch, known, now)?;
         self.draw_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;
-        // It writes the event, so a purge that has not seen the new deliveries misses it.
+        // Add the new handlers to the existing events. A concurrent purge that has not seen the new deliveries then no
+        // longer matches those events.
         commands.update(plan.added_handlers()).await?;
         Ok(Appended {
             outcomes: plan.outcomes,
@@ -253,10 +259,12 @@ impl Inner {
     }
 }
 
-/// The lines in which a publisher of this batch stands.
+/// Returns the hashes of the in-process locks (see `key_lines`) that a publisher of this batch needs: one for each
+/// ordering key and one for each event id that the caller supplied.
 fn lines_of(batch: &AppendBatch) -> BTreeSet<u64> {
     let keys = batch.events.iter().filter_map(NewEvent::order_key);
-    // Two transactions that store one id conflict as well. Its line is not that of a key with the same text.
+    // Two transactions that store the same id also conflict. The hash is inverted so that an id does not share its lock
+    // with an equal ordering key.
     let given = batch.events.iter().filter(|event| !event.fresh_id);
     let ids = given.map(|event| !stable_hash(event.envelope.id.as_str()));
     keys.map(|key| stable_hash(key.as_str()))
@@ -264,7 +272,7 @@ fn lines_of(batch: &AppendBatch) -> BTreeSet<u64> {
         .collect()
 }
 
-/// Whether one insert, which is atomic by itself, stores all of it.
+/// Whether the event can be stored by inserting a single document, which is atomic without a transaction.
 fn is_one_document(event: &NewEvent) -> bool {
     event.fresh_id
         && event.order_key().is_none()

@@ -1,4 +1,5 @@
-//! What a batch adds to what is known, and the documents of that.
+//! Compares a batch with the events that are already stored, and builds the documents for the new events and
+//! deliveries.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,15 +17,17 @@ use crate::ids::uuid_bytes;
 use crate::mongodb::documents::{LARGE, Row, bucket_of, event_id, lane, long, queue_fields};
 
 pub(super) struct Plan<'b> {
-    /// One for each id.
+    /// One entry for each distinct event id in the batch.
     pub(super) events: Vec<Planned<'b>>,
     pub(super) outcomes: Vec<AppendOutcome>,
-    /// The time of the batch, and the one that it is stored at.
+    /// `given` is the batch's time on the publisher's clock. `now` is the storage time, which may come from the
+    /// server's clock.
     given: Timestamp,
     now: Timestamp,
 }
 
-/// An event as it is, or will be, stored: the first copy stays.
+/// An event as it is already stored, or as it will be stored. If an id is published more than once, the first copy
+/// wins.
 pub(super) struct Planned<'b> {
     event: &'b NewEvent,
     pub(super) is_new: bool,
@@ -141,13 +144,14 @@ impl<'b> Plan<'b> {
         }
     }
 
-    /// Shifts a time from the clock of the batch to the clock that it is stored by.
+    /// Converts a time from the publisher's clock to the clock of the storage time, in microseconds.
     fn by_store_clock(&self, at: Timestamp) -> i64 {
         let shift = self.now.as_micros().saturating_sub(self.given.as_micros());
         at.as_micros().saturating_add(shift)
     }
 
-    /// The changes of known events that get further handlers.
+    /// Returns a filter and an update for each existing event that gains handlers. The update appends them to the
+    /// event's list `hs`.
     pub(super) fn added_handlers(&self) -> Vec<(Document, Document)> {
         let grown = self
             .events
@@ -194,7 +198,8 @@ impl<'b> Planned<'b> {
         }
     }
 
-    /// Adds the handlers of `copy` that the event lacks, unless it is erased. Returns their number.
+    /// Plans a delivery for each handler of `copy` (one publication of this event) that the event does not have yet,
+    /// unless the event is erased. Returns the number of deliveries added.
     fn add(&mut self, copy: &'b NewEvent) -> usize {
         let before = self.added.len();
         for handler in copy.handlers.iter().filter(|_| !self.is_erased) {
@@ -210,7 +215,7 @@ impl<'b> Planned<'b> {
         self.added.iter().map(|(handler, _)| handler.as_str())
     }
 
-    /// What the event and each of its deliveries have.
+    /// Starts a document with the fields that an event and its separate delivery documents have in common.
     fn document(&self, id: RawBsonRef<'_>) -> RawDocumentBuf {
         let mut document = RawDocumentBuf::new();
         append_id(&mut document, cstr!("_id"), id);

@@ -1,8 +1,8 @@
-//! Positions: the order of storing, which for a key is the order of commits.
+//! Assigns positions: the numbers that order stored events. Within one ordering key, they follow the commit order.
 //!
-//! A position comes from the clock. Those of a key are raised above its counter, a document of the
-//! collection `keys` that the same transaction writes. Of two transactions that overlap only one
-//! can write it, so whoever does has seen every earlier commit of the key, whatever the clocks say.
+//! A position is derived from the current time. The positions of a key are then raised above the key's counter, a
+//! document in the collection `keys` that the same transaction updates. Only one of two overlapping transactions can
+//! write that document, so the one that succeeds has seen every earlier commit for the key, even if clocks disagree.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -17,7 +17,8 @@ use crate::mongodb::documents::{long, number_at, position_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 
-/// The positions that a key has in a batch, and by how much its counter raises them.
+/// The first and last time-based position of one key's events in a batch, and the offset that raises them above the
+/// key's counter.
 struct Span {
     first: i64,
     last: i64,
@@ -31,8 +32,9 @@ impl Inner {
         plan: &mut Plan<'_>,
         now: Timestamp,
     ) -> Result<()> {
-        // Sorted, so that one of two batches with the same keys gets them all. On a sharded cluster, each batch can
-        // lock its keys on a different shard. Both then conflict, and random pauses separate their retries.
+        // The keys are written in sorted order, so that one of two concurrent batches with the same keys locks them
+        // all. On a sharded cluster, each batch can lock its keys on a different shard. Both then conflict, and random
+        // delays separate their retries.
         let mut spans = BTreeMap::new();
         let first = self.reserve(plan.events.len(), now);
         for (position, event) in (first..)

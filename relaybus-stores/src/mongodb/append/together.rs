@@ -1,7 +1,8 @@
-//! Publishes of one document that wait for their way to the server share an insert.
+//! Combines concurrent detached publishes into one insert command, if each consists of a single document.
 //!
-//! Each is whole by itself and gets its own answer. The insert runs in a task, so a publisher that
-//! goes away takes nobody along.
+//! Publishes that are waiting for a free insert slot are sent together. Each document is atomic by itself, and each
+//! publisher gets its own result. The insert runs in a separate task, so cancelling one publisher does not affect the
+//! others.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +16,8 @@ use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::Server;
 use crate::mongodb::error::{DUPLICATE, STORING, cause, is_outage, store_error};
 
-/// Inserts at once. Each waits for a majority, so with one alone a publish would wait for two.
+/// The maximum number of concurrent insert commands. Each waits for a majority acknowledgement, so with a limit of one,
+/// a publish would wait for two of them: that of the running insert, and then its own.
 const WAYS: usize = 4;
 
 #[derive(Debug)]
@@ -34,7 +36,8 @@ impl Default for Together {
 }
 
 impl Together {
-    /// Whether it was stored; it is not if its id is known.
+    /// Inserts the document, possibly together with those of other publishers. Returns `false` if its id already
+    /// exists.
     pub(super) async fn insert(
         self: &Arc<Self>,
         server: &Arc<Server>,

@@ -1,4 +1,4 @@
-//! From what was read to what is handed out: the choice, and the events of it.
+//! The last part of a claim: chooses which of the runs that were read are returned, and loads their events.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -20,12 +20,13 @@ const BROKEN: &str = "the event of this delivery cannot be read, because another
 
 type Events = HashMap<EventId, (Arc<Envelope<RawPayload>>, Timestamp)>;
 
-/// Takes what is due longest, as far as there is room. The next claim finds the rest again.
+/// Keeps in `found` the runs that fit the limits in `left`, earliest due time first. A claim from queues keeps the
+/// order of its reads instead. The next claim finds the dropped runs again.
 pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &mut Vec<Found>) {
     if left.queues.is_none() {
         found.sort_by_key(|run| run.rows.first().map(|row| (row.due, row.position)));
     }
-    // A read that pauses may meet a document twice.
+    // A query that yields on the server can return the same document twice.
     let mut seen = HashSet::new();
     found.retain_mut(|Found { rows, is_all }| {
         let Some(
@@ -38,7 +39,7 @@ pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &
         else {
             return false;
         };
-        // The sweep of this turn may have decided that the bucket leaves.
+        // Skip a bucket that the sweep of this dispatch cycle has just decided to give up.
         let own = session
             .handlers
             .get_mut(id)
@@ -63,8 +64,9 @@ pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &
 }
 
 impl Inner {
-    /// The runs with their events, and as the session will hold them. A delivery without a whole
-    /// event is buried: each claim would find it first.
+    /// Loads the events of the chosen runs. Returns the runs twice: for the dispatcher, and as the session tracks them.
+    /// If a run's first delivery has a missing or incomplete event, it is dead-lettered, because every later claim
+    /// would find it first again.
     pub(super) async fn with_events(
         &self,
         session: &mut MongoSession,

@@ -1,9 +1,10 @@
-//! Clocks that are set back: nothing that is due waits for one.
+//! Handles a clock that jumps backwards, so that deliveries that should be due do not wait for the clock to catch up.
 //!
-//! What was stored before such a step, or by a publisher that has not noticed it yet, is due in the
-//! future. Each sweep asks for the newest event. While that, or a time that the session has seen
-//! itself, lies ahead, it makes due what has no delay, in its own buckets. A session that sees the
-//! step does the same for retries and for what was due already. What was delayed stays so.
+//! A delivery that was stored before the jump, or by a publisher that has not noticed the jump yet, has a due time in
+//! the future. Each sweep therefore queries the storage time of the newest event. While that time, or a time that the
+//! session itself has seen, is in the future, the session resets the due times of the undelayed deliveries in its own
+//! buckets to the present. A session that observes the jump itself also resets retries, and deliveries that were
+//! already due before the jump. Other deliveries that were published with a delay keep their due time.
 
 use std::time::Duration;
 
@@ -15,9 +16,10 @@ use crate::mongodb::documents::{PARKED, id_of};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 
-/// What is ahead by less is waited for.
+/// A backward clock jump of at most this size is not corrected. The deliveries simply wait.
 pub(super) const SMALL_STEP: Duration = Duration::from_millis(500);
-/// Deliveries of a handler, with and without a key, that one turn brings forward.
+/// The maximum number of due times that one dispatch cycle resets per handler. It applies separately to deliveries with
+/// and without a key.
 const MOST: usize = 2_000;
 
 impl Inner {
@@ -28,7 +30,8 @@ impl Inner {
             .then(doc! { "$project": { "_id": 0, "is": "ahead", "at": 1 } })
     }
 
-    /// Whether anything was brought forward.
+    /// Resets due times that are in the future because the clock jumped backwards, and returns whether it changed any.
+    /// `ahead` is the storage time of the newest event, if that is in the future.
     pub(super) async fn follow_the_clock(
         &self,
         session: &mut MongoSession,
@@ -77,7 +80,7 @@ impl Inner {
         };
         let mut queries = Vec::new();
         for (id, handler) in &session.handlers {
-            // A write to what is in hand would conflict with its handler's transaction.
+            // Skip claimed deliveries: writing one would conflict with its handler's transaction.
             let held: Vec<Bson> = handler.held.leases().map(id_of).collect();
             let mut filter = doc! { "h": id.as_str(), "l": { "$in": handler.claimed() }, "_id": { "$nin": held } };
             filter.extend(waits.clone());

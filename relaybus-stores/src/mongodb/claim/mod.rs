@@ -1,11 +1,14 @@
-//! The turn: complete, read what is due, record it in the session's document, hand it out.
+//! The dispatch cycle: complete finished deliveries, read due ones, record them in the session's document, and return
+//! them to the dispatcher.
 //!
-//! A claim writes no delivery. Nobody else reads in the session's buckets, and the session leaves
-//! out what it holds and the keys of that. Nothing is handed out before the record is answered: so
-//! a takeover knows all that may have started, and a session that was taken over starts nothing.
+//! A claim does not write the delivery's document. That is safe because no other session claims from this session's
+//! buckets, and the session skips the deliveries that it already holds and their keys. Deliveries are returned only
+//! after the server has acknowledged the write to the session's document. A takeover therefore knows every delivery
+//! that may have started, and a session that was taken over starts no new ones.
 //!
-//! A turn may fail or be dropped between any two commands. What is in hand changes only with an
-//! answer, and the next turn searches from the beginning.
+//! A cycle may fail or be cancelled between any two commands. The session changes its in-memory list of claimed
+//! deliveries only after a response from the server, and after an interrupted cycle the next one scans from the
+//! beginning.
 
 mod answer;
 mod clock;
@@ -34,7 +37,7 @@ use scan::Scanned;
 use search::Search;
 use wanted::Wanted;
 
-/// When a session that has lost a race for buckets looks again.
+/// How soon a session tries again to acquire buckets, after another session took one of them first.
 const AFTER_A_RACE: Duration = Duration::from_millis(20);
 
 impl Inner {
@@ -47,7 +50,8 @@ impl Inner {
         let renews_first = session.was_cut_off && request.renew.is_some();
         let sweeps = prepare(session, request);
         if renews_first && session.reserved.is_empty() {
-            // A read that fails every time must not cost the lease.
+            // The previous cycle was interrupted, so renew before reading. Otherwise a read that fails in every cycle
+            // would let the lease expire.
             match self.record(session, &[], Vec::new(), request.renew).await {
                 Err(Error::SessionLost) if self.find_reservations(session).await? => {}
                 recorded => recorded?,
@@ -73,7 +77,8 @@ impl Inner {
             .await
     }
 
-    /// The part of a turn that needs the session's document.
+    /// Scans for due deliveries, then records the new claims and the lease renewal in the session's document. Fails
+    /// with `SessionLost` if it finds that document deleted.
     async fn claim(
         &self,
         session: &mut MongoSession,
@@ -107,7 +112,7 @@ impl Inner {
             .await?;
         turn.more |= wanted.queues.is_some() && turn.runs.len() < chosen;
         session.hand_back();
-        // A turn that asks for nothing asks whether the session is still there.
+        // An empty request is the dispatcher's check that the session still exists, so it must write the document.
         let is_bare = request.claim.is_none()
             && request.completed.is_empty()
             && request.finished.is_empty()
@@ -120,7 +125,8 @@ impl Inner {
         let renew: Option<Timestamp> = request
             .renew
             .or(beats.then(|| request.steady.after(session.lease)));
-        // Writes are slow just after an election, so a turn that has renewed makes no second one without need.
+        // Writes are slow just after an election, so a cycle that has already renewed the lease does not write again
+        // only to renew it.
         if !held.is_empty() || session.must_record || renew.is_some() && !has_renewed || is_bare {
             self.record(session, &held, Vec::new(), renew).await?;
         }
@@ -153,7 +159,8 @@ impl Inner {
         Ok(turn)
     }
 
-    /// A scan that also looks at the other sessions and at the clock, and acts on what it sees.
+    /// Scans for due deliveries and does the periodic maintenance: takes over dead sessions, rebalances buckets, and
+    /// corrects due times after a clock jump. Scans again if it tried to acquire buckets or corrected due times.
     async fn sweep(
         &self,
         session: &mut MongoSession,
@@ -178,7 +185,8 @@ impl Inner {
         if took && session.must_record {
             turn.look_again = Some(AFTER_A_RACE);
         }
-        // What was stored while a slow turn was under way is no sign of a step.
+        // An event that was stored while this cycle was running does not indicate a clock jump, so allow for the time
+        // that has elapsed.
         let present = request.now.after(passed_since(began) + SMALL_STEP);
         let ahead = scanned.ahead.filter(|&stored| stored > present);
         let brought = self.follow_the_clock(session, ahead, request.now).await?;
@@ -194,7 +202,8 @@ impl Inner {
         self.scan(session, wanted, Vec::new()).await
     }
 
-    /// What is to be handed out; `wanted` is what is left then.
+    /// Reads the runs of the candidate keys, adds the scanned deliveries without a key, and returns those that fit the
+    /// claim's limits. Subtracts them from `wanted`.
     async fn find(
         &self,
         session: &mut MongoSession,
@@ -221,7 +230,8 @@ impl Inner {
     }
 }
 
-/// Takes in what has happened since the last turn. Whether this one sweeps.
+/// Updates the session with what has happened since the last dispatch cycle: wake-ups, finished deliveries, a clock
+/// jump or an interrupted cycle. Returns whether this cycle must sweep.
 fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
     let was_cut_off = std::mem::replace(&mut session.was_cut_off, true);
     let soon = request.steady.after(session.lease / 3);

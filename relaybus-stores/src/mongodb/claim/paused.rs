@@ -1,5 +1,5 @@
-//! The pauses as a session has last read them. It does not ask for a paused handler, and drops a
-//! paused key when its turn comes. When they change, the search begins anew.
+//! A session's cached copy of the pauses. The session does not query a paused handler's deliveries, and discards a
+//! paused key when it takes that key from its queue of candidates. When the pauses change, it scans from the beginning.
 
 use mongodb::bson::RawDocument;
 use relaybus::event::OrderingKey;
@@ -10,7 +10,7 @@ use relaybus::store::operate::PauseTarget;
 #[derive(Debug, Default)]
 pub(crate) struct Paused {
     pub(super) set: PauseSet,
-    /// The next scan need not read them.
+    /// Whether `set` is up to date. If not, the next scan reloads the pauses.
     pub(super) is_current: bool,
 }
 

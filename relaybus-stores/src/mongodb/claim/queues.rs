@@ -1,7 +1,8 @@
-//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues and keeps their cursors.
+//! Reads from the priority and tenant queues of scheduled handlers. The dispatcher chooses the queues and remembers how
+//! far it has read each.
 //!
-//! The queries share the turn's one command, so they cannot name their index. They sort by `q`, which only the index
-//! `queued` can do without reading everything, so the planner prefers that index.
+//! The queries are combined into the dispatch cycle's single scan command, so they cannot have index hints. They sort
+//! by `q`, which only the index `queued` can do without reading every match, so the query planner prefers that index.
 
 use mongodb::bson::{Bson, RawDocument, doc};
 use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};
@@ -13,7 +14,8 @@ use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 
 impl Inner {
-    /// One query for each read of the claim.
+    /// Builds one query for each queue that the claim reads. Builds none if the handler is paused or the session claims
+    /// from none of its buckets.
     pub(super) fn queue_reads(
         &self,
         session: &MongoSession,
@@ -54,7 +56,8 @@ impl Inner {
         reads.collect()
     }
 
-    /// The query of a search for the oldest due deliveries. Its results carry the search's `place` in the request.
+    /// Builds the query for a handler's oldest due deliveries without a key. Each result is tagged with `place`, the
+    /// index of the search in the request, because several searches share one command.
     pub(super) fn oldest_queued(&self, search: &QueueSearch, place: usize, now: i64) -> Query<'_> {
         let fields = doc! { "_id": 0, "is": "queued", "search": { "$literal": long(place) }, "q": 1, "u": 1 };
         self.server
@@ -63,7 +66,8 @@ impl Inner {
             .then(doc! { "$project": fields })
     }
 
-    /// The first delivery of each queue after `after`. The server jumps from queue to queue in the index.
+    /// Returns the first delivery of each queue whose name sorts after `after`. The server skips from queue to queue in
+    /// the index, instead of reading every entry.
     pub(super) async fn first_of_queues(
         &self,
         session: &MongoSession,
@@ -83,7 +87,7 @@ impl Inner {
             .first(SEARCH_STEP, doc! { "_id": 1 })
             .then(doc! { "$project": { "q": "$_id", "u": 1 } });
         let mut found = commands.ask_by("queued", named).await?;
-        // The default queue has no name in the documents.
+        // Deliveries in the default queue have no field `q`, so they need their own query.
         if *after < QueueId::default() {
             let first = of(Bson::Null)
                 .then(doc! { "$limit": 1 })

@@ -1,4 +1,5 @@
-//! The runs of keys: each is read from its first unfinished delivery on, whatever led to the key.
+//! Reads the runs of candidate keys. A run is always read from the key's head, regardless of which delivery made the
+//! key a candidate.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,18 +16,19 @@ use crate::mongodb::documents::{Row, bucket_of};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::{Handler, MongoSession};
 
-/// Keys of one query; each may have 64 KiB.
+/// The maximum number of ordering keys in one query. It bounds the command's size, because a key can be 64 KiB long.
 const KEYS_OF_A_QUERY: usize = 100;
 
-/// Deliveries that can be handed out as a run; never none.
+/// Deliveries that can be claimed together as one run. `rows` is never empty.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) rows: Vec<Row>,
-    /// Their key has no others.
+    /// Whether `rows` contains all unfinished deliveries of the handler and key.
     pub(super) is_all: bool,
 }
 
-/// Keys of a handler that one query reads, in the order of the index.
+/// The keys of one handler that are read by one query, in index order. `limit` bounds the documents for all keys
+/// together.
 struct Probe<'w> {
     handler: &'w HandlerId,
     keys: Vec<Candidate>,
@@ -34,8 +36,8 @@ struct Probe<'w> {
 }
 
 impl Inner {
-    /// The runs of the keys that are next. Those that became due after `before` would lose against
-    /// what the claim has found already.
+    /// Reads the runs of the next candidate keys. Keys that became due after `before` stay queued, because the claim
+    /// has already found enough older deliveries without a key.
     pub(super) async fn read_runs(
         &self,
         session: &mut MongoSession,
@@ -81,7 +83,7 @@ impl Inner {
                         rows.truncate(length);
                         found.push(Found { rows, is_all });
                     }
-                    // The keys before it have used up the query.
+                    // Earlier keys used up the query's limit, so this key was not read. Keep it for the next claim.
                     None if limit == 0 => search.put_back(key, due),
                     None => {}
                 }
@@ -99,8 +101,9 @@ impl Inner {
     }
 }
 
-/// A run ends before what is not due, and all its deliveries have the same `claims`. A delivery that was claimed before
-/// runs alone, so that it is the only one charged if it crashes its worker again. `settle` records the exceptions.
+/// Returns how many of a key's deliveries form the run. A run ends before a delivery that is not due or has a different
+/// claim counter than the head. A delivery that was claimed before runs alone, so that no other delivery uses up an
+/// attempt if it crashes its worker again. The exceptions are released runs, which `settle` marks with `rj`.
 fn run_length(rows: &[Row], wanted: &Wanted<'_>) -> usize {
     let fresh = rows.iter().take_while(|row| {
         let may_join = row.claims == row.rejoins_at && row.attempts == 0;
@@ -144,7 +147,8 @@ fn next_keys<'w>(
     next
 }
 
-/// The server plans each query, so keys that seem to have few deliveries share one.
+/// Groups the candidate keys into queries. Planning each query costs the server time, so keys that probably have few
+/// deliveries share one.
 fn probes<'w>(
     next: BTreeMap<&'w HandlerId, Vec<Candidate>>,
     wanted: &Wanted<'_>,
@@ -154,7 +158,7 @@ fn probes<'w>(
     let mut probes = Vec::new();
     for (handler, keys) in next {
         let (long, mut short): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| key.is_long);
-        // One more tells whether that was all.
+        // Read one extra delivery, to learn whether the key has more after this run.
         probes.extend(long.into_iter().map(|key| Probe {
             handler,
             keys: vec![key],

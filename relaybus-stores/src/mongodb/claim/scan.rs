@@ -1,5 +1,6 @@
-//! The first read of a turn: due deliveries without a key, keys that have due deliveries, and for a
-//! sweep the other sessions and the pauses. It is one command, so an idle worker sends no other.
+//! The first read of a dispatch cycle. It finds due deliveries without a key and keys that have due deliveries. In a
+//! sweep, it also reads the other sessions and the pauses. These queries are combined into one command, so an idle
+//! worker's poll needs only one read. `search` explains the two ways to find keys, the *window* and the *walk*.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -24,30 +25,34 @@ use crate::mongodb::lease::document::Peer;
 use crate::mongodb::lease::session::{Handler, MongoSession};
 use crate::mongodb::rate_limits::rate_limit_in;
 
-/// Deliveries of a window, and keys of a page of a walk.
+/// `WINDOW` is the number of oldest due deliveries that one scan reads to discover keys. `PAGE` is the number of keys
+/// that one query of a key-by-key scan (a walk) returns.
 const WINDOW: usize = 256;
 const PAGE: usize = 1_000;
-/// Handlers of one query. The server merges at most 200 ranges of an index without sorting.
+/// The maximum number of handlers that share one query. Each adds an index range, and the server merges at most 200
+/// ranges without an in-memory sort.
 const MERGED: usize = 64;
-/// How far a claim looks back, in microseconds, for commits that no change stream told of.
+/// How far before the present the next scan starts after a scan has caught up, in microseconds. The overlap finds
+/// deliveries that committed late and that no change stream reported.
 const LOOK_BACK: i64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Scanned {
     pub(super) unkeyed: Vec<Row>,
-    /// A query of those ended at its limit.
+    /// Whether a query for deliveries without a key reached its limit, so that more may be due.
     pub(super) more: bool,
     pub(super) sessions: Vec<Peer>,
     pub(super) server_time: Option<Timestamp>,
-    /// When the newest event was stored, if that is in the future.
+    /// When the newest event was stored, if that time is in the future. It indicates that the clock jumped backwards.
     pub(super) ahead: Option<Timestamp>,
-    /// For each search, the oldest due deliveries if it asks for them.
+    /// One list for each queue search in the request: the oldest due deliveries if the search asks for those, otherwise
+    /// empty.
     pub(super) found: Vec<Vec<QueueEntry>>,
     paused: PauseSet,
     rate_limits: Vec<RateLimit>,
 }
 
-/// Handlers that share a query, and its limit.
+/// The handlers that share one query for deliveries without a key, and that query's limit.
 type Group<'w> = (Vec<&'w HandlerId>, usize);
 
 impl Inner {
@@ -72,7 +77,8 @@ impl Inner {
             session.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
         }
         if reads_pauses && scanned.paused != session.paused.set {
-            // What was read beside them was chosen by the pauses before.
+            // The pauses have changed, but the deliveries in the same response were selected under the old ones. Scan
+            // again.
             session.paused.set = std::mem::take(&mut scanned.paused);
             for handler in session.handlers.values_mut() {
                 handler.search = Search::default();
@@ -149,7 +155,8 @@ impl Inner {
         Ok(scanned)
     }
 
-    /// The next page of each walk whose window has not brought enough.
+    /// Reads the next page of keys for each handler with a key-by-key scan (a walk) in progress, if the handler still
+    /// needs candidate keys or this cycle is a sweep.
     async fn walk(
         &self,
         session: &mut MongoSession,
@@ -174,7 +181,8 @@ impl Inner {
         {
             let heads = of_handler(&heads, id);
             if heads.len() == PAGE && !heads.is_sorted_by_key(|head| head.key.as_str()) {
-                // It did not jump, so these may be any of the keys: the page is read again.
+                // The server did not skip through the index in key order, so this page may be an arbitrary subset of
+                // the keys. The next cycle reads it again with an explicit sort.
                 self.sorts_pages.store(true, Ordering::Relaxed);
                 continue;
             }
@@ -202,7 +210,9 @@ impl Inner {
         self.server.query(filter).first(*limit, doc! { "u": 1 })
     }
 
-    /// It has no condition on buckets or keys: the limit bounds what the server steps over.
+    /// Builds the query that reads the oldest due deliveries with a key, at most `WINDOW` of them, and groups them by
+    /// key. It does not filter by bucket or key, so that the limit bounds the number of index entries that the server
+    /// examines.
     fn window(&self, session: &MongoSession, ids: &[&HandlerId], now: i64) -> Query<'_> {
         let from = ids
             .iter()
@@ -220,8 +230,9 @@ impl Inner {
             .then(doc! { "$set": { "is": "key", "h": "$_id.h", "_id": "$_id.k" } })
     }
 
-    /// The server jumps from key to key only if the index answers all conditions, as it does not
-    /// for `$exists`, and the group has nothing but `$first`.
+    /// Builds the query for the heads of the next `PAGE` keys after `after`. The server can skip from key to key in the
+    /// index only if the index alone evaluates the whole filter, which rules out `$exists`, and if the `$group` uses
+    /// only `$first`.
     fn page(&self, id: &HandlerId, after: &str) -> Query<'_> {
         let first = doc! { "_id": "$k", "h": { "$first": "$h" }, "l": { "$first": "$l" }, "d": { "$first": "$d" } };
         let heads = self
@@ -241,8 +252,9 @@ fn any_of(ids: &[&HandlerId]) -> Document {
     doc! { "$in": ids.iter().map(|id| id.as_str()).collect::<Vec<_>>() }
 }
 
-/// Who shares a query for deliveries without a key, and who needs keys. A handler with fewer slots
-/// than the claim has its own query, or its backlog would hide the others.
+/// Returns the groups of handlers that share a query for deliveries without a key, and the handlers that need more
+/// candidate keys. A handler with fewer free slots than the claim's total gets its own query, because otherwise its
+/// backlog could fill the shared result and hide the other handlers' deliveries.
 fn groups<'w>(
     session: &mut MongoSession,
     wanted: &Wanted<'w>,
@@ -258,7 +270,7 @@ fn groups<'w>(
             continue;
         };
         if session.scheduled.contains(id) {
-            // Only its keys are scanned.
+            // This handler's deliveries without a key are claimed through queues, so only its keys are scanned here.
         } else if limit < wanted.runs {
             groups.push((vec![id], limit));
         } else {
@@ -277,7 +289,8 @@ fn groups<'w>(
     (groups, keyed)
 }
 
-/// Moves the group's place behind what was read. Whether its query ended at its limit.
+/// Advances the due time at which the group's next scan for deliveries without a key starts. Returns whether the
+/// group's query reached its limit.
 fn move_on(session: &mut MongoSession, (ids, limit): &Group<'_>, rows: &[Row], now: i64) -> bool {
     let mut rows = rows
         .iter()
@@ -306,8 +319,9 @@ fn take_in_window(
         let Some(handler) = session.handlers.get_mut(*id) else {
             continue;
         };
-        // A walk that is under way may have passed keys that lie behind the window, and may last
-        // as long as a backlog does. So the window moves on beside it, step by step.
+        // A key-by-key scan (a walk) in progress may already have passed keys whose deliveries lie beyond this window
+        // of due deliveries, and it can last as long as the backlog. So the window keeps advancing during the walk, by
+        // one window per scan.
         let recent = wanted.now.saturating_sub(LOOK_BACK);
         let end = end.filter(|_| is_full && handler.search.walk.is_some());
         handler.search.keyed_from = end.map_or(recent, |end| end.saturating_add(1).min(recent));
@@ -318,13 +332,14 @@ fn take_in_window(
     }
 }
 
-/// What a window or a walk tells of a key.
+/// What a scan has found out about one ordering key, either from the oldest due deliveries (the window) or from the
+/// key's head (the walk).
 struct Key {
     key: OrderingKey,
     bucket: u8,
     due: i64,
     last_due: i64,
-    /// The last position that was seen; a walk does not tell.
+    /// The highest position among the key's scanned deliveries, or `i64::MAX` if the scan read only the key's head.
     last: i64,
     rows: usize,
 }
@@ -336,7 +351,7 @@ fn of_handler(keys: &[RawDocumentBuf], id: &HandlerId) -> Vec<Key> {
     keys.filter_map(|key| Key::read(key)).collect()
 }
 
-/// Those that are due longest come first.
+/// Offers the scanned keys to the handler's queue of candidate keys, earliest due time first.
 fn offer(mut keys: Vec<Key>, handler: &mut Handler, wanted: &Wanted<'_>) {
     keys.sort_by_key(|key| (key.due, key.last));
     for key in keys {

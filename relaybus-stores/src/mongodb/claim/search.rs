@@ -1,42 +1,43 @@
-//! Where the next claim looks for the deliveries of one handler. All of it is hints: a sweep
-//! starts from the beginning, and what a key may run is decided by reading the key.
+//! The scan state of one handler: where the next claim resumes, and which keys it should try. All of it is only a hint.
+//! A sweep scans from the beginning, and a claim reads a key's deliveries before it decides which of them may run.
 //!
-//! The server keeps removed entries of an index for five minutes and steps over each. So a claim
-//! goes on where the last one ended.
+//! The server keeps deleted index entries for five minutes, and a scan has to skip each of them. A claim therefore
+//! resumes where the previous one stopped.
 //!
-//! Keys are learned from a *window* of the deliveries that are due longest. Followers of a key that
-//! is busy, blocked or another worker's may fill it. Then a *walk* goes over the first delivery of
-//! every key, a page at a time, at one entry of the index a key.
+//! Keys are normally discovered from the *window*: a limited number of the oldest due deliveries. The window can fill
+//! up with followers of a key that is running, blocked or owned by another worker. The session then starts a *walk*: a
+//! scan of the head of every key, one page at a time, which reads one index entry per key.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use relaybus::event::OrderingKey;
 
-/// Keys that wait for their turn before even a sweep learns no more.
+/// While this many candidate keys are queued, a sweep does not force a scan for more.
 const MOST_KEYS: usize = 10_000;
 
 #[derive(Debug)]
 pub(crate) struct Search {
-    /// The due times from which deliveries without and with a key are read.
+    /// The due time at which the next scan starts: `unkeyed_from` for deliveries without a key, `keyed_from` for the
+    /// others.
     pub(super) unkeyed_from: i64,
     pub(super) keyed_from: i64,
-    /// The last key of a walk that is under way.
+    /// The key after which the key-by-key scan (the walk) resumes, or `None` if no walk is in progress.
     pub(super) walk: Option<String>,
     queue: VecDeque<Candidate>,
     queued: HashSet<OrderingKey>,
-    /// Keys whose first delivery is not due, and until when.
+    /// The keys whose head is not due yet, each with the head's due time.
     blocked: HashMap<OrderingKey, i64>,
     is_sweeping: bool,
 }
 
-/// A key that may have something to run.
+/// An ordering key that may have a due head. A claim reads the key's deliveries to find out.
 #[derive(Debug)]
 pub(super) struct Candidate {
     pub(super) key: OrderingKey,
     pub(super) due: i64,
-    /// It may have more than a run, so it is read by a query of its own.
+    /// Whether the key may have more deliveries than fit in one run. Such a key is read by its own query.
     pub(super) is_long: bool,
-    /// It has just had a run.
+    /// Whether the key was queued because its previous run has just ended, and not because a scan found it.
     pub(super) goes_on: bool,
 }
 
@@ -60,7 +61,7 @@ impl Search {
         self.keyed_from = self.keyed_from.min(due);
     }
 
-    /// A run has ended, and its key may have more.
+    /// Queues a key again after its run has ended, because it may have more deliveries.
     pub(crate) fn go_on_with(&mut self, key: OrderingKey, due: i64) {
         self.offer(
             Candidate {
@@ -75,7 +76,7 @@ impl Search {
 
     pub(super) fn sweep(&mut self) {
         self.unkeyed_from = i64::MIN;
-        // A walk is a sweep of the keys, and leaves the window to what is new.
+        // A key-by-key scan (a walk) in progress already visits every key, so the scan by due time need not restart.
         if self.walk.is_none() {
             self.keyed_from = i64::MIN;
         }
@@ -83,8 +84,8 @@ impl Search {
         self.is_sweeping = self.queue.len() < MOST_KEYS;
     }
 
-    /// Whether a claim of `limit` runs looks for more keys. Those that go on do not count, or a
-    /// few hot keys would keep all others out.
+    /// Whether a claim of up to `limit` runs should scan for more candidate keys. Keys that were queued again after a
+    /// run do not count, because otherwise a few hot keys would starve all others.
     pub(super) fn needs_keys(&mut self, limit: usize) -> bool {
         let new = self.queue.iter().filter(|candidate| !candidate.goes_on);
         std::mem::take(&mut self.is_sweeping) || new.take(limit).count() < limit
@@ -110,7 +111,7 @@ impl Search {
         Some(candidate)
     }
 
-    /// It was taken, and the claim had no room for it.
+    /// Returns a key to the front of the queue, because the claim that took it had no capacity left for it.
     pub(super) fn put_back(&mut self, key: OrderingKey, due: i64) {
         if self.queued.insert(key.clone()) {
             self.queue.push_front(Candidate {

@@ -1,4 +1,4 @@
-//! What a claim may take: the request, within what a session can hold.
+//! The limits of one claim: those of the dispatcher's request, capped by how many more deliveries the session may hold.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,16 @@ use relaybus::registry::HandlerId;
 use relaybus::store::queues::{QueueClaim, QueueSearch};
 use relaybus::store::{ClaimRequest, TurnRequest};
 
-/// Deliveries that a session holds at most. Its document lists them all, with ids of up to 1.3 kB,
-/// and is written with each claim.
+/// The maximum number of deliveries that a session holds. Its document lists them all, with ids of up to 1.3 kB each,
+/// and is rewritten by every claim.
 const MOST_HELD: usize = 4_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Wanted<'r> {
     pub(super) now: i64,
     pub(super) sweeps: bool,
-    /// Most runs of each handler that may have any, and of all.
+    /// `slots` is the maximum number of runs for each handler that may claim any. `runs` is the maximum for all
+    /// together.
     pub(super) slots: BTreeMap<&'r HandlerId, usize>,
     pub(super) runs: usize,
     pub(super) run_length: usize,
@@ -52,7 +53,7 @@ impl<'r> Wanted<'r> {
             .map_or(0, |&slots| slots.min(self.runs))
     }
 
-    /// Counts a run of `handler`.
+    /// Subtracts one run from the total limit and from the limit of `handler`.
     pub(super) fn take_run(&mut self, handler: &HandlerId) {
         self.runs = self.runs.saturating_sub(1);
         if let Some(slots) = self.slots.get_mut(handler) {
@@ -60,7 +61,8 @@ impl<'r> Wanted<'r> {
         }
     }
 
-    /// Counts a delivery of so many bytes, if there is room for another.
+    /// Subtracts one delivery of size `bytes` from the limits. Returns `false`, and subtracts nothing, if a limit is
+    /// already used up.
     pub(super) fn take_delivery(&mut self, bytes: usize) -> bool {
         let has_room = self.deliveries > 0 && self.bytes > 0;
         if has_room {

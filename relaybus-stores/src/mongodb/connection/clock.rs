@@ -1,8 +1,8 @@
-//! The server's clock as this process knows it.
+//! This process's estimate of the server's clock.
 //!
-//! An insert cannot ask for the server's time, and the server tells it in milliseconds. So the last
-//! answer is carried on by a clock that only passes, and is moved no further than a new answer
-//! forces it to. The wall clock of this machine plays no part.
+//! An insert cannot use the server's time, and the server reports its time only in milliseconds. The last reported time
+//! is therefore extrapolated with the local monotonic clock. A new report corrects the estimate only as far as is
+//! needed to agree with that report. The local wall clock is never used.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -13,21 +13,22 @@ use relaybus::clock::Timestamp;
 use super::lock;
 use crate::background::{instant, passed_since};
 
-/// How long an answer is carried on.
+/// How long a time that the server reported is extrapolated, before the server must be queried again.
 const FRESH: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct ServerClock(Mutex<Option<(Timestamp, Instant)>>);
 
 impl ServerClock {
-    /// The server's time, unless it has to be asked again.
+    /// Returns the estimated server time, or `None` if there is no recent report and the server must be queried.
     pub(crate) fn now(&self) -> Option<Timestamp> {
         let (time, at) = (*lock(&self.0))?;
         let passed = passed_since(at);
         (passed < FRESH).then(|| time.after(passed))
     }
 
-    /// Takes in the answer to a question that was sent at `sent`; the server's time.
+    /// Updates the estimate with `told`, the time that the server reported for a request sent at `sent`. Returns the
+    /// new estimate.
     pub(crate) fn learn(&self, sent: Instant, told: DateTime) -> Timestamp {
         let mut known = lock(&self.0);
         let answered = instant();

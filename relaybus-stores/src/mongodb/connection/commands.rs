@@ -1,13 +1,14 @@
-//! The store's commands: each is sent once, to the primary, whatever the client's defaults are.
+//! Sends the store's commands. They go to the primary regardless of the client's defaults, and the driver retries none
+//! of them except the outbox inserts.
 //!
-//! Outside of a transaction a write is answered when a majority has it, and a read sees what a
-//! majority has. So nothing is handled, or counted as done, that a fail-over takes back. A read
-//! also waits for the last write of this process: a primary that is new, or deposed and does not
-//! know yet, would show a completed delivery as pending.
+//! Outside a transaction, writes and reads use majority concern. A failover therefore cannot roll back an event that
+//! was handled or a completion that was acknowledged. A read also waits for this store's last write command or commit
+//! (`afterClusterTime`). Otherwise a new primary, or a former one that has not noticed the election yet, could show a
+//! completed delivery as pending.
 //!
-//! A command is one document of at most 16 MB, so long lists are sent in parts. Neither they nor a
-//! single `update` are atomic outside of a transaction: each statement must be right for each
-//! document alone.
+//! A command is one document of at most 16 MB, so long lists are split across several commands. Outside a transaction,
+//! neither those commands together nor a single `update` command are atomic, so each statement must be correct even if
+//! it is applied to only some of its documents.
 
 use std::time::Duration;
 
@@ -25,10 +26,11 @@ use crate::mongodb::options::PRIMARY;
 
 const PART_BYTES: usize = 6 << 20;
 const PART_LENGTH: usize = 20_000;
-/// Queries of one command. Each adds a stage to the first, and small Atlas clusters allow 50 stages in a pipeline.
+/// The maximum number of queries that are combined into one command. Each adds a `$unionWith` stage to the first query,
+/// and small Atlas clusters allow only 50 stages in a pipeline.
 const MOST_QUERIES: usize = 40;
 
-/// A pipeline on a collection.
+/// An aggregation pipeline, and the collection that it runs on.
 #[derive(Debug)]
 pub(crate) struct Query<'a> {
     pub(crate) collection: &'a str,
@@ -56,7 +58,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Sends the commands of one operation.
+/// Sends the commands of one store operation, with a timeout for each command and optionally inside a transaction.
 pub(crate) struct Commands<'a> {
     server: &'a Server,
     what: &'static str,
@@ -66,7 +68,7 @@ pub(crate) struct Commands<'a> {
 }
 
 impl Server {
-    /// Commands that are to do `what`, as an error says it.
+    /// Returns a command sender for one operation. `what` names the operation in error messages: "could not ...".
     pub(crate) fn to(&self, what: &'static str) -> Commands<'_> {
         Commands {
             server: self,
@@ -77,7 +79,7 @@ impl Server {
         }
     }
 
-    /// The documents of the outbox that match.
+    /// Starts a pipeline that selects the outbox documents that match `filter`.
     pub(crate) fn query(&self, filter: Document) -> Query<'_> {
         Query::on(self.outbox.name(), filter)
     }
@@ -94,8 +96,9 @@ impl<'a> Commands<'a> {
         self
     }
 
-    /// Makes all shards answer a read for the same moment, so that it sees a transaction whole or not at all. A replica set does that
-    /// anyway. A lagging shard must first advance its clock with a write, so other reads go without.
+    /// Makes all shards serve a read from the same snapshot, so that it sees either all writes of a transaction or
+    /// none. An unsharded replica set does that anyway. Other reads do not use this, because a lagging shard must first
+    /// advance its clock with a write.
     pub(crate) fn in_one_snapshot(mut self) -> Self {
         if self.server.is_sharded() {
             self.read_concern = "snapshot";
@@ -109,7 +112,8 @@ impl<'a> Commands<'a> {
             .max(1)
     }
 
-    /// The server's own word that the time is over gets a moment to arrive.
+    /// Returns the client-side timeout. It is slightly longer than `maxTimeMS`, so that the server's own timeout error
+    /// can arrive first.
     fn patience(&self) -> Duration {
         self.limit.saturating_add(Duration::from_millis(250))
     }
@@ -135,8 +139,8 @@ impl<'a> Commands<'a> {
         Ok(answer)
     }
 
-    /// Inserts into the outbox. The driver makes the parts, and may repeat one, which the server
-    /// recognizes. Outside of a transaction each document stands for itself.
+    /// Inserts documents into the outbox. The driver splits them into batches and may retry a batch, which the server
+    /// deduplicates. Outside a transaction the insert is unordered, so each document succeeds or fails independently.
     pub(crate) async fn insert(&mut self, documents: &[RawDocumentBuf]) -> Result<()> {
         if documents.is_empty() {
             return Ok(());
@@ -155,7 +159,8 @@ impl<'a> Commands<'a> {
             .map(drop)
     }
 
-    /// Sends updates that do not depend on each other. A replica set still applies them in their order.
+    /// Sends update statements that do not depend on each other, as an unordered write on a sharded cluster. An
+    /// unsharded replica set still applies them in order.
     pub(crate) async fn update_in_any_order(
         &mut self,
         collection: &str,
@@ -169,12 +174,13 @@ impl<'a> Commands<'a> {
         Ok(())
     }
 
-    /// `mongos` splits an ordered write wherever the shard changes, which costs a round trip for every second document.
+    /// Whether ordered writes are cheap. On a sharded cluster they are not: `mongos` splits an ordered write wherever
+    /// the target shard changes, which costs a round trip for about every second document.
     fn can_afford_order(&self) -> bool {
         !self.server.is_sharded()
     }
 
-    /// Changes all that each filter matches in the outbox, in their order. How many matched.
+    /// Applies each pair of filter and update, in order, to all matching outbox documents. Returns how many matched.
     pub(crate) async fn update(&mut self, changes: Vec<(Document, Document)>) -> Result<usize> {
         let statements = changes
             .into_iter()
@@ -183,7 +189,7 @@ impl<'a> Commands<'a> {
             .await
     }
 
-    /// As [`Self::update`], but deletes.
+    /// Deletes all outbox documents that match each filter, in order. Returns how many were deleted.
     pub(crate) async fn delete(&mut self, filters: Vec<Document>) -> Result<usize> {
         let statements = filters
             .into_iter()
@@ -208,7 +214,8 @@ impl<'a> Commands<'a> {
         Ok(matched)
     }
 
-    /// Those of the outbox that exist, without payload and headers.
+    /// Reads the outbox documents with these ids, without their payloads and headers. Ids that do not exist are
+    /// skipped.
     pub(crate) async fn states(&mut self, ids: Vec<Bson>) -> Result<Vec<Row>> {
         rows(
             self.by_ids(self.server.outbox.name(), ids, doc! { "p": 0, "hd": 0 })
@@ -230,7 +237,8 @@ impl<'a> Commands<'a> {
         Ok(found)
     }
 
-    /// The answers to all queries, one behind the other. They share a command.
+    /// Runs the queries and returns their concatenated results. They are combined with `$unionWith` into as few
+    /// commands as possible.
     pub(crate) async fn ask(&mut self, queries: Vec<Query<'_>>) -> Result<Vec<RawDocumentBuf>> {
         let mut found = Vec::new();
         for part in parts(queries, MOST_QUERIES, |query| {
@@ -248,7 +256,8 @@ impl<'a> Commands<'a> {
         Ok(found)
     }
 
-    /// The answer to a query that more than one index could serve. Outside a transaction, the index may be missing.
+    /// Runs a query with a hint for `index`, because several indexes could serve it. Outside a transaction, it repeats
+    /// the query without the hint if that index is missing.
     pub(crate) async fn ask_by(
         &mut self,
         index: &str,
@@ -263,10 +272,10 @@ impl<'a> Commands<'a> {
         }
     }
 
-    /// Counts up to `most` entries of an index of the outbox, several times as fast as a pipeline
-    /// does. A transaction cannot.
+    /// Counts the outbox documents that match `filter`, using `index` and stopping at `most`. The `count` command is
+    /// several times faster than a pipeline, but is not allowed in a transaction.
     pub(crate) async fn count(&self, index: &str, filter: Document, most: u64) -> Result<u64> {
-        // The server takes 0 for no limit.
+        // The server would interpret a limit of 0 as unlimited.
         if most == 0 {
             return Ok(0);
         }
@@ -339,7 +348,7 @@ pub(crate) fn rows(documents: Vec<RawDocumentBuf>) -> Result<Vec<Row>> {
         .collect()
 }
 
-/// Lists that each fit into a statement.
+/// Splits a list of ids into chunks that are small enough for one statement each.
 pub(crate) fn id_parts(ids: Vec<Bson>) -> Vec<Vec<Bson>> {
     parts(ids, PART_LENGTH, size)
 }
@@ -360,7 +369,8 @@ fn parts<T>(items: Vec<T>, most: usize, size: impl Fn(&T) -> usize) -> Vec<Vec<T
     parts
 }
 
-/// No less than a value of this store takes with its name.
+/// Returns an upper bound for the encoded size of a value and its field name. It holds for the values that this store
+/// sends.
 fn size(value: &Bson) -> usize {
     32 + match value {
         Bson::String(text) => text.len(),

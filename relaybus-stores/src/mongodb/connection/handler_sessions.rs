@@ -1,8 +1,9 @@
-//! The driver sessions in which transactional handlers run.
+//! The pool of driver sessions (`ClientSession`) in which transactional handlers run.
 //!
-//! A transaction that a killed worker leaves open keeps its documents locked for a minute or more. A takeover ends it
-//! with `killSessions`, so each driver session is listed in the workers' documents before a handler first uses it. The
-//! store keeps these sessions for handlers, so the application's own transactions are not killed with them.
+//! A transaction that a killed worker leaves open keeps its documents locked for a minute or more. A takeover aborts it
+//! with `killSessions`, so the id of each driver session is recorded in the session documents of this store's
+//! dispatchers before a handler first uses it. Only handlers use these driver sessions, so a takeover never kills the
+//! application's own transactions.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -13,25 +14,27 @@ use relaybus::Result;
 use super::lock;
 use super::server::Server;
 
-/// More ids than this come only from sessions that were lost to errors. The oldest are dropped.
+/// The maximum number of driver session ids that are recorded. Only sessions that were discarded after errors can make
+/// the list this long, so the oldest ids are dropped.
 const MOST_LISTED: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct HandlerSessions {
     idle: Mutex<Vec<ClientSession>>,
-    /// Locked while a document is written, so that no worker's document misses an id.
+    /// The recorded driver session ids. The lock is held while they are written to a dispatcher's session document, so
+    /// that a dispatcher that starts concurrently cannot miss an id.
     pub(crate) listed: tokio::sync::Mutex<Listed>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Listed {
     ids: Vec<Document>,
-    /// The open sessions of this store's dispatchers.
+    /// The names of the open sessions of this store's dispatchers, whose documents must list every id.
     owners: Vec<Weak<str>>,
 }
 
 impl Listed {
-    /// Registers a dispatcher's session, and returns the ids for its new document.
+    /// Registers a dispatcher's session, and returns the driver session ids that its new document must list.
     pub(crate) fn add_owner(&mut self, owner: &Arc<str>) -> Vec<Document> {
         self.owners.retain(|owner| owner.strong_count() > 0);
         self.owners.push(Arc::downgrade(owner));
@@ -40,7 +43,7 @@ impl Listed {
 }
 
 impl HandlerSessions {
-    /// An idle session, which is listed already.
+    /// Takes an idle driver session from the pool. Its id is already recorded in the dispatchers' session documents.
     pub(crate) fn take(&self) -> Option<ClientSession> {
         lock(&self.idle).pop()
     }
@@ -54,7 +57,7 @@ impl HandlerSessions {
         lock(&self.idle).clear();
     }
 
-    /// Adds a new session to the documents of this store's dispatchers.
+    /// Records the id of a new driver session in the session documents of this store's dispatchers.
     pub(crate) async fn list(&self, server: &Server, id: Document) -> Result<()> {
         let mut listed = self.listed.lock().await;
         if listed.ids.contains(&id) {

@@ -1,14 +1,16 @@
-//! The transactions of this process stand in line for a key.
+//! In-process locks on ordering keys. The transactions of one store that publish to the same key wait in a queue (a
+//! *line*).
 //!
-//! MongoDB lets no transaction wait for another: the second writer of a key's counter fails at
-//! once. Publishers of a hot key that merely try again spend their time on aborting each other.
-//! The line only saves that work; the counter keeps the order, with or without it.
+//! MongoDB never makes one transaction wait for another: the second writer of a key's counter fails immediately.
+//! Publishers of a hot key that simply retried would spend their time on write conflicts. The locks only avoid that
+//! wasted work. The counter guarantees the order with or without them.
 //!
-//! Only a transaction that has sent nothing waits, and it takes its keys in the order of their
-//! hashes. So nobody waits in a circle.
+//! A transaction waits for a lock only before it has sent a command, and it acquires its locks in the order of the
+//! keys' hashes. Transactions therefore cannot deadlock on these locks.
 //!
-//! A transaction that has already sent a command cannot wait, because its snapshot would be outdated. If the bus can rerun it, it
-//! fails as soon as it finds the line taken, and its next run waits in that line before it begins.
+//! A transaction that has already sent a command cannot wait, because its snapshot would be outdated afterwards. If the
+//! bus can retry it, it fails as soon as it finds a lock taken, and the retry waits for that lock before its first
+//! command.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -25,11 +27,12 @@ pub(crate) struct KeyLines(Arc<Mutex<HashMap<u64, Line>>>);
 struct Line {
     front: Arc<Semaphore>,
     length: usize,
-    /// The name of the transaction at the front.
+    /// Identifies the transaction that holds this key's lock.
     holder: Option<Database>,
 }
 
-/// A place in the line of a key, until it is dropped.
+/// A transaction's entry in the queue for a key's lock. It holds the lock if it has a `permit`. Dropping it releases
+/// the lock or leaves the queue.
 #[derive(Debug)]
 pub(crate) struct Place {
     lines: KeyLines,
@@ -45,7 +48,7 @@ impl KeyLines {
         Some(place.at_the_front(permit, transaction))
     }
 
-    /// The front of the line, if nobody is there.
+    /// Acquires the key's lock without waiting. Returns `None` if another transaction holds it.
     pub(crate) fn take(&self, key: u64, transaction: &Database) -> Option<Place> {
         let place = self.join(key);
         let permit = Arc::clone(&place.front).try_acquire_owned().ok()?;

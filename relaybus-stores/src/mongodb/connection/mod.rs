@@ -1,4 +1,4 @@
-//! The way to the server: commands, its clock, and transactions.
+//! Communication with the MongoDB server: commands, the estimate of its clock, and transactions.
 
 pub(super) mod clock;
 pub(super) mod commands;
@@ -15,7 +15,8 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Chance that keeps processes apart; no seed has to repeat it.
+/// Returns a random byte, so that concurrent processes choose different retry delays and event positions. It need not
+/// be reproducible from a seed.
 pub(super) fn random_byte() -> u8 {
     RandomState::new().hash_one(0).to_le_bytes()[0]
 }

@@ -1,4 +1,5 @@
-//! The replica set: where the collections are, and what this process has learned about it.
+//! The handle to the MongoDB deployment: the names of the collections, and what this process has learned about the
+//! server.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +16,10 @@ use crate::background::{instant, within};
 use crate::mongodb::error::{DriverError, is_interrupted, is_outage, store_error, timed_out};
 use crate::mongodb::options::PRIMARY;
 
-/// How long a command may take where nothing else says. It outlasts an election.
+/// The default timeout of a command. It is long enough to outlast the election of a new primary.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// That of MongoDB 6.0.
+/// The wire protocol version of MongoDB 6.0, the oldest supported release.
 const OLDEST_WIRE_VERSION: i32 = 17;
 
 #[derive(Debug)]
@@ -33,7 +34,8 @@ pub(crate) struct Server {
     pub(crate) reports: String,
     pub(crate) meta: String,
     pub(crate) clock: ServerClock,
-    /// The latest write of this process that was confirmed.
+    /// The operation time of this store's latest acknowledged write command or commit. Reads pass it as
+    /// `afterClusterTime`.
     written: Mutex<Option<bson::Timestamp>>,
     is_fit: AtomicBool,
     is_sharded: AtomicBool,
@@ -62,7 +64,8 @@ impl Server {
         }
     }
 
-    /// A command for the primary. Without that, it would inherit the read preference of the caller's transaction.
+    /// Prepares a command that always goes to the primary. Without the explicit selection, it would inherit the read
+    /// preference of the caller's transaction.
     pub(crate) fn command(&self, command: Document) -> RunCommand<'_> {
         self.db.run_command(command).selection_criteria(PRIMARY)
     }
@@ -72,7 +75,8 @@ impl Server {
         self.is_sharded.load(Ordering::Relaxed)
     }
 
-    /// The answer to a call of the driver, which by itself would wait for a silent server for ever.
+    /// Awaits a driver call with the timeout `limit`, because the driver would wait forever for an unresponsive server.
+    /// Records whether the server is down, and converts the error. `what` names the operation in the error message.
     pub(crate) async fn call<T>(
         &self,
         what: &str,
@@ -88,12 +92,13 @@ impl Server {
         answer.map_err(|error| store_error(what, error))
     }
 
-    /// Asks the server what it is, and for its time.
+    /// Sends `hello`, rejects a standalone or outdated server, and records whether the deployment is sharded. Returns
+    /// the server's time.
     pub(crate) async fn hello(&self) -> Result<Timestamp> {
         let (sent, hello): (Instant, Document) = retry_read(|| async {
             let sent: Instant = instant();
             let hello = self.command(doc! { "hello": 1 }).into_future();
-            // Longer than the driver looks for a server: its error says which it has tried.
+            // Wait longer than the driver's server selection timeout, because its error lists the hosts that it tried.
             Ok((sent, self.call("reach MongoDB", PATIENCE * 2, hello).await?))
         })
         .await?;
@@ -120,7 +125,7 @@ impl Server {
         }
     }
 
-    /// Refuses a server that the store cannot work with. It is asked once.
+    /// Fails if the server is unsupported or the store is closed. The server is queried only until it has passed once.
     pub(crate) async fn require_fit(&self) -> Result<()> {
         if !self.is_fit.load(Ordering::Relaxed) {
             self.hello().await?;
@@ -144,7 +149,7 @@ impl Server {
         *lock(&self.written)
     }
 
-    /// Whether the store's own last command found no primary.
+    /// Whether the store's most recent command failed because no primary was available.
     pub(crate) fn is_down(&self) -> bool {
         self.is_down.load(Ordering::Relaxed)
     }

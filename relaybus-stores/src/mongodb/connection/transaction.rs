@@ -1,14 +1,14 @@
-//! Transactions that the store opens, and how they end.
+//! The transactions that the store opens, and how they are committed and rolled back.
 //!
-//! A transaction of MongoDB outlives its connection: one that nobody ends keeps its documents for
-//! a minute. So each end runs in a task of its own, whether or not its caller stays.
+//! A MongoDB transaction outlives its connection: if it is abandoned, its documents stay locked for a minute. Each
+//! commit and rollback therefore runs in its own task, which continues even if the caller is cancelled.
 //!
-//! - *The answer to the commit is lost.* The commit is sent again, which the server answers as the
-//!   first one ended. Only its word that nothing was kept counts as a rollback; all else is in
-//!   doubt, and nobody runs the body again.
-//! - *The abort overtakes the first command*, whose caller went away, and that opens the
-//!   transaction afterwards. Where this may be, an empty transaction follows on the same session:
-//!   the server then ends, or refuses, every earlier one.
+//! - *The response to the commit is lost.* The store resends the commit, and the server responds with the outcome of
+//!   the first one. Only the server's confirmation that nothing was committed counts as a rollback. After any other
+//!   failure the outcome is unknown, and the transaction's code is not run again.
+//! - *The abort reaches the server before the transaction's first command*, whose caller was cancelled, so that command
+//!   opens the transaction afterwards. Whenever this is possible, the store runs an empty transaction on the same
+//!   driver session. The server then aborts or rejects every earlier transaction of that session.
 
 use std::any::{Any, TypeId};
 use std::collections::{BTreeSet, HashMap};
@@ -38,7 +38,8 @@ use crate::mongodb::error::{
 };
 use crate::mongodb::wakeups::Wakeups;
 
-/// How long a caller waits for a rollback. Nothing of the transaction is kept in any case.
+/// How long a caller waits for a rollback, which then continues in the background. The transaction never commits either
+/// way.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
 
 /// A marker type for the MongoDB store. It tells the compiler which types you can use to publish events: the driver's
@@ -70,36 +71,41 @@ impl HandleOf<MongoDb> for MongoTransaction {
 ///
 /// Pass it to each of your own operations with `.session(&mut *tx)`. Dropping it rolls it back.
 pub struct MongoTransaction {
-    /// There until it ends.
+    /// The driver session. It is `None` only once the commit or rollback has taken it.
     session: Option<Box<ClientSession>>,
     own: Arc<Own>,
     all: Arc<Transactions>,
 }
 
-/// What the store knows of a transaction that it opened.
+/// The store's state for a transaction that it opened itself, as opposed to one that the application started.
 #[derive(Debug)]
 pub(crate) struct Own {
-    /// Tells whether running code is inside of it.
+    /// Identifies the transaction. `Database::is_around` uses it to detect code that runs inside this transaction.
     pub(crate) name: Database,
     pub(crate) budget: Option<Duration>,
     pub(crate) places: Mutex<Vec<Place>>,
-    /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can repeat the transaction.
+    /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can retry the
+    /// transaction.
     pub(crate) may_rerun: bool,
-    /// The lines of the publish that conflicted.
+    /// The hashes of the keys and ids of a publish that conflicted. A retry waits for their in-process locks first.
     pub(crate) contended_keys: Mutex<BTreeSet<u64>>,
-    /// A publish was given up between its commands.
+    /// Set while a publish is running, and left set if it fails midway or is cancelled. The transaction must then not
+    /// commit.
     pub(crate) is_torn: AtomicBool,
     pub(crate) has_due: AtomicBool,
     options: TransactionOptions,
-    /// Whether its session belongs to [`HandlerSessions`].
+    /// Whether this is a handler's transaction, whose driver session returns to [`HandlerSessions`] afterwards.
     is_of_handler: bool,
-    /// The session's operation time before the transaction.
+    /// The driver session's operation time before the transaction began. While it is unchanged, no command of the
+    /// transaction has received a response.
     began_after: Option<mongodb::bson::Timestamp>,
-    /// The transaction's number within its session.
+    /// The driver's transaction number (`txnNumber`). It changes if application code starts another transaction on the
+    /// session.
     number: Mutex<Option<u64>>,
 }
 
-/// The open transactions of a store, by their sessions: handlers publish through the bare session.
+/// The open transactions that a store has begun, by driver session id. A publish receives only the `ClientSession`, and
+/// uses this map to find the transaction's state.
 #[derive(Debug)]
 pub(crate) struct Transactions {
     server: Arc<Server>,
@@ -125,7 +131,7 @@ impl Transactions {
     ) -> Result<MongoTransaction> {
         let (budget, is_of_handler): (Option<Duration>, bool) = (asked.budget, asked.completes);
         self.server.require_fit().await?;
-        // The server takes whole milliseconds of 31 bits, and 0 for no limit.
+        // The server expects whole milliseconds that fit in 31 bits, and would interpret 0 as unlimited.
         let most = budget.map(|budget| budget.clamp(Duration::from_millis(1), PATIENCE));
         options.max_commit_time = options.max_commit_time.or(most);
         let mut session = Box::new(self.session(is_of_handler).await?);
@@ -207,8 +213,8 @@ impl Own {
     }
 }
 
-/// Whether a session has a started transaction. The driver tells only by refusing another one; no
-/// command is sent either way.
+/// Whether a transaction is in progress on the driver session. The driver reveals this only by refusing to start
+/// another one. No command is sent in either case.
 pub(crate) async fn is_open(session: &mut ClientSession) -> bool {
     match session.start_transaction().await {
         Ok(()) => {
@@ -222,11 +228,11 @@ pub(crate) async fn is_open(session: &mut ClientSession) -> bool {
 }
 
 pub(crate) async fn abort(session: &mut ClientSession) {
-    // It fails only where there is nothing to abort.
+    // Ignore the result: the driver returns an error only if there is no transaction to abort.
     drop(within(PATIENCE, session.abort_transaction().into_future()).await);
 }
 
-/// Pauses between tries: random, growing, and for a limited time.
+/// Exponential backoff with jitter between retries, up to a total timeout.
 pub(crate) struct Tries {
     began: Instant,
     limit: Duration,
@@ -242,7 +248,7 @@ impl Tries {
         }
     }
 
-    /// Waits for the next one, if there is time for it.
+    /// Sleeps before the next retry and returns `true`, or returns `false` immediately if the total timeout has passed.
     pub(crate) async fn again(&mut self) -> bool {
         if passed_since(self.began) >= self.limit {
             return false;
@@ -253,7 +259,7 @@ impl Tries {
     }
 }
 
-/// A transaction on its way out. It keeps its places in the lines until it has ended.
+/// A transaction that is being committed or rolled back. It keeps its in-process key locks until that has finished.
 struct Ending {
     session: Box<ClientSession>,
     own: Arc<Own>,
@@ -286,7 +292,7 @@ impl Ending {
         ended
     }
 
-    /// Sends the commit until its end is known.
+    /// Sends the commit, and resends it while the driver reports an unknown outcome, until the timeout passes.
     async fn insist(&mut self) -> Result<(), CommitError> {
         let limit = self
             .own
@@ -303,7 +309,7 @@ impl Ending {
             let is_unknown = error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT);
             if is_transient(&error) && !is_unknown {
                 return Err(CommitError::RolledBack(match overrun {
-                    // Without its cause, whose label would make it run again.
+                    // Omit the source, because its `TransientTransactionError` label would cause a retry.
                     Some(budget) => Error::TransactionTimeout {
                         budget,
                         source: None,
@@ -346,11 +352,11 @@ impl Ending {
         if self.own.start(&mut self.session).await.is_ok() {
             let server = &self.all.server;
             let nothing = server.command(match server.is_sharded() {
-                // Without the shard key, the query reaches every shard on which the earlier transaction may open.
+                // The filter has no shard key, so the query reaches every shard where the old transaction may start.
                 true => doc! { "find": server.outbox.name(), "filter": { "at": i64::MIN } },
                 false => doc! { "find": &server.keys, "filter": { "_id": 0 } },
             });
-            // If the server does not get it, its own limit on transactions is what is left.
+            // If this command does not reach the server, `transactionLifetimeLimitSeconds` ends the old transaction.
             drop(within(PATIENCE, nothing.session(&mut *self.session).into_future()).await);
             abort(&mut self.session).await;
             self.keep_session();

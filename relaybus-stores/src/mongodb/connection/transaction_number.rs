@@ -1,7 +1,8 @@
 //! Reads the number of a session's latest transaction, which the driver reveals only in the session's `Debug` output.
 //!
-//! The number tells a transaction that the store began from one that application code began after ending it. If a driver
-//! changes its output, the number is `None`, and the store contract's test of transactions that ended early fails.
+//! The number distinguishes a transaction that the store began from one that application code began after ending it. If
+//! a driver version changes that output, the number is `None`, and the store contract's test of transactions that ended
+//! early fails.
 
 use std::fmt::{self, Write};
 

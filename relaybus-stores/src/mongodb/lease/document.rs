@@ -1,16 +1,16 @@
-//! The document of a session, as others read it.
+//! The layout of a session's document, and its parsed form, which other sessions and admin queries use.
 //!
-//! | field | is |
+//! | Field | Meaning |
 //! | --- | --- |
-//! | `t` | the number of its last command |
-//! | `x`, `ls`, `ck` | when its lease ends, how long that lasts, and by which clock |
-//! | `r` | when it was last renewed, by the server's clock; only for operators |
-//! | `hs`, `w` | its handlers, and those of which it wants more buckets |
+//! | `t` | the sequence number of the session's last write to this document |
+//! | `x`, `ls`, `ck` | when the lease expires, the lease duration, and the monotonic clock that `x` refers to |
+//! | `r` | when the lease was last renewed, by the server's clock; only for admin queries |
+//! | `hs`, `w` | the session's handlers, and those for which it wants more buckets |
 //! | `hf` | the handlers for which it has no slot to spare; release 0.4.0 omits the field |
-//! | `sl` | how long it may be silent, if it sends heartbeats |
-//! | `tx`, `ss` | its transactional handlers, and the driver sessions in which they run |
-//! | `own` | its pairs of a handler and a bucket, under a unique index |
-//! | `f` | what may be running: groups of ids `i` under the claims `c`; with `r`, a run in its order |
+//! | `sl` | the silence limit: how long it may miss its heartbeats, if it sends any |
+//! | `tx`, `ss` | its transactional handlers, and the ids of the driver sessions in which they run |
+//! | `own` | the buckets that it owns, each encoded with its handler; a unique index prevents two owners |
+//! | `f` | its claimed deliveries, in groups: ids `i`, their claim counter `c`, and `r` if `i` is a run in order |
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -24,12 +24,14 @@ use crate::lanes::ended_sessions::Other;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::documents::{Row, elements, field, handlers_in, number, number_at};
 
-/// A handler and a bucket in one number.
+/// Encodes a handler and one of its buckets as one number, for the field `own` of a session's document. The low five
+/// bits are the bucket, and the rest is a hash of the handler.
 pub(crate) fn pair(handler: &HandlerId, bucket: u8) -> i64 {
     ((stable_hash(handler.as_str()) & !31) | u64::from(bucket)).cast_signed()
 }
 
-/// What stands for a session in its tokens. It fences nothing.
+/// Derives the number that identifies a session in its fencing tokens. Fencing does not check it: only the claim
+/// counter decides.
 pub(crate) fn epoch_of(owner: &str) -> i64 {
     (stable_hash(owner) >> 32).cast_signed()
 }
@@ -43,7 +45,8 @@ pub(crate) struct Peer {
     pub(crate) handlers: Vec<HandlerId>,
     pub(crate) wants: Vec<HandlerId>,
     pub(crate) full: Option<Vec<HandlerId>>,
-    /// Whether `f` lists anything. Only a sweep reads this.
+    /// Whether the session's document lists any claimed delivery. Only set if the document was read with
+    /// `all_sessions`.
     pub(crate) holds_deliveries: bool,
     pub(crate) pairs: HashSet<i64>,
     groups: Vec<Group>,
@@ -56,7 +59,7 @@ struct Group {
     is_run: bool,
 }
 
-/// A delivery that a session still holds.
+/// A delivery that a session has claimed and not finished yet.
 #[derive(Debug)]
 pub(crate) struct InFlight {
     pub(crate) row: Row,
@@ -87,8 +90,8 @@ impl Peer {
         }
     }
 
-    /// What it lists and still holds. The list is as old as its last command: what has completed
-    /// or was settled since is left out.
+    /// Returns the deliveries that this session still holds. Its document's list dates from its last write, so this
+    /// reads the listed deliveries and omits those whose claim has ended since.
     pub(crate) async fn in_flight(&self, commands: &mut Commands<'_>) -> Result<Vec<InFlight>> {
         let ids = self.listed().map(|(id, _)| id.clone()).collect();
         let rows = commands
@@ -104,7 +107,8 @@ impl Peer {
                 .ids
                 .iter()
                 .filter_map(|id| rows.remove(&format!("{id:?}")));
-            // One that was settled keeps its place: what follows it in a run never started.
+            // A delivery that was rescheduled or released still counts for `place`, because the deliveries after it in
+            // the run never started.
             for (place, row) in unfinished.enumerate() {
                 if row.claims == group.claims && self.owns(&row) {
                     held.push(InFlight {
@@ -117,7 +121,8 @@ impl Peer {
         Ok(held)
     }
 
-    /// The ids that it lists, each with the claims under which it does.
+    /// Returns the `_id` of each delivery that the session's document lists as claimed, with the claim counter of that
+    /// claim.
     pub(crate) fn listed(&self) -> impl Iterator<Item = (&Bson, i64)> {
         self.groups
             .iter()

@@ -1,4 +1,4 @@
-//! Taking buckets and handing them back, by the rules of `lanes::sharing`.
+//! Acquires and releases a session's buckets. `lanes::sharing` decides how many buckets each session should own.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use crate::mongodb::error::{DUPLICATE, code_in};
 use crate::mongodb::inner::Inner;
 
 impl Inner {
-    /// Every session without what it has in flight, and with the server's time.
+    /// Builds the query for all session documents. It omits their lists of claimed deliveries, and adds the server's
+    /// time.
     pub(crate) fn all_sessions(&self) -> Query<'_> {
         let fields = doc! {
             "is": "session", "now": "$$NOW", "t": 1, "sl": 1, "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "hf": 1, "own": 1,
@@ -29,7 +30,7 @@ impl Inner {
         }
     }
 
-    /// Every session with what it has in flight.
+    /// Reads all session documents, including their lists of claimed deliveries.
     pub(crate) async fn peers(&self, commands: &mut Commands<'_>) -> Result<Vec<Peer>> {
         let all = commands
             .ask(vec![Query::on(&self.server.sessions, doc! {})])
@@ -37,8 +38,8 @@ impl Inner {
         Ok(all.iter().map(|session| Peer::read(session)).collect())
     }
 
-    /// Decides what leaves and takes what is its due. Whether it has tried to take something. `look_again`
-    /// gets the time after which a full session would yield.
+    /// Rebalances buckets: decides which ones this session gives up, and acquires free ones up to its share. Returns
+    /// whether it tried to acquire any. Lowers `look_again` to the delay after which the session must rebalance again.
     pub(crate) async fn share(
         &self,
         session: &mut MongoSession,
@@ -57,7 +58,7 @@ impl Inner {
                 (handler.wants, handler.is_full) != (decision.wants, decision.is_full);
             (handler.wants, handler.is_full) = (decision.wants, decision.is_full);
             *look_again = look_again.iter().copied().chain(decision.looks_in).min();
-            // The lowest for each handler: those with the same buckets share a query.
+            // Take the lowest free buckets for every handler, because handlers with the same buckets can share a query.
             let take: Mask = free.lanes().take(decision.take).collect();
             taken.extend(take.lanes().map(|bucket| Bson::from(pair(id, bucket))));
             after.push(handler.mine.lanes().chain(take.lanes()).collect::<Mask>());
@@ -66,7 +67,7 @@ impl Inner {
             return Ok(false);
         }
         match self.record(session, &[], taken, None).await {
-            // Another was faster. `must_record` stays set, which tells the turn to look again.
+            // Another session took one of the buckets first. `must_record` stays set, so the caller schedules a retry.
             Err(error) if code_in(&error) == Some(DUPLICATE) => return Ok(true),
             answer => answer?,
         }
@@ -81,7 +82,8 @@ impl Inner {
     }
 }
 
-/// What a session sees of a handler's buckets, and the free ones.
+/// Summarizes how one handler's buckets are distributed among the sessions, as input for `lanes::sharing`. Also returns
+/// the buckets that have no owner.
 fn see(id: &HandlerId, mine: Mask, others: &[Peer], siblings: usize) -> (Seen, Mask) {
     let pairs: Vec<(u8, i64)> = (0..)
         .take(BUCKETS)
@@ -118,7 +120,8 @@ fn see(id: &HandlerId, mine: Mask, others: &[Peer], siblings: usize) -> (Seen, M
 }
 
 impl MongoSession {
-    /// Gives up the leaving buckets of which nothing is in hand; the next record frees them.
+    /// Releases the buckets that the session has decided to give up, once it holds no delivery in them. The next write
+    /// of the session's document frees them for other sessions.
     pub(crate) fn hand_back(&mut self) {
         for handler in self.handlers.values_mut() {
             let idle = handler.buckets.idle_leaving(|| handler.held.buckets());

@@ -1,16 +1,17 @@
-//! Sessions: one document each, which is its lease, owns its buckets and lists what it may run.
+//! Sessions. Each has one document, which holds its lease, the buckets that it owns and the deliveries that it has
+//! claimed.
 //!
-//! A session claims only from buckets that its document has for certain. No other process changes that
-//! document; a takeover deletes it.
+//! A session claims only from buckets that it knows its document to contain. No other process updates that document; a
+//! takeover deletes it.
 //!
-//! - *A command runs late*, after its successor. Each has a number, and changes the document only
-//!   if that is higher than the last.
-//! - *Two take one bucket.* The unique index refuses all of the second one's command.
-//! - *The answer to a take or a hand back is lost.* The session counts the buckets as not its own
-//!   either way, and its next command writes the whole list anew. So none stays with a session
-//!   that does not know of it.
-//! - *The answer to a claim is lost.* Nothing was handed out, and each command writes anew what is
-//!   in flight.
+//! - *The server executes a delayed write after a newer one.* Each write carries a sequence number, and changes the
+//!   document only if that is higher than the stored number.
+//! - *Two sessions acquire the same bucket.* The unique index rejects the second session's whole write.
+//! - *The response is lost when a session acquires or releases buckets.* In both cases the session treats them as not
+//!   its own, and its next write replaces the whole list of buckets. A session therefore never keeps a bucket without
+//!   knowing it.
+//! - *The response to a claim is lost.* The dispatcher has received none of those deliveries, and the next write
+//!   replaces the whole list of claimed deliveries.
 
 pub(super) mod document;
 mod lanes;
@@ -32,7 +33,7 @@ use silence::Heartbeat;
 
 impl Inner {
     pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
-        // An insert would create the collection, without the index that keeps sessions apart.
+        // If the collection were missing, the insert would create it without the unique index on bucket ownership.
         self.verify().await?;
         let mut session = MongoSession::new(request, self.wakeups.earliest_heard());
         session.listener = self.wakeups.listeners.add(request);
@@ -77,7 +78,8 @@ impl Inner {
             .heartbeat
             .iter()
             .for_each(Heartbeat::warn_about_probation);
-        // The session exists now, and may own buckets: its first turn goes on from here.
+        // The session exists now and may own buckets, so do not fail if acquiring them fails. The first dispatch cycle
+        // recovers as it does after an interrupted cycle.
         session.was_cut_off = self
             .share(
                 &mut session,
@@ -98,8 +100,9 @@ impl Inner {
         result
     }
 
-    /// Writes what the session remembers into its document, with the runs that it is about to hand
-    /// out and the pairs that it takes.
+    /// Writes the session's in-memory state to its document, together with the `runs` that it is about to return to the
+    /// dispatcher and the buckets that it acquires (`taken`). `renew` extends the lease. Fails with `SessionLost` if
+    /// the document has been deleted.
     pub(super) async fn record(
         &self,
         session: &mut MongoSession,
@@ -110,7 +113,8 @@ impl Inner {
         session.number += 1;
         let ends = renew.map_or(session.ends, |ends| ends.max(session.ends));
         let mut fields = doc! { "t": session.number, "f": session.in_flight(runs) };
-        // Each write of `own` makes the server compare all its keys in the index.
+        // Write the buckets only if they may have changed, because each write of `own` makes the server compare all its
+        // index keys.
         if std::mem::replace(&mut session.must_record, true) || !taken.is_empty() {
             if let Some(limit) = session.heartbeat.as_ref().and_then(Heartbeat::stated_limit) {
                 fields.insert("sl", limit);

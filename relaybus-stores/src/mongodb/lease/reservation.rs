@@ -1,25 +1,28 @@
-//! Lets a worker finish its plain handlers after its session was taken over early.
+//! Lets a stalled worker finish its non-transactional handlers after an *early takeover*: one that was caused by missed
+//! heartbeats, before the lease expired.
 //!
-//! An early takeover ends every claim, but *reserves* the deliveries of plain handlers: it writes the session's name
-//! into them, and delays them until the lease would have ended. A worker that returns finds its reservations when a
-//! write misses or its document is gone. It then claims nothing more, and renews its lease by moving their due time.
-//! When it has none left, the session is lost and the dispatcher opens a new one.
+//! An early takeover ends every claim, but *reserves* the deliveries of non-transactional handlers: it writes the old
+//! session's name into them, and delays them until the lease would have expired. If the worker resumes, it discovers
+//! its reservations when a write matches nothing or its session document is missing. It then claims nothing more, and
+//! renews its lease by postponing the due time of those deliveries. When it has no reservations left, the session is
+//! lost and the dispatcher opens a new one.
 //!
-//! **A reserved delivery is not due, so no other worker can claim it. Every write under a reservation checks that on the
-//! server, and an attempt is counted before the delivery starts.** The interleavings:
+//! **A reserved delivery is not due, so no other worker can claim it. Every write under a reservation checks that on
+//! the server, and an attempt is counted before the delivery starts.** The possible interleavings are:
 //!
 //! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. No
 //!   second takeover is needed, so workers of release 0.3.0 treat them correctly too.
 //! - *A write arrives after the delivery became due.* Another worker may have claimed it, so the write does not match.
-//! - *A completion races with the takeover.* Either it comes first, or it misses and is repeated under the reservation.
-//! - *The worker completes the head of a run and starts the next.* The whole run is reserved, so the lane's new owner
-//!   cannot start that one too. The dispatch cycle that writes the completion counts the next attempt.
-//! - *An attempt fails or is released.* Its outcome replaces the attempt that was counted in advance.
-//! - *An extension misses or is acknowledged after the lease ended,* for example because an operator made the delivery
-//!   due. The session is lost, which cancels its handlers.
-//! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost at once.
-//! - *The session enforces a global limit.* A standby may already use the whole limit, so the session ignores its
-//!   reservations and is lost at once. They still keep the standby from overlapping with it on the same key.
+//! - *A completion races with the takeover.* Either it comes first, or it matches nothing and is repeated under the
+//!   reservation.
+//! - *The worker completes the head of a run and starts the next delivery.* The whole run is reserved, so the lane's
+//!   new owner cannot start that delivery too. The dispatch cycle that writes the completion counts the next attempt.
+//! - *An attempt fails, or the delivery is released.* That outcome replaces the attempt that was counted in advance.
+//! - *Extending a reservation matches nothing,* for example because an operator made the delivery due, *or is
+//!   acknowledged after the lease expired.* The session is lost, which cancels its handlers.
+//! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost immediately.
+//! - *The session enforces a global limit.* A standby worker may already use the whole limit, so the session ignores
+//!   its reservations and is lost immediately. They still prevent the standby from running the same keys concurrently.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -37,7 +40,8 @@ use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 
 impl Inner {
-    /// Whether the session was taken over early and has reservations. It reads them unless it already knows.
+    /// Whether a takeover has reserved deliveries for this session, so that it may still finish them. Loads them into
+    /// `session.reserved`, unless that is already filled.
     pub(crate) async fn find_reservations(&self, session: &mut MongoSession) -> Result<bool> {
         if session.reserved.is_empty() && session.heartbeat.is_some() && !session.has_global_limit {
             let held = session.handlers.values().flat_map(|own| own.held.leases());
@@ -62,7 +66,8 @@ impl Inner {
         Ok(!session.reserved.is_empty())
     }
 
-    /// Repeats, under their reservations, changes that have missed their claims. Returns how many matched.
+    /// Repeats updates whose fencing filter matched nothing, for those deliveries that a takeover has reserved for this
+    /// session. Returns how many matched.
     pub(crate) async fn write_reserved(
         &self,
         session: &mut MongoSession,
@@ -84,8 +89,9 @@ impl Inner {
             .await
     }
 
-    /// The rest of a dispatch cycle for a session that has only reservations. It extends them, and counts an attempt
-    /// for the first delivery of each run.
+    /// Finishes a dispatch cycle for a session that was taken over and holds only reserved deliveries. It claims
+    /// nothing, extends the reservations by postponing their due times, and counts an attempt for the first delivery of
+    /// each run.
     pub(crate) async fn extend_reservations(
         &self,
         session: &mut MongoSession,
@@ -112,7 +118,8 @@ impl Inner {
         let asked: usize = changes.len();
         let matched: usize = self.reservation_commands(session).update(changes).await?;
         let is_late: bool = request.steady.after(passed_since(began)) >= session.ends;
-        // The last completions are still reported. The next cycle finds the session lost.
+        // If no reservation is left but this cycle has completions, it still returns their results. The next cycle then
+        // reports the session as lost.
         if matched < asked || is_late || (asked == 0 && completed.is_empty()) {
             return Err(Error::SessionLost);
         }
@@ -131,7 +138,8 @@ impl Inner {
     }
 }
 
-/// Adds to a verdict's change what only a reserved delivery needs: a release undoes the takeover's delay.
+/// Adapts a verdict's update for a delivery that a takeover has reserved and delayed: a release must also restore the
+/// original due time.
 pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdict) -> Document {
     if matches!(verdict, Verdict::Release) {
         let due = doc! { due_field(lease.key.as_ref()): lease.due_at.as_micros() };
@@ -140,9 +148,11 @@ pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdi
     change
 }
 
-/// Matches the delivery while it is reserved for the session and not due.
+/// Returns the fencing filter for a delivery that a takeover has reserved. It matches only while the delivery is
+/// reserved for this session and is not yet due by the server's clock.
 fn reservation_fence(session: &MongoSession, lease: &Lease) -> Document {
-    // Workers estimate the server's clock, so one of them may find the delivery due a little early.
+    // Keep a safety margin: workers only estimate the server's clock, so one may consider the delivery due a little
+    // early.
     let margin: i64 = Timestamp::EPOCH.after(session.lease / 20).as_micros();
     let soon = doc! { "$add": [{ "$multiply": [{ "$toLong": "$$NOW" }, 1_000] }, margin] };
     let due: String = format!("${}", due_field(lease.key.as_ref()));

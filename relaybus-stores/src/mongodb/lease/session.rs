@@ -1,4 +1,4 @@
-//! What a session remembers between its turns.
+//! The in-memory state that a session keeps between dispatch cycles.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use crate::waking::Listener;
 #[derive(Debug)]
 pub struct MongoSession {
     pub(crate) owner: String,
-    /// The same, for `HandlerSessions`, which forgets the session when this is dropped.
+    /// A copy of `owner`. `HandlerSessions` holds a weak reference to it, and so forgets the session when it is
+    /// dropped.
     pub(crate) owner_name: Arc<str>,
     pub(crate) heartbeat: Option<Heartbeat>,
     pub(crate) epoch: i64,
@@ -35,36 +36,39 @@ pub struct MongoSession {
     pub(crate) after_crash: AfterCrash,
     /// The handlers whose dead letters block their keys.
     parking: Vec<HandlerId>,
-    /// The number of its last command.
+    /// The sequence number of the last write to the session's document. The write's filter ignores an outdated number.
     pub(crate) number: i64,
-    /// When its lease ends, in steady time.
+    /// When the lease expires, in monotonic time.
     pub(crate) ends: Timestamp,
-    /// It takes over nobody before this, in steady time.
+    /// Until this monotonic time, the session takes over no other session. It is set after a suspected database outage,
+    /// to give the others time to renew their leases.
     pub(crate) patient_until: Option<Timestamp>,
     pub(crate) handlers: BTreeMap<HandlerId, Handler>,
-    /// The deliveries that an early takeover has reserved for it, each with its attempts until then. Empty while the
-    /// session believes that it has its document.
+    /// The deliveries that a takeover has reserved for this session so that it can finish them, each with its attempt
+    /// count before the takeover. Empty until the session discovers such a takeover.
     pub(crate) reserved: HashMap<DeliveryId, i64>,
     pub(crate) paused: Paused,
-    /// The handlers whose deliveries without a key it claims through queues only.
+    /// The handlers whose deliveries without a key are claimed only through priority and tenant queues.
     pub(crate) scheduled: Vec<HandlerId>,
-    /// The rate limits that the current turn has read.
+    /// The rate limits that the current dispatch cycle has read, until it returns them to the dispatcher.
     pub(crate) rate_limits: Option<Vec<RateLimit>>,
-    /// Its document may say something else than it remembers.
+    /// Whether the session's document may differ from this in-memory state, so that the dispatch cycle must rewrite it.
     pub(crate) must_record: bool,
-    /// Its last turn did not come to its end.
+    /// Whether the previous dispatch cycle failed or was cancelled. It is set when a cycle starts and cleared when it
+    /// succeeds.
     pub(crate) was_cut_off: bool,
     pub(crate) earliest_heard: Arc<AtomicI64>,
     pub(crate) listener: Option<Arc<Listener>>,
-    /// The time of its last turn, and the latest of any.
+    /// `last_now` is the wall-clock time of the last dispatch cycle. After a backward clock jump, it keeps its old
+    /// value until the due times are corrected. `latest_now` is the highest wall-clock time of any cycle.
     pub(crate) last_now: Timestamp,
     pub(crate) latest_now: Timestamp,
 }
 
-/// What it has of one handler.
+/// A session's state for one handler: its buckets, its claimed deliveries and its scan state.
 #[derive(Debug, Default)]
 pub(crate) struct Handler {
-    /// The buckets that are its own for certain, leaving ones too.
+    /// The buckets that the session is certain to own, including those that it is about to give up.
     pub(crate) mine: Mask,
     pub(crate) buckets: Owned<BUCKETS>,
     pub(crate) wants: bool,
@@ -73,7 +77,7 @@ pub(crate) struct Handler {
     pub(crate) search: Search,
 }
 
-/// The deliveries in hand.
+/// The deliveries of one handler that the session has claimed and not finished yet.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     pub(crate) unkeyed: HashMap<EventId, Lease>,
@@ -83,7 +87,8 @@ pub(crate) struct Held {
 #[derive(Debug)]
 pub(crate) struct HeldRun {
     pub(crate) leases: Vec<Lease>,
-    /// The position of its last delivery, unless its key is known to have more.
+    /// The position of the run's last delivery, if the key had no further deliveries when it was read. `None` if it may
+    /// have more, in which case the key is read again when the run ends.
     pub(crate) ends_key_at: Option<i64>,
 }
 
@@ -102,13 +107,13 @@ impl Held {
 }
 
 impl Handler {
-    /// The buckets that it claims from, for a query.
+    /// Returns the buckets that the session claims from, as values for a filter on the field `l`.
     pub(crate) fn claimed(&self) -> Vec<i32> {
         self.buckets.claimed().lanes().map(i32::from).collect()
     }
 }
 
-/// What leaves a session's hands with a lease.
+/// Selects which other deliveries a session stops tracking together with a lease: none, or those after it in its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Along {
     Nothing,
@@ -148,7 +153,8 @@ impl MongoSession {
         }
     }
 
-    /// How long a command may take, so that another can still renew in time.
+    /// Returns the timeout for this session's commands. It is a third of the lease, but at least a second, so that
+    /// after a timeout another command can still renew the lease in time.
     pub(crate) fn limit(&self) -> Duration {
         (self.lease / 3).max(Duration::from_secs(1))
     }
@@ -177,7 +183,8 @@ impl MongoSession {
             })
     }
 
-    /// Lets go of a lease, if it is in hand.
+    /// Removes a lease from the session's claimed deliveries, if it is among them. When that ends a run and the key may
+    /// have more deliveries, the key is queued for the next claim.
     pub(crate) fn forget(&mut self, lease: &Lease, along: Along) {
         let Some(Handler { held, search, .. }) = self.handlers.get_mut(&lease.handler) else {
             return;
@@ -198,7 +205,8 @@ impl MongoSession {
         if along == Along::RestOfRun && place < run.leases.len() {
             run.leases.truncate(place);
             run.ends_key_at = None;
-            // Or a takeover charges the first of them, which never started.
+            // The document must stop listing the dropped deliveries. Otherwise a takeover would count an attempt for
+            // the first of them, which never started.
             self.must_record = true;
         }
         if run.leases.is_empty() {
@@ -209,7 +217,8 @@ impl MongoSession {
         }
     }
 
-    /// Lets go of a lease whose delivery may be due again at `due_at`.
+    /// Stops tracking a lease and the rest of its run, and makes sure that a later claim finds the delivery, which may
+    /// be due again at `due_at`.
     pub(crate) fn give_back(&mut self, lease: &Lease, due_at: Timestamp) {
         if let Some(Handler { held, search, .. }) = self.handlers.get_mut(&lease.handler) {
             match lease.key.as_ref().and_then(|key| held.runs.get_mut(key)) {
@@ -220,7 +229,8 @@ impl MongoSession {
         self.forget(lease, Along::RestOfRun);
     }
 
-    /// The field `own`. It begins with the session's name: two empty arrays are duplicates.
+    /// Returns the field `own` of the session's document: the buckets that it owns. The array starts with the session's
+    /// name, because the unique index would treat two empty arrays as duplicates.
     pub(crate) fn pairs(&self) -> Vec<Bson> {
         let pairs = self
             .handlers
@@ -231,7 +241,7 @@ impl MongoSession {
             .collect()
     }
 
-    /// The runs in flight. A delivery without a key is a run of its own.
+    /// Returns the runs that the session has claimed. A delivery without a key counts as a run of its own.
     pub(crate) fn runs(&self) -> impl Iterator<Item = &[Lease]> {
         self.handlers.values().flat_map(|Handler { held, .. }| {
             let runs = held.runs.values().map(|run| &run.leases[..]);
@@ -239,7 +249,8 @@ impl MongoSession {
         })
     }
 
-    /// The field `f`: what is in hand, and the runs that are about to be.
+    /// Returns the field `f` of the session's document: the deliveries that the session holds, plus the runs in `more`,
+    /// which it is about to claim.
     pub(crate) fn in_flight(&self, more: &[HeldRun]) -> Vec<Document> {
         let (mut groups, mut singles) = (Vec::new(), BTreeMap::<i64, Vec<Bson>>::new());
         for run in self.runs().chain(more.iter().map(|run| &run.leases[..])) {
@@ -248,7 +259,7 @@ impl MongoSession {
                     .entry(lease.token.claims)
                     .or_default()
                     .push(id_of(lease)),
-                // The deliveries of a run have the same count of claims.
+                // All deliveries of a run have the same claim counter.
                 run => groups.push(
                     doc! { "c": run.first().map_or(0, |first| first.token.claims), "r": true, "i": run.iter().map(id_of).collect::<Vec<_>>() },
                 ),

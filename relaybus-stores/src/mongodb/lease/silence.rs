@@ -1,13 +1,15 @@
-//! Heartbeats, and finding the sessions that have stopped sending them.
+//! Sends heartbeats, and detects the sessions that have stopped sending them.
 //!
-//! While other sessions exist, each sweep renews the lease, which raises the number `t` in the session's document. The
-//! document states how long the session may be silent. A peer that sees the same `t` for that long takes it over early.
+//! While other sessions exist, each sweep renews the lease, which increments the sequence number `t` in the session's
+//! document. That write is the heartbeat. The document also states the session's *silence limit*. A peer that sees the
+//! same `t` for that long takes the session over *early*, that is, before its lease has expired.
 //!
-//! **An outage of the server causes no early takeover.** A peer judges others only while its own heartbeats succeed on
-//! time. After a failed or late sweep of its own, it waits until the others' commands have timed out and been repeated.
+//! **A server outage causes no early takeover.** A session takes over silent peers only while its own heartbeats
+//! succeed on time. After one of its own sweeps has failed or was late, it waits long enough for the other sessions'
+//! commands to time out and be retried.
 //!
-//! **A worker that blocks its threads is taken over early only once.** Its next session states no limit, so peers judge it by
-//! its lease, until it has swept on time for [`PROBATION`].
+//! **A worker that blocks its threads is taken over early only once.** Its next session is on *probation*: its document
+//! states no silence limit, so peers wait for its lease to expire, until it has swept on time for [`PROBATION`].
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,35 +19,39 @@ use relaybus::store::SessionRequest;
 
 use super::document::Peer;
 
-/// The number of sweeps that must fit into the silence limit.
+/// The minimum number of sweep intervals that must fit into the silence limit. Otherwise the session sends no
+/// heartbeats.
 const HEARTBEATS: u32 = 3;
 const PROBATION: Duration = Duration::from_secs(600);
 
-/// The state of a session that sends heartbeats. All times are steady.
+/// The state of a session that sends heartbeats. All times are monotonic.
 #[derive(Debug)]
 pub(crate) struct Heartbeat {
-    /// How long this session may be silent.
+    /// How long this session may miss its heartbeats before another session takes it over.
     pub(crate) limit: Duration,
-    /// How long it makes no early takeover after a failed or late sweep of its own.
+    /// After one of its own sweeps has failed or was late, the session ignores its peers' missed heartbeats for this
+    /// long.
     patience: Duration,
     judges_from: Timestamp,
-    /// Set while the session's document does not state the limit.
+    /// When the probation ends, if there is one. Until then, the session's document omits the silence limit, so peers
+    /// take the session over only when its lease has expired.
     probation_ends: Option<Timestamp>,
     swept_at: Timestamp,
     sent_at: Timestamp,
     has_peers: bool,
-    /// The `t` of each peer, and when it was first seen.
+    /// For each peer, the last write sequence number (`t`) seen in its document, and when that number was first seen.
     seen: HashMap<String, (i64, Timestamp)>,
 }
 
 impl Heartbeat {
-    /// `None` for a session that others must judge by its lease, because it sweeps too rarely or its lease is short.
+    /// Creates the heartbeat state. Returns `None` if the session sweeps too rarely for the silence limit, or if its
+    /// lease is not longer than that limit. Peers then take it over only when its lease has expired.
     pub(crate) fn of(request: &SessionRequest, limit: Duration) -> Option<Self> {
         let fits: bool =
             request.sweep_interval?.saturating_mul(HEARTBEATS) <= limit && limit < request.lease;
         fits.then(|| Self {
             limit,
-            // Twice the timeout of a command.
+            // Twice the command timeout, so that the peers' commands can time out and be retried.
             patience: request.lease / 3 * 2,
             judges_from: request.steady,
             probation_ends: None,
@@ -56,7 +62,8 @@ impl Heartbeat {
         })
     }
 
-    /// Starts a probation if the last session of this process was lost after a heartbeat at `lost_after`, and has been silent since.
+    /// Called for a session that replaces a lost one, whose last heartbeat was at `lost_after`. If the gap since then
+    /// has reached the silence limit, starts a probation, during which peers ignore this session's missed heartbeats.
     pub(crate) fn follow(&mut self, lost_after: Timestamp) {
         if self.sent_at.since(lost_after) >= self.limit {
             self.probation_ends = Some(self.sent_at.after(PROBATION));
@@ -73,13 +80,14 @@ impl Heartbeat {
         }
     }
 
-    /// The limit in microseconds, if the session's document may state it.
+    /// Returns the silence limit to write to the session's document, in microseconds, or `None` during a probation.
     pub(crate) fn stated_limit(&self) -> Option<i64> {
         let micros: i64 = Timestamp::EPOCH.after(self.limit).as_micros();
         self.probation_ends.is_none().then_some(micros)
     }
 
-    /// Ends a probation that has passed. Returns whether it did.
+    /// Ends the probation if its time is up, so that the session's document states the silence limit again. Returns
+    /// whether it ended.
     pub(crate) fn passes_probation(&mut self) -> bool {
         self.probation_ends
             .take_if(|ends| self.swept_at >= *ends)
@@ -90,17 +98,19 @@ impl Heartbeat {
         self.sent_at
     }
 
-    /// Notes that a turn of this session has failed.
+    /// Records that a dispatch cycle of this session failed or was late. That suspends its takeovers of silent peers,
+    /// and restarts a probation in progress.
     pub(crate) fn had_trouble(&mut self, now: Timestamp) {
         self.judges_from = now.after(self.patience);
         self.probation_ends = self.probation_ends.map(|_| now.after(PROBATION));
     }
 
-    /// Takes in a sweep that began at `now` and had its answer at `read_at`. `peers` are the sessions of other buses.
-    /// The time that a slow answer took does not count as silence.
+    /// Records the peers' heartbeats as read by a sweep that began at `now` and got its response at `read_at`. `peers`
+    /// are the sessions of other buses. The time spent waiting for a slow response does not count as a peer's silence.
     pub(crate) fn look(&mut self, peers: &[&Peer], now: Timestamp, read_at: Timestamp) {
         let limits = peers.iter().filter_map(|peer| peer.silence_limit);
-        // Nearly long enough for one of the sessions to look silent.
+        // A longer gap between this session's own sweeps is nearly the shortest silence limit, so this sweep counts as
+        // late.
         let longest_gap: Duration = limits.fold(self.limit, Duration::min) / 6 * 5;
         if now.since(std::mem::replace(&mut self.swept_at, now)) > longest_gap {
             self.had_trouble(now);
@@ -120,7 +130,8 @@ impl Heartbeat {
         self.has_peers = !self.seen.is_empty();
     }
 
-    /// Whether a peer of the last sweep has been silent for longer than it allows.
+    /// Whether the peer had missed its heartbeats for its whole silence limit at the last sweep. Always `false` shortly
+    /// after a failed or late sweep of this session.
     pub(crate) fn finds_silent(&self, peer: &Peer) -> bool {
         let (Some(limit), Some((_, since))) =
             (peer.silence_limit, self.seen.get(&peer.lease.owner))
@@ -130,7 +141,8 @@ impl Heartbeat {
         self.swept_at >= self.judges_from && self.swept_at.since(*since) >= limit
     }
 
-    /// Whether a sweep at `now` must write a heartbeat. Very frequent sweeps skip some.
+    /// Whether a sweep at `now` must write a heartbeat. None is needed without peers, or within a tenth of the silence
+    /// limit after the last one.
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
         self.has_peers && now.since(self.sent_at) >= self.limit / 10
     }

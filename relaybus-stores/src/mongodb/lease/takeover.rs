@@ -1,17 +1,18 @@
-//! The end of a session: one transaction deletes its document, which frees its buckets, and counts
-//! up the claims of what it held.
+//! Ends a session, either by a takeover or because its own worker closes it. One transaction deletes the session's
+//! document, which frees its buckets, and increments the claim counter of each delivery that it held.
 //!
-//! A session is taken over when its lease has ended, or earlier when it is silent: see `silence`.
+//! A session is taken over when its lease has expired, or earlier if it misses its heartbeats: see `silence`.
 //!
-//! - *It renews meanwhile.* The document is deleted only with the expiry and the command number that were seen.
-//! - *A silent worker is alive, and still runs its handlers.* Deliveries of plain handlers stay reserved for it until its
-//!   lease would have ended: see `reservation`. Those of transactional handlers are due at once, because the old claim
-//!   cannot commit.
-//! - *It has left a transaction open.* The takeover first kills its handlers' driver sessions.
-//! - *A handler's transaction completes one of its deliveries.* Both write that document, so only
-//!   one commits. A takeover that meets the other gives up, and a later sweep tries again.
-//! - *The server was away*, and every lease has ended. Who is back first gives the others time to
-//!   renew, so that an outage is charged to nobody.
+//! - *The session renews its lease concurrently.* The delete matches only if the document still has the expiry that was
+//!   read and, in an early takeover, the same sequence number.
+//! - *A worker that missed its heartbeats is alive, and still runs its handlers.* The deliveries of non-transactional
+//!   handlers stay reserved for it until its lease would have expired: see `reservation`. Those of transactional
+//!   handlers need not wait, because a transaction under the old claim cannot commit.
+//! - *The worker has left a transaction open.* The takeover first kills the driver sessions of its handlers.
+//! - *A handler's transaction concurrently completes one of the deliveries.* Both transactions write that document, so
+//!   only one commits. If the takeover gets the write conflict, it gives up, and a later sweep tries again.
+//! - *The server was unavailable*, and every lease has expired. The first worker to reconnect gives the others time to
+//!   renew, so that an outage does not use up any delivery's attempts.
 
 use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
 use relaybus::store::{AfterCrash, StoreTransaction, TurnRequest, stable_hash};
@@ -28,31 +29,32 @@ use crate::mongodb::documents::{due_field, elements, fence, field};
 use crate::mongodb::error::{is_conflict, malformed, may_run_again};
 use crate::mongodb::inner::Inner;
 
-/// Sessions that one sweep takes over: its own renewal waits meanwhile.
+/// The maximum number of sessions that one sweep takes over. It is limited because the sweeping session's own lease
+/// renewal has to wait until they are done.
 const MOST_TAKEN: usize = 8;
 
 pub(crate) fn own_clock() -> i64 {
     stable_hash(clock_name_or_own()).cast_signed()
 }
 
-/// The times of a takeover, by the store's clock.
+/// The times that a takeover needs to compute new due times. They are wall-clock times, like the due times.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Takeover {
     pub(crate) at: Timestamp,
-    /// When the lease would have ended, if the takeover is early.
+    /// When the lease would have expired, plus the takeover margin. Only set for a takeover after missed heartbeats.
     pub(crate) lease_ends: Option<Timestamp>,
 }
 
 /// A session to take over.
 struct Dead {
     owner: String,
-    /// Matches its document only if that has not changed.
+    /// A filter that matches the session's document only if the session has not shown itself alive since it was read.
     which: Document,
     takeover: Takeover,
 }
 
 impl Inner {
-    /// Takes over those of `others` that have ended, and leaves them out; how many it took.
+    /// Takes over the dead sessions among `others`, and removes them from that list. Returns how many it took over.
     pub(crate) async fn take_over(
         &self,
         session: &mut MongoSession,
@@ -78,7 +80,7 @@ impl Inner {
                     taken += 1;
                 }
                 Err(error) if !is_conflict(&error) => {
-                    // The turn goes on: its own deliveries and its lease do not depend on this.
+                    // Continue the dispatch cycle: this session's deliveries and lease do not depend on the takeover.
                     tracing::warn!(session = dead.owner, %error, "could not take over the deliveries of a dead worker: will try again");
                     break;
                 }
@@ -91,7 +93,7 @@ impl Inner {
         taken
     }
 
-    /// The sessions whose lease has ended or that are silent, oldest first.
+    /// Returns the sessions whose lease has expired or that have missed their heartbeats, earliest lease expiry first.
     fn find_dead(
         &self,
         session: &mut MongoSession,
@@ -138,8 +140,9 @@ impl Inner {
         peers.into_iter().filter_map(dead).collect()
     }
 
-    /// Aborts the open transactions of a session's handlers. If the server refuses, as it does for another user's
-    /// sessions and under the strict Stable API, its own limit on transactions ends them.
+    /// Aborts the open transactions of a dead session's handlers, with `killSessions`. That does not work for another
+    /// database user's sessions or under the strict Stable API. The transactions then stay open until
+    /// `transactionLifetimeLimitSeconds` has passed.
     async fn kill_transactions(&self, by: &MongoSession, which: Document, dead: &[String]) {
         const KILLING: &str = "abort a dead worker's transactions";
         let killed = async {
@@ -156,11 +159,12 @@ impl Inner {
                 .filter_map(|document| field(document, "ss"))
                 .flat_map(elements);
             let ids: Vec<Bson> = ids.filter_map(|id| id.try_into().ok()).collect();
-            // An empty list would kill every session of the user.
+            // `killSessions` with an empty list would kill every session of the database user.
             if ids.is_empty() {
                 return Ok(());
             }
-            // Another session of the same process lists the same ids. While that one is alive, the transactions are its own.
+            // All dispatchers of one store list the same driver sessions. If one of them is still alive, it may be
+            // using them, so do not kill them.
             let sharing = doc! { "_id": { "$nin": dead }, "ss": &ids[0] };
             let sharing =
                 Query::on(&self.server.sessions, sharing).then(doc! { "$project": { "_id": 1 } });
@@ -198,7 +202,7 @@ impl Inner {
         }
     }
 
-    /// Whether it was there. In a takeover, what may have started is charged.
+    /// Runs [`Self::remove_session`] in a new transaction. Returns whether a session document matched `which`.
     async fn end_session(
         &self,
         by: &MongoSession,
@@ -220,7 +224,8 @@ impl Inner {
         Ok(was_there)
     }
 
-    /// The same in the transaction of `commands`.
+    /// Deletes the session document that matches `which` and ends its claims, in the transaction of `commands`. A
+    /// takeover also counts an attempt for deliveries that may have started. Returns whether a document matched.
     pub(crate) async fn remove_session(
         &self,
         commands: &mut Commands<'_>,

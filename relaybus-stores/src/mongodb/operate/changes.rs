@@ -1,5 +1,6 @@
-//! The changes that steps make to deliveries. Each delivery is read in the step's snapshot and then written by its `_id`
-//! alone, because a change in between causes a write conflict. Each function returns the number of affected deliveries.
+//! The changes that admin actions make to deliveries. Each runs in a transaction (a *step*), which reads the delivery
+//! and then writes it by its `_id` alone, because a concurrent change causes a write conflict. Each action returns the
+//! number of affected deliveries.
 
 use std::collections::HashMap;
 
@@ -156,7 +157,8 @@ impl Inner {
         Ok(found.pop().flatten().filter(is_pending))
     }
 
-    /// Returns each delivery's document, provided that it is unchanged since it was read and no session has claimed it.
+    /// Reads the current document of each delivery. An entry is `None` if the delivery's position or claim counter has
+    /// changed since the admin query returned it, or if a session holds it.
     async fn unchanged(
         &self,
         commands: &mut Commands<'_>,
@@ -171,7 +173,8 @@ impl Inner {
         }
         let found = commands.states(ids).await?;
         let holders = self.holders_of(commands, &found).await?;
-        // An event that was purged and stored again under the same id has another position.
+        // Compare the position too, because an event that was purged and published again under the same id has a new
+        // one.
         let mut free: HashMap<_, _> = found
             .into_iter()
             .filter(|row| holders.of(row).is_none())
@@ -205,7 +208,7 @@ fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Doc
     doc! { "$set": pending, "$unset": unset, "$inc": { "c": 1_i64 } }
 }
 
-/// Deletes deliveries, and never an event.
+/// Deletes deliveries but keeps their events: a delivery inside its event's document only loses its fields.
 pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Result<usize> {
     let filters = |rows: Vec<Row>| -> Vec<Document> {
         let parts = id_parts(rows.into_iter().map(|row| row.id).collect());

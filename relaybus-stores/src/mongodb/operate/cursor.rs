@@ -1,7 +1,8 @@
-//! Reading an index a page at a time. A cursor is the numbers of the last entry, joined by dots.
+//! Keyset pagination over an outbox index. A cursor consists of the sort values of a page's last entry and a hash of
+//! its event id, joined by dots.
 //!
-//! The server cannot compare several fields at once, so what follows a cursor is one range for each
-//! of its fields. They are read one after the other until the page is full.
+//! MongoDB has no tuple comparison, so the entries after a cursor are described by one range for each sort field. The
+//! ranges are queried one after another until the page is full.
 
 use mongodb::bson::{Document, RawDocument, doc};
 use relaybus::Result;
@@ -12,25 +13,28 @@ use crate::mongodb::documents::{Row, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 
-/// Processes that publish in one microsecond may draw one position, and the index does not tell their
-/// documents apart. So many more are read at the ends of a page, and a hash of the id orders them.
+/// The number of extra documents that are read for each page. Processes that publish in the same microsecond may assign
+/// the same position, and the index does not order such ties. The extra documents cover ties at the page boundaries,
+/// and a hash of the event id then orders them.
 const TWINS: usize = 8;
 
-/// A part of an index of the outbox.
+/// A range of an outbox index to page through, with its sort order.
 pub(super) struct Stretch {
     pub(super) index: &'static str,
     pub(super) filter: Document,
-    /// The numbers by which it is sorted; the last is the position.
+    /// The numeric fields to sort by. The last one is always the position `n`.
     pub(super) order: &'static [&'static str],
-    /// 1 is forwards, -1 backwards.
+    /// The sort direction: 1 for ascending, -1 for descending.
     pub(super) direction: i64,
 }
 
-/// The fields of the order times the direction, and the hash: it rises from page to page.
+/// The sort key of an entry: its sort values, each multiplied by the direction, followed by a hash of its event id. It
+/// increases from page to page in both directions.
 type Place = Vec<i64>;
 
 impl Inner {
-    /// A page of stretches that have one order, without the fields that `hidden` names.
+    /// Reads the page that follows the cursor `after`, merged from index ranges whose sort orders are comparable. The
+    /// fields in `hidden` are omitted from the documents.
     pub(super) async fn page_of(
         &self,
         stretches: Vec<Stretch>,
@@ -76,7 +80,8 @@ impl Stretch {
         place.ok_or_else(|| invalid_cursor(text))
     }
 
-    /// What lies at a place or behind it, the nearest first.
+    /// Returns the filters that together match the entries at or after the sort key `from`, in the order in which they
+    /// must be read.
     fn ranges(&self, from: Option<&[i64]>) -> Vec<Document> {
         let Some(from) = from else {
             return vec![doc! {}];

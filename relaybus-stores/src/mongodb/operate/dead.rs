@@ -1,5 +1,5 @@
-//! Kinds of dead letters. The server jumps from kind to kind: forwards for the first of each, and
-//! backwards for the last.
+//! Lists dead letters by error group (`kind` in identifiers). The server skips from group to group in the index:
+//! forwards to find each group's oldest dead letter, and backwards to find its newest.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::documents::{long, number_at};
 use crate::mongodb::inner::Inner;
 
-/// Planning a query costs the server as much as reading a hundred entries, and where there are many kinds
-/// most are rare. So this many neighbours first share one query, which reads twice as far as
-/// they are counted.
+/// The number of adjacent error groups that are first counted by one shared query. Planning a query costs the server as
+/// much as reading a hundred index entries, and if there are many groups, most are small. The shared query reads up to
+/// twice the count limit per group. Groups that it does not count completely get their own query.
 const NEIGHBOURS: usize = 25;
 
 impl Inner {
@@ -57,7 +57,7 @@ impl Inner {
         };
         let last = by_kind(commands.ask(vec![ends(highest, -1)]).await?, "x");
         let counts = self.count_kinds(handler, &kinds, most).await?;
-        // A kind may have gone between the reads.
+        // Skip an error group whose dead letters were removed between the queries.
         let groups = first.into_iter().filter_map(|(kind, first_at)| {
             Some(DeadGroup {
                 handler: handler.clone(),

@@ -1,4 +1,4 @@
-//! Events: by their ids, by the beginning of an id, and from the last that was stored backwards.
+//! Admin queries for events: by id, by id prefix, or newest first.
 
 use mongodb::bson::{Document, doc};
 use relaybus::Result;
@@ -11,7 +11,8 @@ use crate::mongodb::connection::commands::rows;
 use crate::mongodb::documents::{Row, event_id};
 use crate::mongodb::inner::Inner;
 
-/// So many of the last character are longer than any id.
+/// How often `char::MAX` is appended to a prefix to form the upper bound of a prefix search. It exceeds the length of
+/// any event id.
 const LONGEST: usize = 257;
 
 impl Inner {
@@ -58,7 +59,8 @@ impl Inner {
     }
 }
 
-/// The ranges of such ids: one of texts, and maybe one of UUIDs.
+/// Returns the `_id` ranges of the events whose id starts with `prefix`: one for string ids, and one for binary UUIDs
+/// if a UUID can start with that prefix.
 fn beginning_with(prefix: &str) -> Vec<Document> {
     let end = prefix.to_owned() + &char::MAX.to_string().repeat(LONGEST);
     let mut ranges = vec![doc! { "$gte": prefix, "$lt": end }];
@@ -72,7 +74,7 @@ fn beginning_with(prefix: &str) -> Vec<Document> {
     ranges
 }
 
-/// Takes the event out of its document.
+/// Moves the event and its list of handlers out of a row. Returns `None` if the row holds no complete event.
 pub(super) fn stored_event(row: &mut Row) -> Option<StoredEvent> {
     Some(StoredEvent {
         envelope: row.take_event()?,

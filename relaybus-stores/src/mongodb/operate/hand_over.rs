@@ -1,12 +1,14 @@
-//! Deliveries of one handler become those of another.
+//! The hand-over action, which reassigns the deliveries of one handler to another.
 //!
-//! One that lies in the document of its event changes its name there. One apart has its handler in its
-//! `_id`, so it is copied and deleted. The event counts its hand-overs: its list of handlers may be
-//! the same again after two, and a purge that has looked for the delivery in between must miss.
+//! A delivery inside its event's document is updated in place. A separate delivery document has the handler in its
+//! `_id`, so it is copied and then deleted. The event counts its hand-overs in `g`. Without that counter, two
+//! hand-overs could restore the original list of handlers, and a purge that had missed the delivery in between would
+//! delete the event.
 //!
-//! A claim writes no delivery, so it would pass the step unseen. The step therefore takes all buckets of
-//! the old handler under the unique index of sessions, and gives them back with its commit. A session that
-//! has taken one since the snapshot makes it run again; one that comes later waits.
+//! A claim does not write the delivery, so it would not conflict with the hand-over's transaction. The transaction
+//! therefore locks all buckets of the old handler, by inserting and deleting a session document that owns them under
+//! the unique index. If a session has acquired one of them since the snapshot, the transaction conflicts and is
+//! retried. A session that tries later waits for the commit.
 
 use std::collections::HashSet;
 
@@ -22,7 +24,8 @@ use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::pair;
 
 impl Inner {
-    /// How many `from` has lost; `None` while a session has it.
+    /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many `from` has lost.
+    /// Returns `None`, and changes nothing, while any session runs the handler `from`.
     pub(super) async fn hand_over(
         &self,
         commands: &mut Commands<'_>,
@@ -30,7 +33,7 @@ impl Inner {
         to: &HandlerId,
         limit: usize,
     ) -> Result<Option<usize>> {
-        // Each event has had `to` then, and all would be deleted.
+        // If both are the same handler, every delivery would look like a duplicate for `to` and would be deleted.
         if from == to {
             return Ok(Some(0));
         }
@@ -40,7 +43,8 @@ impl Inner {
         }
         self.hold_buckets(commands, from).await?;
         let next = self.next_to_hand_over(commands, from, limit.max(1)).await?;
-        // A delivery whose event another program has deleted still has its `_id`.
+        // Also read the separate deliveries of `to`. One can exist even if another program has deleted its event, and
+        // its `_id` would collide with the copy.
         let events = next.iter().filter_map(|(row, _)| row.event_id.as_ref());
         let ids = events
             .flat_map(|event| [event_id(event), apart_id(event, to)])
@@ -89,7 +93,8 @@ impl Inner {
         commands.write(give_back).await.map(drop)
     }
 
-    /// Of each key the earliest.
+    /// Returns up to `limit` pending or dead deliveries of `from`. For each key, the earliest pending deliveries come
+    /// first, so that a partial hand-over preserves the key's order.
     async fn next_to_hand_over(
         &self,
         commands: &mut Commands<'_>,
@@ -115,7 +120,8 @@ impl Inner {
                 .then(doc! { "$unset": ["p", "hd"] });
             for document in commands.ask_by(index, first).await? {
                 let row = Row::read(&document).map_err(malformed)?;
-                // A parked dead letter is in two of the indexes, and moves in the order of its key.
+                // A parked dead letter is in two of the indexes. Take it only from `order`, so that it moves in its
+                // key's order.
                 if index == "order" || !row.is_parked() {
                     next.push((row, document));
                 }

@@ -1,4 +1,5 @@
-//! One event with its deliveries, and the place of a delivery in the order of its key.
+//! Admin queries for one event with its deliveries, and for how many deliveries of the same key are ahead of and behind
+//! a delivery.
 
 use mongodb::bson::doc;
 use relaybus::Result;

@@ -2,23 +2,25 @@
 //!
 //! # Invariant
 //!
-//! A step reads and writes in one snapshot, and commits together with its audit log entry. It increments the claims of
-//! each delivery that it changes and keeps. If a step races with an attempt of the same delivery, only one of them
-//! therefore takes effect. A query takes no lock and uses one connection, and only a few queries run at once.
+//! An admin action consists of *steps*. Each step is one transaction, which reads and writes in one snapshot and also
+//! updates the audit log entry. It increments the claim counter of each delivery that it changes without deleting it.
+//! If a step races with an attempt of the same delivery, only one of them therefore takes effect. An admin query takes
+//! no lock and uses one connection, and only a few queries run at once.
 //!
 //! # Races
 //!
 //! - *A claim comes first.* The session's document lists the delivery, so the step skips it.
-//! - *A claim runs during the step.* A claim writes no delivery, so neither notices the other. The handler runs, but its
-//!   completion or settlement has an outdated fencing token. A takeover counts no attempt for it.
-//! - *A completion, a settlement, a takeover or a purge writes the delivery* after the step's snapshot. That is a write
-//!   conflict, so the step runs again and finds the delivery changed. A write that comes after the step's write waits
-//!   for the commit and matches nothing, or is part of a transaction and runs again.
-//! - *A purge or a publish of the same id*, while an event gains a handler. All three write the event, and a purge
-//!   deletes it only if its handlers and hand-overs are unchanged.
-//! - *A publish with the same key.* A step assigns no positions: each delivery keeps that of its event.
-//! - *The same step runs twice concurrently.* Both write the audit log entry, or insert it under the unique index of
-//!   plans. The loser runs again and finds the step applied. Two actions that choose the same number also conflict.
+//! - *A claim runs during the step.* A claim does not write the delivery, so neither notices the other. The handler
+//!   runs, but its outcome is rejected because its fencing token is outdated. A takeover counts no attempt for it.
+//! - *A worker, a takeover or a purge writes the delivery* after the step's snapshot. That is a write conflict, so the
+//!   step is retried and finds the delivery changed. A write that comes after the step's write either waits for the
+//!   commit and then matches nothing, or is part of a transaction, which is retried.
+//! - *A purge or a publish of the same id runs while the step adds a handler to an event.* All three write the event's
+//!   document, and a purge deletes it only if its numbers of handlers and hand-overs are unchanged.
+//! - *A publish uses the same key.* A step assigns no positions: each delivery keeps the position of its event.
+//! - *The same step runs twice concurrently.* Both update the same audit log entry, or both insert it under the unique
+//!   index on `plan`. The loser is retried and finds the step already applied. Two different actions that choose the
+//!   same entry number also conflict.
 //! - *The commit is in doubt.* The step returns an error, and the caller may send the same step again.
 
 mod changes;
@@ -46,7 +48,7 @@ use super::inner::Inner;
 use crate::admin_store::admin_store;
 use crate::optional_steps::index_problem;
 
-/// The timeout of a command that counts exactly.
+/// The timeout of a command that counts without a limit, which can take long on a large outbox.
 const EXACT_LIMIT: Duration = Duration::from_secs(3_600);
 
 admin_store! {
@@ -97,7 +99,7 @@ impl Inner {
         Box::pin(call)
     }
 
-    /// Runs a query once it is among the few that may run at once.
+    /// Runs an admin query after acquiring a permit from the semaphore that limits concurrent admin queries.
     fn in_turn<'a, T>(
         &'a self,
         question: impl Future<Output = Result<T>> + Send + 'a,
@@ -112,7 +114,7 @@ impl Inner {
         self.server.to("run an admin query")
     }
 
-    /// Returns the commands for a count, and the number at which the count stops.
+    /// Returns a command sender with a suitable timeout for this kind of count, and the number at which counting stops.
     fn counting(&self, counting: Counting) -> (Commands<'_>, u64) {
         match counting {
             Counting::Bounded | Counting::Any => (self.looking(), counting.limit()),

@@ -1,4 +1,5 @@
-//! Pages of deliveries: which index has each listing, and what is told of a delivery.
+//! Paged admin listings of deliveries: chooses the index for each listing, and converts the documents into `Delivery`
+//! values.
 
 use std::collections::HashMap;
 
@@ -49,7 +50,8 @@ impl Inner {
         Ok(Page { items, next })
     }
 
-    /// Adds what other documents know: who holds each, and when its event was stored.
+    /// Converts rows into deliveries, and adds two facts from other documents: the session that holds each delivery,
+    /// and when its event was stored.
     pub(super) async fn deliveries(&self, found: Vec<Row>) -> Result<Vec<Delivery>> {
         let mut commands = self.looking();
         let holders = self.holders_of(&mut commands, &found).await?;

@@ -1,5 +1,5 @@
-//! The collection `pauses`: one document for a handler `h`, or for its key `k`. Its unique index has
-//! room for a `tenant`. `claim::paused` has what a session does with them.
+//! The collection `pauses`. Each document pauses a handler `h`, or only that handler's key `k`. The unique index also
+//! includes a field `tenant`, which is not used yet. `claim::paused` describes how sessions apply the pauses.
 
 use mongodb::bson::{Document, doc};
 use relaybus::event::OrderingKey;

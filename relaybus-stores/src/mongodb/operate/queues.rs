@@ -1,4 +1,5 @@
-//! Counts of each handler. They jump from handler to handler, and read indexes alone.
+//! Counts each handler's deliveries for admin queries. The queries skip from handler to handler in the indexes, and
+//! most of them read no documents.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,8 @@ impl Inner {
         Ok(queues)
     }
 
-    /// The indexes also have what sessions hold, of which `held` are the due times.
+    /// Counts one handler's due, delayed and dead deliveries. The indexes also contain claimed deliveries, so those are
+    /// subtracted. `held` lists their due times.
     async fn queue(
         &self,
         handler: HandlerId,
@@ -78,7 +80,8 @@ impl Inner {
         Ok(queue)
     }
 
-    /// Only retries with a key have an index of their own. The others are found by reading the documents.
+    /// Counts the handler's retries that are due after `after`. Only retries with a key have their own index. Those
+    /// without a key are found by reading the documents of the deliveries that are due after that time.
     pub(super) async fn read_retries(
         &self,
         handler: &HandlerId,
@@ -112,7 +115,7 @@ impl Inner {
             })
     }
 
-    /// The handlers that have deliveries with some of these fields, and with which.
+    /// Returns each handler that has a delivery with one of these `fields`, together with the fields that occur.
     pub(super) async fn handlers_with(
         &self,
         fields: &[&str],
@@ -160,7 +163,8 @@ impl Inner {
     }
 }
 
-/// The least time that is left when each of `held` has taken away one of its own.
+/// Returns the earliest of `times`, after removing one occurrence of each time in `held`. That is the oldest due time
+/// of a delivery that no session has claimed.
 fn least_but(times: impl Iterator<Item = i64>, held: &[i64]) -> Option<Timestamp> {
     let mut left = BTreeMap::<i64, i64>::new();
     times.for_each(|time| *left.entry(time).or_default() += 1);

@@ -1,4 +1,5 @@
-//! The collection `reports`. Of two upserts that meet in its unique index, the server repeats one.
+//! The collection `reports`. If two concurrent upserts collide in its unique index, the server retries one of them, so
+//! the store needs no retry of its own.
 
 use std::ops::Range;
 

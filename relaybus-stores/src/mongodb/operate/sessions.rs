@@ -1,4 +1,5 @@
-//! The sessions, and what they hold: no delivery says that of itself.
+//! Admin queries for sessions and their claimed deliveries. Only the session documents record claims; a delivery's own
+//! document does not.
 
 use std::collections::HashSet;
 
@@ -13,12 +14,13 @@ use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::Peer;
 use crate::mongodb::lease::takeover::own_clock;
 
-/// Sessions with the ids and claims that they list.
+/// A lookup of which session holds a delivery. Each session is paired with the `_id` and claim counter of every
+/// delivery that its document lists.
 #[derive(Default)]
 pub(super) struct Holders(Vec<(Peer, HashSet<(String, i64)>)>);
 
 impl Holders {
-    /// The owner of the session that holds a delivery.
+    /// Returns the name of the session that holds this delivery, if any does.
     pub(super) fn of(&self, row: &Row) -> Option<&str> {
         let (peer, listed) = self.0.iter().find(|(peer, _)| peer.owns(row))?;
         listed
@@ -44,7 +46,8 @@ impl Inner {
             let left = if lease.clock == own_clock() {
                 lease.ends.saturating_sub(steady.as_micros())
             } else {
-                // Its clock cannot be read from here, so the time since its renewal counts.
+                // The session's expiry refers to another monotonic clock, so estimate the remaining lease from the
+                // server time that has passed since its last renewal.
                 let passed: i64 = number_at(&document, "millis").unwrap_or(0);
                 lease.lease.saturating_sub(passed.saturating_mul(1_000))
             };
@@ -58,7 +61,7 @@ impl Inner {
         Ok(sessions)
     }
 
-    /// Those who may hold some of these deliveries.
+    /// Reads the sessions that own the bucket of any of these deliveries, and therefore may have claimed them.
     pub(super) async fn holders_of(
         &self,
         commands: &mut Commands<'_>,
@@ -80,7 +83,7 @@ impl Inner {
         Ok(holders)
     }
 
-    /// All that sessions hold, of one handler or of any.
+    /// Returns all deliveries that sessions currently hold, optionally only those of one handler.
     pub(super) async fn held(
         &self,
         commands: &mut Commands<'_>,

@@ -1,7 +1,9 @@
-//! One transaction of an admin action. The audit log is the collection `actions`, whose `_id` is an entry's number.
+//! Runs one *step* of an admin action, which is one transaction. The audit log is the collection `actions`, in which an
+//! entry's `_id` is its number.
 //!
-//! A step reads its entry first and writes it last. A session's document changes in every dispatch cycle, so a step that
-//! ends a session must write that document soon after taking its snapshot.
+//! A step reads its audit log entry first and writes it after its changes. A session's document changes in every
+//! dispatch cycle, so a step that ends a session must write that document soon after taking its snapshot, or it would
+//! always conflict.
 
 use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};

@@ -123,7 +123,8 @@ impl Inner {
         })
     }
 
-    /// The server does not say what an idle transaction has written, so this lists all transactions of all databases.
+    /// Describes each open transaction, in all databases. The server does not report what an idle transaction has
+    /// written, so the list cannot be narrowed to publishers.
     async fn all_transactions(&self, all_users: bool) -> Result<Vec<String>> {
         let pipeline = [
             doc! { "$currentOp": { "allUsers": all_users, "idleSessions": true } },
@@ -158,7 +159,8 @@ impl Inner {
         Ok(found.iter().map(name).collect())
     }
 
-    /// The events that were stored from `since` on. `direction` is 1 for the oldest first, and -1 for the newest.
+    /// Returns a page of the events that were stored at or after `since`. `direction` is 1 for oldest first, and -1 for
+    /// newest first.
     async fn summaries(
         &self,
         since: i64,

@@ -1,5 +1,5 @@
-//! An event of the TypeScript edition and its deliveries, as documents of the outbox. Each delivery
-//! becomes one apart.
+//! Converts an event of the TypeScript package and its deliveries into outbox documents. Each delivery becomes a
+//! separate document.
 
 use mongodb::bson::{Document, RawBsonRef, RawDocument, doc};
 use relaybus::event::{EventId, OrderingKey};
@@ -13,11 +13,12 @@ use crate::mongodb::documents::{
 };
 use crate::mongodb::options::MongoOptions;
 
-/// A position is the sequence within the key, times this, plus a running number that tells keys
-/// apart in lists. That is below every position drawn from the clock, so no counter is copied.
+/// A migrated event's position is its sequence number within its key, times this factor, plus a running number that
+/// distinguishes events of different keys in listings. The result is below every position that is derived from the
+/// clock, so the keys' counters need not be migrated.
 const SPREAD: i64 = 1 << 22;
 
-/// The id and the documents of the event that is copied as the `number`th.
+/// Converts one event, and returns its id and the documents to insert. `number` is its running number in the migration.
 pub(super) fn documents(
     event: &RawDocument,
     number: i64,
@@ -32,7 +33,7 @@ pub(super) fn documents(
     })
 }
 
-/// What was read, or the name of the field that could not be.
+/// The parsed value, or the name of the field that is missing or invalid.
 type Read<T> = std::result::Result<T, &'static str>;
 
 fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, Vec<Document>)> {
@@ -52,7 +53,8 @@ fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, 
         shared.insert("b", long(bytes));
     }
 
-    // Versions after 0.1.0 delete completed deliveries, and keep these three with the event.
+    // TypeScript releases after 0.1.0 delete completed deliveries, and store `handlers`, `createdAt` and `completedAt`
+    // in the event instead.
     let mut handlers = field(old.0, "handlers")
         .map(handlers_in)
         .unwrap_or_default();
@@ -91,7 +93,7 @@ fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, 
 }
 
 fn envelope(old: Old<'_>) -> Read<Document> {
-    // A payload may be null.
+    // `needs` would treat null as missing, but null is a valid payload.
     let payload = field(old.0, "payload").and_then(text_of).ok_or("payload")?;
     let mut event = doc! { "p": payload, "s": old.needs("source", text)?, "oc": old.needs("occurredAt", time)? };
     for (name, value) in [
@@ -115,7 +117,8 @@ fn state(old: Old<'_>, event: &EventId, key: Option<&OrderingKey>) -> Read<Docum
             due if due > created_at => doc! { "l": bucket, due_field(key): due, "y": true },
             due => doc! { "l": bucket, due_field(key): due },
         },
-        // Its claim has counted the attempt, and its worker is gone.
+        // The delivery becomes pending, because its TypeScript worker has stopped. That worker's claim has already
+        // counted the attempt.
         "processing" => doc! { "l": bucket, due_field(key): created_at },
         "dead" => doc! { "v": created_at, "x": changed_at },
         "completed" => {
@@ -154,7 +157,7 @@ fn time(value: RawBsonRef<'_>) -> Option<i64> {
     value.as_datetime()?.timestamp_millis().checked_mul(1_000)
 }
 
-/// A whole number of at most 32 bits, of whichever type the driver chose.
+/// Reads an unsigned integer of at most 32 bits, whichever numeric BSON type the JavaScript driver chose for it.
 fn count(value: RawBsonRef<'_>) -> Option<i64> {
     text_of(value)?.parse::<u32>().ok().map(i64::from)
 }

@@ -1,8 +1,10 @@
-//! A payload that JavaScript stored as BSON, as the text that `JSON.stringify` makes of it.
+//! Converts a payload that the TypeScript package stored as BSON into the JSON text that `JSON.stringify` would
+//! produce.
 
 use mongodb::bson::RawBsonRef;
 
-/// `None` for what JSON does not have. The server bounds how deep a document is.
+/// Serializes a BSON value as JSON. Returns `None` if it contains a value that JSON cannot represent. The recursion is
+/// bounded, because the server limits a document's nesting depth.
 pub(super) fn text_of(value: RawBsonRef<'_>) -> Option<String> {
     Some(match value {
         RawBsonRef::Null => "null".to_owned(),
@@ -30,7 +32,8 @@ pub(super) fn text_of(value: RawBsonRef<'_>) -> Option<String> {
     })
 }
 
-/// Whole numbers beyond 32 bits are stored as doubles. With a `.0` no `i64` would take them.
+/// Formats a double as JavaScript does. JavaScript stores integers beyond 32 bits as doubles, so they must be written
+/// without `.0`, or they could not be deserialized as `i64`.
 fn spelled(number: f64) -> String {
     match number.abs() {
         0.0 | 1e-6..1e21 => number.to_string(),

@@ -1,13 +1,13 @@
-//! Taking over what the TypeScript edition has stored in `<prefix>events` and `<prefix>deliveries`.
-//! Those collections are only read.
+//! Migrates the data that the TypeScript package stored in `<prefix>events` and `<prefix>deliveries` into the outbox.
+//! Those two collections are only read.
 //!
-//! Each event is copied once, with its deliveries, and no bus starts before all are: a later event
-//! of a key would overtake one that is not copied yet.
+//! Each event is copied once, with its deliveries. No bus starts before all events are copied, because a new event
+//! could overtake an older one with the same key that has not been copied yet.
 //!
-//! - *The process dies half-way, or several start together.* A batch commits together with a marker
-//!   that says how far the copy is. Two that write it conflict, and the loser reads it again. So
-//!   nobody brings back a delivery that a faster process has completed meanwhile.
-//! - *A document is not as expected.* The upgrade stops there and names it. Nothing is left out.
+//! - *The process dies midway, or several processes start together.* Each batch commits together with a marker document
+//!   that records the progress. Two transactions that write the marker conflict, and the loser reads it again. A slow
+//!   process therefore cannot restore a delivery that a faster one has already copied and completed.
+//! - *A document has an unexpected format.* The migration stops with an error that names it. No document is skipped.
 
 mod convert;
 mod first_layout;
@@ -26,13 +26,14 @@ use super::inner::Inner;
 
 const UPGRADING: &str = "copy the events of the TypeScript package";
 const UNAUTHORIZED: i32 = 13;
-/// Events of one transaction, and the bytes after which it takes no more.
+/// `BATCH` is the maximum number of events that one transaction copies. It stops earlier once it exceeds `BATCH_BYTES`.
 const BATCH: usize = 200;
 const BATCH_BYTES: usize = 4 << 20;
-/// How long a process waits for another one that copies.
+/// How long a process keeps retrying a batch that conflicts with another process's migration.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
-/// The marker lies among the counters of keys. No key has this `_id`, and it never expires.
+/// Returns the `_id` of the document that records the migration's progress. It is stored in the collection `keys`,
+/// where it cannot collide with an ordering key, whose `_id` is a string. It lacks the TTL field, so it never expires.
 fn marker_id() -> Bson {
     doc! { "upgrade": "typescript" }.into()
 }
@@ -66,11 +67,12 @@ impl Inner {
 
     async fn must_upgrade(&self) -> Result<bool> {
         let indexes = match self.indexes(&self.old("deliveries")).await {
-            // A user whose rights are those of this store's collections alone.
+            // A database user with privileges only on this store's collections cannot read the old ones. Skip the
+            // migration.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(false),
             indexes => indexes?,
         };
-        // The name alone may be that of a collection of the application.
+        // The application may have its own collection with this name, so recognize the TypeScript package by its index.
         let has_index = indexes
             .iter()
             .filter_map(|index| index.as_document()?.get_document("key").ok())
@@ -85,7 +87,8 @@ impl Inner {
         Ok(has_index)
     }
 
-    /// A restore can leave out the index by which the store recognizes the TypeScript data.
+    /// Warns if the old collection seems to hold TypeScript deliveries but lacks the index by which the store
+    /// recognizes them. A restore from a backup can omit that index.
     async fn warn_about_missing_index(&self, commands: &mut Commands<'_>) {
         let (name, exists) = (self.old("deliveries"), doc! { "$exists": true });
         let sample = Query::on(&name, doc! {})
