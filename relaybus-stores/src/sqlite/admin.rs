@@ -1,8 +1,8 @@
 //! Lists deliveries and events.
 //!
-//! These read outside any lock and may read whole tables: they are not on the way of an event.
-//! Paging is by event number and handler, which a delivery keeps through all its states, so a page
-//! neither skips nor repeats one that is there throughout.
+//! These queries take no write lock and may scan whole tables, which is acceptable because publishing and dispatching
+//! never use them. Deliveries are paged by event sequence number and handler, which stay the same in every state.
+//! Paging therefore neither skips nor repeats a delivery that exists throughout.
 
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
@@ -24,7 +24,7 @@ use super::sql::statuses;
 use crate::statements::Statement;
 
 impl Inner {
-    /// The list of a status with the filters that were asked for.
+    /// Builds the `list` statement for the status and the filters of `query`.
     fn list_of(&self, query: &DeliveryQuery) -> Statement {
         let [pending, processing, completed, dead, all] = statuses(match query.status {
             Some(DeliveryStatus::Pending) => "pending",

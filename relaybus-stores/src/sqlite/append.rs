@@ -1,17 +1,16 @@
 //! Storing events with their deliveries.
 //!
-//! Invariant: an event is stored with all its deliveries or not at all, and within the caller's
-//! transaction. Each event is one insert into a view whose trigger writes the event and its
-//! deliveries (`schema.sql`): one statement, so that a dropped future cannot leave an event without
-//! deliveries in a transaction that is committed all the same.
+//! Invariant: an event is stored with all its deliveries or not at all, inside the caller's transaction. Each event is
+//! inserted into a view whose trigger writes the event and its deliveries (`schema.sql`). That is a single statement,
+//! so a dropped future cannot leave an event without deliveries in a transaction that the caller commits anyway.
 //!
-//! Order: `seq` is drawn under the only write lock, so its order is the commit order. A
-//! batch is written in its own order: events with fresh ids in groups, events whose id may
-//! be known one by one.
+//! Order: SQLite assigns `seq` under the write lock, so `seq` follows commit order. The events of a batch are written
+//! in the given order. Events with newly generated ids are written in groups, and events whose id may already exist are
+//! written one at a time.
 //!
-//! What cannot be stored fails before the first statement. An id that belongs to an event of
-//! another type makes its own insert do nothing; what the batch stored before it goes back to a
-//! savepoint. Nobody else writes meanwhile, so what was read of an id holds until the insert.
+//! An event that cannot be stored at all, such as an oversized one, is rejected before the first statement. If an id
+//! belongs to an event of another type, its insert does nothing, and the batch's earlier events are rolled back to a
+//! savepoint. The transaction holds the write lock, so the result of looking up an id stays valid until the insert.
 
 use std::sync::Arc;
 
@@ -32,35 +31,35 @@ use crate::lent::is_lent;
 use crate::rejections::{is_rejected_append, without_transaction};
 use crate::statements::Statement;
 
-/// Most events in one statement.
+/// The maximum number of events in one statement.
 pub(super) const MAX_EVENTS_A_CALL: usize = 128;
 /// The maximum size of an event's payload and headers together, in bytes: 256 MiB. SQLite's own limit is 1 GB.
 pub const MAX_EVENT_BYTES: usize = 256 * 1024 * 1024;
-/// What an append does, for messages.
+/// The name of the append operation in error messages: "could not store events".
 pub(super) const STORING: &str = "store events";
 /// SQLite's code for a null in a `NOT NULL` column.
 const CONSTRAINT_NOT_NULL: u32 = 1299;
-/// Binds of one event.
+/// The number of bind parameters per event.
 const BINDS_AN_EVENT: usize = 13;
 
 /// A piece of a batch that is written by one call.
 enum Piece<'a> {
-    /// Events whose ids are new.
+    /// Events with newly generated ids, which cannot be duplicates.
     Fresh(&'a [NewEvent]),
-    /// An event whose id may be known.
+    /// An event whose id may already be stored, such as one from a broker.
     Known(&'a NewEvent),
 }
 
-/// What is left to do after the call of a piece.
+/// The work that remains after a [`Piece`] of a batch has been written.
 enum Left<'a> {
     Nothing,
-    /// The event must be stored under its alias.
+    /// The event's id belongs to another source's event, so the bus must retry with the event's alias, a fallback id.
     Alias,
     /// The event is a duplicate, and the stored event lacks deliveries for some of its handlers.
     Handlers(&'a NewEvent),
 }
 
-/// Splits a batch into calls, in its order.
+/// Splits a batch into pieces that take one call each, and keeps the order of the events.
 fn pieces(events: &[NewEvent]) -> impl Iterator<Item = Piece<'_>> {
     events
         .chunk_by(|a, b| a.fresh_id && b.fresh_id)
@@ -72,12 +71,13 @@ fn pieces(events: &[NewEvent]) -> impl Iterator<Item = Piece<'_>> {
         })
 }
 
-/// Whether a batch is written by several calls of which one may be refused.
+/// Whether an id conflict could reject the batch after some of its events have been written. Such a batch needs a
+/// savepoint.
 pub(super) fn may_be_refused_midway(batch: &AppendBatch) -> bool {
     batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
 }
 
-/// The calls that write a batch in a transaction of their own; not one that may be refused midway.
+/// Builds the calls that write a batch in its own transaction. [`may_be_refused_midway`] must be false for the batch.
 fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
     let pieces: Vec<Piece<'_>> = pieces(&batch.events).collect();
     let mut calls = Vec::with_capacity(pieces.len());
@@ -161,8 +161,8 @@ impl Inner {
         }
     }
 
-    /// Writes a batch that cannot be refused midway in a transaction of its own. Returns `None` if nothing was
-    /// written because the batch needs [`Self::append_in`].
+    /// Writes a batch in its own transaction on the store's write connection. [`may_be_refused_midway`] must be false
+    /// for the batch. Returns `None` if nothing was written because the batch needs [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
         let answers = self
             .writer
@@ -180,7 +180,8 @@ impl Inner {
         Ok(Some(appended))
     }
 
-    /// See `is_current` in `append.sql`.
+    /// Converts an append's error. A `NOT NULL` violation on `created_at` is how the statement reports that the
+    /// publisher's cached subscriptions are outdated: see `is_current` in `append.sql`.
     fn append_error(&self, error: sqlx::Error) -> Error {
         let is_outdated = extended_code(&error) == Some(CONSTRAINT_NOT_NULL)
             && error.to_string().contains("events.created_at");
@@ -274,7 +275,7 @@ fn known_call(
     Call::new(&sql.shaped("receive", &[begin, ("rows", 1), commit]), binds)
 }
 
-/// Remembers the JSON text of the last list of handlers: the events of a batch mostly share one.
+/// Caches the JSON encoding of the most recent handler list, because the events of a batch usually share one list.
 #[derive(Default)]
 struct HandlerLists(Option<(Arc<[relaybus::registry::HandlerId]>, Arc<str>)>);
 

@@ -1,4 +1,4 @@
-//! The binds of one call.
+//! Collects the bind values of a statement, and encodes lists as JSON for `json_each`.
 
 use std::fmt::{self, Write};
 
@@ -8,7 +8,7 @@ use sqlx::{Arguments, Encode, Sqlite, Type};
 pub(super) use crate::ids::{decode_id, encode_id};
 use crate::statements::{FILLER, Given};
 
-/// The binds of one call, in the order in which its statement names them.
+/// The bind values of one call, in the order in which its statement expects them.
 #[derive(Debug, Default)]
 pub(crate) struct Binds {
     pub(super) values: SqliteArguments,
@@ -34,7 +34,7 @@ impl Binds {
         debug_assert!(added.is_ok(), "integers, text and bytes always encode");
     }
 
-    /// As [`Self::push`], for those that are written down together.
+    /// Like [`Self::push`], but returns `self` for method chaining.
     pub(super) fn with<'t, T: Encode<'t, Sqlite> + Type<Sqlite>>(
         mut self,
         name: &'static str,
@@ -44,7 +44,7 @@ impl Binds {
         self
     }
 
-    /// Fills the room of rows that there are not.
+    /// Adds `binds` nulls, as padding for the unused rows of a statement that has a fixed number of rows.
     pub(super) fn fill(&mut self, binds: usize) {
         for _ in 0..binds {
             self.push(FILLER, Option::<i64>::None);
@@ -52,17 +52,17 @@ impl Binds {
     }
 }
 
-/// A size or a limit as SQLite takes it.
+/// Converts a size or a limit to SQLite's integer type, saturating at `i64::MAX`.
 pub(super) fn integer(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
 
-/// The JSON text of a list of names.
+/// Encodes strings as a JSON array.
 pub(super) fn json_list<'a>(names: impl Iterator<Item = &'a str>) -> String {
     json_array(names.map(JsonText))
 }
 
-/// The JSON text of a list of values that print as JSON.
+/// Builds a JSON array from values whose `Display` output is already valid JSON.
 pub(super) fn json_array(values: impl Iterator<Item = impl fmt::Display>) -> String {
     let mut text = String::from("[");
     for value in values {
@@ -76,7 +76,7 @@ pub(super) fn json_array(values: impl Iterator<Item = impl fmt::Display>) -> Str
     text
 }
 
-/// Prints a text as JSON.
+/// Displays a string as a quoted and escaped JSON string.
 pub(super) struct JsonText<'a>(pub(super) &'a str);
 
 impl fmt::Display for JsonText<'_> {

@@ -1,26 +1,24 @@
-//! Clocks: what is due when the wall clock was set, and which clock leases are measured by.
+//! Repairs due times when the wall clock jumps back, and explains which clock measures leases.
 //!
-//! # What is due
+//! # Due times
 //!
-//! An event without a delay is due, whatever the time at which it was stored. Each sweep looks at
-//! the newest event: one that was stored later than now shows that the clock went back, or that its
-//! publisher's was ahead. Then the times of all such are brought forward, in one transaction. The
-//! first sweep of a session looks at everything that is due later, because the clock may have gone
-//! back while nobody worked. Who sees the clock go back also brings forward everything that was due
-//! before, and retries. What was delayed and not due yet stays delayed, by the clock as it is.
+//! An event without a delay must be due immediately, whatever its timestamp says. Each sweep checks the newest event. A
+//! timestamp in the future shows that the clock jumped back, or that the publisher's clock was ahead. The sweep then
+//! resets the due times of all such deliveries to now, in one transaction. A session's first sweep checks every
+//! delivery that is due in the future, because the clock may have jumped while no worker was running. A session that
+//! observes the jump also resets retries, and deliveries that were due before the jump. A delayed delivery that was not
+//! due yet keeps its due time.
 //!
-//! Rows in hand keep their times, which are part of their leases: those that a session holds, and
-//! the followers of keys that one works on. What is handed back was due, so it is due at once;
-//! followers are found by looking again for a while, and so is what a transaction commits that was
-//! open when the clock was set.
+//! Claimed deliveries and the followers of a claimed head keep their due times, because the due time is part of the
+//! lease that identifies their rows. A released delivery becomes due immediately. After a jump, the session repeats the
+//! check for a while. That finds those followers, and the events of transactions that were open during the jump.
 //!
 //! # Leases
 //!
-//! They are measured by a clock that only passes and that all processes of a machine share. It
-//! begins anew when the machine starts, and a copy of the file on another machine meets another
-//! one. So the file says by whose clock its sessions are measured, and the first session that is
-//! opened by another ends all that are there: none of them lives. But containers of one machine may
-//! each have a name of their own for its clock: whose file is locked (`lease/liveness_lock`) does live.
+//! Leases are measured by a monotonic clock that all processes of a machine share. That clock restarts at boot, and
+//! differs on another machine to which the file is copied. The file therefore records which clock its sessions use, and
+//! the first session that opens with a different clock expires the existing ones. Sessions whose liveness lock is held
+//! (`lease/liveness_lock`) are spared, because containers on one machine may report different names for the same clock.
 //! Outside Linux, the clocks of two processes can differ, which `lease/overdue` allows for.
 
 use std::time::{Duration, Instant};
@@ -34,24 +32,24 @@ use super::connection::call::rows;
 use super::inner::Inner;
 use crate::background::passed_since;
 
-/// A clock that is set back by no more than this is left alone: what waits for it is
-/// due by itself soon.
+/// A backward clock jump up to this size is ignored, because the affected deliveries become due soon anyway.
 const SMALL_STEP: Duration = Duration::from_secs(1);
 
-/// How long a session keeps checking after the clock went back, or after it last found a late delivery.
+/// How long a session keeps checking for deliveries that a backward clock jump has delayed. The period starts at the
+/// jump, and restarts whenever a check finds such a delivery.
 const LOOK_AGAIN: Duration = Duration::from_secs(600);
 
-/// What a session has seen of the wall clock.
+/// A session's past observations of the wall clock, with which it detects a backward jump.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
-    /// The time of the last sweep, and before that of its opening.
+    /// The wall-clock time of the last sweep or, before the first sweep, of the session's opening.
     last: Timestamp,
     has_swept: bool,
-    /// When the event was stored that was the newest then.
+    /// The timestamp of the event that was the newest at the last sweep.
     newest: Option<Timestamp>,
-    /// Until when it looks at everything that is due later, in steady time.
+    /// The monotonic time until which every sweep checks for deliveries that a clock jump has delayed.
     look_until: Option<Timestamp>,
-    /// When the clock last went back: the number of the newest event, and the time before the jump.
+    /// The last backward jump: the sequence number of the newest event at that moment, and the time before the jump.
     jump: (i64, Timestamp),
 }
 
@@ -68,9 +66,11 @@ impl Seen {
 }
 
 impl Inner {
-    /// Brings forward what waits for a clock that was set back. `newest` is the time and the number
-    /// of the newest event; what is stored while the turn waits for a lock, since `began`, is later than its
-    /// time by any clock.
+    /// Detects a backward jump of the wall clock, and makes the deliveries that it delayed due now.
+    ///
+    /// `newest` is the timestamp and the sequence number of the newest event. `began` is when the dispatch cycle
+    /// started. Events that were stored since then, for example while the cycle waited for a lock, are later than
+    /// `request.now` without any jump, so the comparison allows for that time.
     pub(super) async fn follow_the_clock(
         &self,
         clock: &mut Seen,
@@ -94,7 +94,7 @@ impl Inner {
             jump,
             ..seen
         };
-        // The same event tells nothing new, however long it stays the newest.
+        // Each newest event counts only once. Otherwise one future timestamp would look like a new jump at every sweep.
         let latest = newest
             .filter(|_| newest != seen.newest)
             .map_or(seen.last, |newest| newest.max(seen.last));

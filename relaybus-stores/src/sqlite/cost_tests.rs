@@ -1,4 +1,5 @@
-//! Counts the statements, reads and breaks of the store. Each test runs on one thread, which has its own counter.
+//! Checks the store's costs: statements, file reads, and pauses for other connections (`breaks`). Each test runs on one
+//! thread, and the statement counter is thread-local.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -71,10 +72,11 @@ async fn an_event_costs_four_statements_to_publish_and_to_handle() {
     bus.drain().await.unwrap();
     SENT.take();
     publish(&bus, EVENTS, 1).await;
-    // `BEGIN`; the insert; the check of the connection with `COMMIT`.
+    // Three calls with four statements per event: `BEGIN`; the insert; the connection state check with `COMMIT`.
     assert_eq!(SENT.take(), (3 * EVENTS, 4 * EVENTS));
     bus.drain().await.unwrap();
-    // `BEGIN`; the completion with the check and `COMMIT`. The events share their claims.
+    // Two calls with four statements per event: `BEGIN`; the completion with the state check and `COMMIT`. One claim
+    // covers many events, so the division rounds the claims away.
     let (calls, statements): (usize, usize) = SENT.take();
     assert_eq!(
         (calls / EVENTS, statements / EVENTS),
@@ -114,7 +116,8 @@ async fn a_purge_does_not_read_the_payloads_that_it_keeps() {
     assert!(0 < read && read < BYTES, "it read {read} bytes");
 }
 
-/// Whether a worker that owes a break takes it, according to a new search.
+/// Whether a worker that has held the write lock long enough pauses for other connections, after a fresh search for
+/// them.
 #[cfg(target_os = "linux")]
 async fn takes_break(store: &SqliteStore) -> bool {
     use futures_util::FutureExt;
@@ -200,7 +203,8 @@ async fn a_backlog_takes_breaks_only_beside_other_connections() {
             .unwrap();
         }
         own.close().await.unwrap();
-        // The marker stays, as a worker in another container would see it.
+        // After a publish, the marker file stays locked although the connection is closed. A worker in another
+        // container relies on that file.
         assert_eq!(takes_break(store).await, publishes || always);
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! As in a purge, the events are chosen outside the write lock, and each update repeats the `handlers` that were read.
-//! Whatever adds or hands over a delivery changes that list. A requeue does not, but it matters only if dead letters lose
-//! their payloads, and then it has the same result as a requeue a moment later.
+//! As in a purge, the events are selected without the write lock, and each update checks that the event's `handlers`
+//! are unchanged since that read. Adding or reassigning a delivery changes that list, so the update then skips the
+//! event. A requeue does not change it. That matters only if events with dead letters are erased too, and the result is
+//! then the same as if the requeue had come just after the erasure.
 
 use relaybus::Result;
 use relaybus::event::EventId;
@@ -17,7 +18,7 @@ use super::connection::call::{Call, changes, rows};
 use super::inner::Inner;
 use super::operate::hex;
 
-/// The number of events that one page looks at.
+/// The number of events that `unerased_events` scans per page.
 const PAGE: usize = 2_000;
 /// The number of events that one transaction erases.
 const TRANSACTION: usize = 128;

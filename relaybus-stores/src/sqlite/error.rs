@@ -1,9 +1,8 @@
-//! How SQLite's errors become the bus's: one message that names the file and says what to do.
+//! Classifies SQLite's errors, and converts them into relaybus errors whose message names the file and the fix.
 //!
-//! Extended result codes decide. A code that ends or poisons a transaction on SQLite's side
-//! is told apart by
-//! [`ends_transaction`]: after it a connection runs nothing more and is closed, because SQLite may have rolled back
-//! without the client knowing, and the next statement would commit on its own.
+//! Errors are classified by their extended result codes. [`ends_transaction`] identifies the errors after which SQLite
+//! may have rolled back without the client's knowledge. The store runs no further work in such a transaction, because
+//! the next statement would commit on its own.
 
 use std::path::Path;
 
@@ -26,10 +25,10 @@ const NOTADB: u32 = 26;
 const CONSTRAINT_COMMITHOOK: u32 = 531;
 /// A trigger raised an error.
 const CONSTRAINT_TRIGGER: u32 = 1811;
-/// A transaction that began by reading wants to write, but somebody else wrote in between.
+/// A transaction that began with a read tried to write, but another connection had written in the meantime.
 const BUSY_SNAPSHOT: u32 = 517;
 
-/// The call would wait for the transaction it is made in: there is one writer at a time.
+/// The error for a write that would deadlock, because its caller is inside a transaction that holds the write lock.
 #[derive(Debug)]
 struct WaitsForItself;
 
@@ -41,8 +40,8 @@ impl std::fmt::Display for WaitsForItself {
 
 impl std::error::Error for WaitsForItself {}
 
-/// Refuses a write of the store inside a transaction of the same file. Called before
-/// anything is begun.
+/// Rejects a new write transaction if the caller is already inside a transaction on the same file, because it would
+/// deadlock. Call this before waiting for any lock.
 pub(super) fn refuse_inside(database: &Database) -> Result<(), sqlx::Error> {
     if database.is_around() {
         Err(sqlx::Error::Configuration(Box::new(WaitsForItself)))
@@ -60,8 +59,7 @@ fn primary_code(error: &sqlx::Error) -> Option<u32> {
     extended_code(error).map(|code| code & 0xFF)
 }
 
-/// Whether SQLite may have rolled the transaction back by itself, or the connection is no
-/// longer to be trusted.
+/// Whether SQLite may have rolled the transaction back automatically after this error, or the connection is broken.
 pub(super) fn ends_transaction(error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Database(_) => {
@@ -75,37 +73,37 @@ pub(super) fn ends_transaction(error: &sqlx::Error) -> bool {
     }
 }
 
-/// Whether the answer of a commit is unknown: the file may or may not have it.
+/// Whether this error from a commit leaves it unknown if the transaction was committed.
 pub(super) fn in_doubt(error: &sqlx::Error) -> bool {
     matches!(error, sqlx::Error::WorkerCrashed | sqlx::Error::Io(_))
         || primary_code(error) == Some(IOERR)
 }
 
-/// Whose fault an error is that a handler returned.
+/// Classifies a SQLite error that a handler returned. Returns `None` unless it is a write conflict, a lock timeout or a
+/// disk failure.
 pub(super) fn fault_in(error: &(dyn sqlx::error::DatabaseError + 'static)) -> Option<StoreFault> {
     error.try_downcast_ref::<sqlx::sqlite::SqliteError>()?;
     match error.code()?.parse::<u32>().ok()? {
         BUSY_SNAPSHOT => Some(StoreFault::Conflict),
-        // Who is busy after the whole wait may wait for the transaction it runs in: that is not
-        // run again at once.
+        // `BUSY` after the full timeout can mean that the handler was waiting for its own transaction. It is therefore
+        // not a `Conflict`, which would be retried immediately.
         code if matches!(code & 0xFF, BUSY | LOCKED | FULL | IOERR) => Some(StoreFault::Broken),
         _ => None,
     }
 }
 
-/// Whether a batch met a delivery that is not there: what the trigger of `completions` in
-/// `schema.sql` raises.
+/// Whether a completion matched no delivery. The trigger of the view `completions` in `schema.sql` raises this error.
 pub(super) fn is_missed(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(CONSTRAINT_TRIGGER)
 }
 
-/// Whether SQLite refused a statement for what it says: the code of errors without
-/// one of their own.
+/// Whether the error is the generic `SQLITE_ERROR`, which SQLite uses when no more specific code applies.
 pub(super) fn is_plain(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(PLAIN)
 }
 
-/// Whether a statement that ends a transaction met none: SQLite has no code for it.
+/// Whether a commit, rollback or savepoint statement failed because the transaction had already ended. SQLite has no
+/// specific code for that, so the message is checked.
 fn is_over(error: &sqlx::Error) -> bool {
     let over = |text: &str| {
         text.contains("no such savepoint") || text.contains("no transaction is active")
@@ -116,7 +114,7 @@ fn is_over(error: &sqlx::Error) -> bool {
             .is_some_and(|error| over(error.message()))
 }
 
-/// Whether it is a value of one row that cannot be read, such as text that is not UTF-8.
+/// Whether a column value could not be decoded, such as text that is not UTF-8.
 pub(super) fn is_decode(error: &sqlx::Error) -> bool {
     matches!(
         error,
@@ -124,7 +122,8 @@ pub(super) fn is_decode(error: &sqlx::Error) -> bool {
     )
 }
 
-/// The bus's error for what happened at `path` while it did `what` (such as `store events`).
+/// Converts a sqlx error on the file `path` into a relaybus error. `what` names the failed operation, such as
+/// `store events`.
 pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error {
     let file = path.display();
     let retryable = |message: String, error| Error::store_retryable(message, error);

@@ -39,7 +39,7 @@ pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
     Some((metadata.dev(), metadata.ino()))
 }
 
-/// On this system, the store knows only whether a file exists.
+/// Returns a constant if the file exists. Outside Unix, the store cannot detect that a file was replaced.
 #[cfg(not(unix))]
 pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
     path.exists().then_some((0, 0))

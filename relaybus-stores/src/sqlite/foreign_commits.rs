@@ -1,23 +1,24 @@
-//! Telling commits of others from those of this store.
+//! Distinguishes the commits of other writers from those of this store, to avoid needless wake-ups.
 //!
-//! The folder's change events report every commit on the file: also those of this store, which has
-//! woken its dispatchers itself, and those of an application that only writes to its own tables. A
-//! wake-up costs a claim, so only commits of others that stored events or handed deliveries back
-//! may cause one. Two numbers in the file tell: the greatest number of an event, less what this
-//! store has stored, and a count of what was handed back.
+//! File system notifications report every commit on the file. That includes this store's commits, for which it has
+//! already woken its dispatchers, and commits that only touch the application's own tables. A wake-up costs a claim, so
+//! it should follow only *foreign* commits that stored events or released deliveries. Two numbers reveal those: the
+//! highest event sequence number minus the number of events that this store has stored, and the counter `handed_back`
+//! in `meta`.
 //!
-//! Invariant: an event of others is never taken for one of this store. What this store is about to
-//! commit is counted before, so that for a moment too few events seem to be others', never too
-//! many. While no commit is under way the numbers are exact.
+//! Invariant: this store counts its own events before it commits them. During a commit, the computed number of foreign
+//! events can therefore be too low for a moment, but never too high. While no commit is in progress, the numbers are
+//! exact.
 //!
-//! Interleavings:
-//! - *A commit of others while this store waits to write*: it is noticed with the next look, or by
-//!   the claim that this store's own commit causes.
-//! - *A call that was dropped*: nobody knows what it stored, and nobody woke for it. The next look
-//!   takes it for others'.
-//! - *A transaction that the application began itself*: nobody here sees its commit,
-//!   so it is others'.
-//! - *Events that went with a savepoint*: they are counted until the next look at a quiet moment.
+//! Races:
+//! - *A foreign commit happens while this store waits to write.* The next check notices it, or the claim that follows
+//!   this store's own commit does.
+//! - *The future of a commit is dropped.* It is unknown what was stored, and no dispatcher was woken. The next check
+//!   treats it as a foreign commit.
+//! - *The application publishes in a transaction that it began itself.* The store does not see that commit, so its
+//!   events count as foreign.
+//! - *Events are rolled back to a savepoint.* They still count as this store's, until a check with no commit in
+//!   progress resets the baseline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -29,34 +30,36 @@ use super::args::Binds;
 use super::connection::call::{Call, rows, run};
 use crate::statements::Statement;
 
-/// What this store has stored.
+/// Counts the events that this store has committed, so that they can be told apart from those of other writers.
 #[derive(Debug, Default)]
 pub(super) struct Own {
     events: AtomicI64,
-    /// Of the transaction that is open: only one can write.
+    /// The number of events written in the open transaction. One counter suffices, because only one transaction can
+    /// write.
     open: AtomicI64,
     open_is_due: AtomicBool,
-    /// What became of a call is not known.
+    /// Set when a commit failed or was dropped, so that it is unknown whether its events were stored.
     is_lost: AtomicBool,
-    /// Commits that have begun, and those that have ended.
+    /// The number of commits that have begun, and the number that have ended. They are equal while none is in progress.
     commits: [AtomicI64; 2],
 }
 
 impl Own {
-    /// A transaction of this store has begun: it has the write lock.
+    /// Resets the per-transaction counters, after a transaction of this store has taken the write lock.
     pub(super) fn began(&self) {
         self.open.store(0, Ordering::Release);
         self.open_is_due.store(false, Ordering::Release);
     }
 
-    /// Events were written in a transaction.
+    /// Records the events that were just written in the open transaction.
     pub(super) fn wrote(&self, batch: &AppendBatch, appended: &Appended) {
         self.open.fetch_add(stored(appended), Ordering::AcqRel);
         self.open_is_due
             .fetch_or(is_due(batch, appended), Ordering::AcqRel);
     }
 
-    /// That transaction is about to commit. The answer is whether something of it is due, too.
+    /// Counts the open transaction's events just before it commits. Also returns whether any of them is due
+    /// immediately.
     pub(super) fn committing(self: &Arc<Self>) -> (Commit, bool) {
         (
             self.storing(self.open.swap(0, Ordering::AcqRel)),
@@ -64,7 +67,7 @@ impl Own {
         )
     }
 
-    /// So many events at most are about to be committed.
+    /// Counts `events` as this store's just before a commit that stores at most that many.
     pub(super) fn storing(self: &Arc<Self>, events: i64) -> Commit {
         self.commits[0].fetch_add(1, Ordering::AcqRel);
         self.events.fetch_add(events, Ordering::AcqRel);
@@ -75,19 +78,19 @@ impl Own {
     }
 }
 
-/// A commit under way. Dropped without an end, nobody knows what it stored.
+/// A guard for a commit in progress. If it is dropped without `done` or `stored`, the outcome counts as unknown.
 pub(super) struct Commit {
     own: Arc<Own>,
     events: Option<i64>,
 }
 
 impl Commit {
-    /// All of it was stored.
+    /// Records that the commit stored all the counted events.
     pub(super) fn done(mut self) {
         self.events = None;
     }
 
-    /// So many of them were new.
+    /// Records that the commit succeeded, and subtracts the counted events that turned out to be duplicates.
     pub(super) fn stored(mut self, appended: &Appended) {
         if let Some(events) = self.events.take() {
             self.own
@@ -114,13 +117,13 @@ fn stored(appended: &Appended) -> i64 {
     i64::try_from(new.count()).unwrap_or(i64::MAX)
 }
 
-/// Whether something was added that is due at once.
+/// Whether the append added a delivery that is due immediately.
 pub(super) fn is_due(batch: &AppendBatch, appended: &Appended) -> bool {
     let mut events = batch.events.iter().zip(&appended.outcomes);
     events.any(|(event, outcome)| event.due_at <= batch.now && outcome.deliveries() > 0)
 }
 
-/// What others have done, as far as it was seen.
+/// Detects that other writers have stored events or released deliveries since the previous check.
 pub(super) struct Others {
     readers: SqlitePool,
     look: Statement,
@@ -131,15 +134,15 @@ pub(super) struct Others {
 #[derive(Clone, Copy)]
 struct Seen {
     greatest: i64,
-    /// Events of others.
+    /// The number of events that other writers have stored: `greatest` minus this store's own events.
     others: i64,
     handed_back: i64,
-    /// No commit of this store was under way.
+    /// Whether no commit of this store was in progress during the read. Otherwise `others` may be too low.
     is_exact: bool,
 }
 
 impl Others {
-    /// As seen now.
+    /// Creates the detector, with the file's current numbers as its baseline.
     pub(super) async fn new(readers: SqlitePool, look: Statement, own: Arc<Own>) -> Self {
         let mut others = Self {
             readers,
@@ -163,7 +166,7 @@ impl Others {
             row.try_get_unchecked(0).ok()?,
             row.try_get_unchecked(1).ok()?,
         );
-        // After the file: what was found there has been counted.
+        // Load the counter after reading the file, so that it includes every event of this store that the read saw.
         let others = greatest - self.own.events.load(Ordering::Acquire);
         Some(Seen {
             greatest,
@@ -173,14 +176,14 @@ impl Others {
         })
     }
 
-    /// Wakes if others may have made something due since the last look.
+    /// Calls `wake` if another writer may have made a delivery due since the last check.
     pub(super) async fn wake(&mut self, wake: &WakeUp) {
         if self.have_acted().await {
             wake();
         }
     }
 
-    /// What cannot be read may be anything.
+    /// Whether another writer may have stored events or released deliveries. Returns `true` if the file cannot be read.
     async fn have_acted(&mut self) -> bool {
         let is_lost = self.own.is_lost.swap(false, Ordering::AcqRel);
         let now = self.read().await;
@@ -194,7 +197,7 @@ impl Others {
             now.others.max(seen.others)
         };
         self.seen = Some(Seen { others, ..now });
-        // A smaller number is another file's.
+        // If the highest sequence number has decreased, the database was replaced, for example by a restore.
         is_lost
             || now.greatest < seen.greatest
             || now.others > seen.others

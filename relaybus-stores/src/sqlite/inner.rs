@@ -1,4 +1,4 @@
-//! What the clones of a store share, and how its statements reach SQLite.
+//! The state that all clones of a store share, and the helper methods that run statements on its connections.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -32,11 +32,11 @@ pub(super) struct Inner {
     pub(super) gate: Arc<FairLock>,
     pub(super) writer: Writer,
     pub(super) reader_options: SqliteConnectOptions,
-    /// For the store's own reads.
+    /// The connection pool for the store's own reads.
     pub(super) readers: SqlitePool,
-    /// For the questions of operators, so that no worker waits behind one.
+    /// A separate connection pool for admin queries, so that a slow admin query never delays a worker.
     pub(super) operators: SqlitePool,
-    /// For the reads of the application.
+    /// The pool of read-only connections that `SqliteStore::reader` gives to the application.
     pub(super) lent_readers: SqlitePool,
     pub(super) lender: Arc<Lender>,
     pub(super) neighbours: Arc<Neighbours>,
@@ -47,21 +47,22 @@ pub(super) struct Inner {
     pub(super) held: Mutex<HeldLeases>,
     pub(super) signs: Signs,
     pub(super) counters: Arc<Counters>,
-    /// Where the next purge goes on.
+    /// The event sequence number after which the next purge continues its scan.
     pub(super) purge_cursor: AtomicI64,
-    /// Which file it was, to notice that another one has its name.
+    /// The device and inode of the database file, once known. They reveal when the file was deleted or replaced.
     pub(super) file: Mutex<Option<(u64, u64)>>,
     /// Whether the warning about foreign keys has been logged.
     pub(super) has_warned: AtomicBool,
 }
 
 impl Inner {
-    /// The bus's error for what happened while the store did `what`, such as `store events`.
+    /// Converts a sqlx error into a relaybus error. `what` names the failed operation, such as `store events`.
     pub(super) fn error(&self, what: &str, error: sqlx::Error) -> Error {
         store_error(&self.path, what, error)
     }
 
-    /// A value of a row, or the error of a row that another program wrote.
+    /// Converts a failure to decode a column into a relaybus error. It usually means that another program wrote the
+    /// row.
     pub(super) fn column<T>(&self, value: std::result::Result<T, sqlx::Error>) -> Result<T> {
         value.map_err(|error| self.error("read a row", error))
     }
@@ -85,14 +86,14 @@ impl Inner {
         self.column(rows(&outcomes).iter().map(read).collect())
     }
 
-    /// Runs calls on the connection that writes, of which the first begins a transaction and the
-    /// last commits it. The answers of each.
+    /// Runs `calls` in order on the write connection, and returns the results of each. The first call must begin a
+    /// transaction, and the last must commit it.
     pub(super) async fn write(&self, what: &str, calls: Vec<Call>) -> Result<Vec<Vec<Outcome>>> {
         let answers = self.writer.run(Role::Background, calls).await;
         answers.map_err(|error| self.error(what, error))
     }
 
-    /// Runs a statement that is a whole transaction.
+    /// Runs one SQL script on the write connection. The script must be a complete transaction.
     pub(super) async fn write_one(
         &self,
         what: &str,
@@ -103,7 +104,7 @@ impl Inner {
         Ok(answers.into_iter().next().unwrap_or_default())
     }
 
-    /// Runs calls in a transaction that is begun and committed around them.
+    /// Runs `calls` on the write connection between `BEGIN IMMEDIATE` and `COMMIT`, and returns the results of each.
     pub(super) async fn write_together(
         &self,
         what: &str,

@@ -166,8 +166,8 @@ impl SqliteStore {
     }
 
     /// Returns a builder for a store at a URL such as `sqlite://data/app.db`. The URL is read as sqlx reads it:
-    /// percent-escapes are decoded, and the parameters `mode=rw`, `mode=rwc` and `cache` are accepted and have no effect.
-    /// If a file exists whose name is literally the rest of the URL, that file is used.
+    /// percent-escapes are decoded, and the parameters `mode=rw`, `mode=rwc` and `cache` are accepted and have no
+    /// effect. If a file exists whose name is literally the rest of the URL, that file is used.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when the URL does not begin with `sqlite:`, has no path, or has another parameter.
@@ -357,7 +357,7 @@ impl EventStore for SqliteStore {
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.sql.history();
         capabilities.reports_commits = self.inner.can_watch;
-        // Every transaction runs as if it were alone, so each level is kept.
+        // SQLite runs write transactions one at a time, which satisfies every isolation level.
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities.isolation_levels = true;
         capabilities
@@ -496,7 +496,8 @@ impl EventStore for SqliteStore {
     }
 
     async fn close(&self) -> Result<()> {
-        // The last connection copies the log into the file, which a read-only one cannot do.
+        // The read-only connections close first, because the last connection to close checkpoints the write-ahead log
+        // into the database file, and a read-only connection cannot do that.
         self.inner.lent_readers.close().await;
         self.inner.writer.close().await;
         self.inner.lender.close().await;
@@ -507,7 +508,8 @@ impl EventStore for SqliteStore {
 
     fn force_close(&self) {
         self.inner.writer.force_close();
-        // Marks the pools closed at once; what they are doing ends by itself.
+        // `close` marks a pool as closed immediately, so its future need not be awaited. Statements that are still
+        // running finish in the background.
         drop(self.inner.lender.close());
         drop(self.inner.readers.close());
         drop(self.inner.lent_readers.close());

@@ -1,4 +1,5 @@
-//! Finds out who else uses the file, without taking a lock on it. Linux lists locks, open files and threads in `/proc`.
+//! Detects other connections to the database file, without locking that file. It relies on Linux, which lists locks,
+//! open files and threads in `/proc`.
 //!
 //! `/proc` omits the processes of other containers. A store that publishes through one of the application's connections
 //! therefore also holds a shared lock on a marker file, which every process can test.
@@ -15,9 +16,9 @@ use super::files::{beside, identity, thread_name};
 use crate::background::{instant, off_the_runtime, passed_since};
 use crate::machine::IS_LINUX;
 
-/// The byte of the `-shm` file that a writer locks.
+/// The offset of the byte in SQLite's `-shm` file that a connection locks while it holds the write lock.
 const WRITER_BYTE: u64 = 120;
-/// The byte of that file that a process locks while it has a connection.
+/// The offset of the byte in the `-shm` file that a process locks for as long as it has a connection open.
 const CONNECTED_BYTE: u64 = 128;
 const MARKER_SUFFIX: &str = ".relaybus-pool";
 /// The shortest time between two searches for other connections.
@@ -27,7 +28,8 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Neighbours {
     path: PathBuf,
-    /// Stays true on systems where the store cannot search.
+    /// The result of the last search for other connections. It is always true outside Linux, where the store cannot
+    /// search.
     has_others: AtomicBool,
     searched_at: Mutex<Option<Instant>>,
     marker: Mutex<Option<File>>,
@@ -43,7 +45,7 @@ impl Neighbours {
         }
     }
 
-    /// The result of the last search.
+    /// Whether the last search found a connection that no store has opened.
     pub(super) fn has_others(&self) -> bool {
         self.has_others.load(Ordering::Relaxed)
     }
@@ -54,7 +56,7 @@ impl Neighbours {
         log.modified().ok()
     }
 
-    /// Starts a search in the background, unless the last one is recent.
+    /// Starts a background search for other connections, unless one started within [`SEARCH_INTERVAL`]. Linux only.
     pub(super) fn search(self: &Arc<Self>) -> Option<JoinHandle<()>> {
         let mut searched_at = self
             .searched_at
@@ -92,7 +94,8 @@ fn is_marked(path: &Path) -> bool {
     File::open(beside(path, MARKER_SUFFIX)).is_ok_and(|marker| marker.try_lock().is_err())
 }
 
-/// Every connection opens the write-ahead log once, and each of a store's connections has a named thread.
+/// Whether any process has more connections to the file than its stores have opened. Each connection has one descriptor
+/// of the write-ahead log, and each connection of a store also has a thread with a known name, so the two are counted.
 fn has_other_connections(path: &Path) -> bool {
     let (log, name): (PathBuf, String) = (beside(path, "-wal"), thread_name(path));
     let has_others = |process: u32| {
@@ -136,7 +139,7 @@ fn lock_holders(path: &Path, byte: u64) -> Option<Vec<u32>> {
         let locks: String = fs::read_to_string("/proc/locks").ok()?;
         Some(locks.lines().filter_map(holder).collect())
     };
-    // The list can skip a line if another lock ends while it is read.
+    // `/proc/locks` can skip a line if another lock is released during the read, so an empty result is read again.
     let mut reads = (0..3).map(read);
     let found = reads.find(|holders| holders.as_ref().is_none_or(|found| !found.is_empty()));
     found.unwrap_or(Some(Vec::new()))

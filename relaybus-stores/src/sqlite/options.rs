@@ -10,19 +10,19 @@ use super::files::thread_name;
 
 /// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
-/// Longest table prefix, in bytes.
+/// The maximum length of a table prefix, in bytes.
 const MAX_PREFIX: usize = 40;
-/// How long SQLite itself waits for the write lock of others.
+/// SQLite's busy timeout: how long a statement waits while another connection holds the write lock.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a call waits for a free connection.
+/// How long a caller waits for a free connection from a pool.
 pub(super) const CONNECTION_WAIT: Duration = Duration::from_secs(5);
-/// Rows that a connection's thread may be ahead of their reader. A claim fits in, so the thread
-/// never waits for a task while it has the write lock.
+/// How many result rows sqlx's connection thread can buffer before it must wait for the async task that reads them. A
+/// claim's results fit, so the thread never waits for a task while it holds the write lock.
 const ROW_BUFFER: usize = 1024;
-/// Texts that a connection keeps prepared.
+/// The capacity of each connection's cache of prepared statements.
 const STATEMENTS: usize = 128;
-/// Bytes that the write-ahead log shrinks to at its next reset, and past which the
-/// store asks for one.
+/// The default size limit of the write-ahead log, in bytes. SQLite truncates the log to this size when it resets the
+/// log, and a sweep runs a checkpoint if the log is larger.
 const LOG_LIMIT: u64 = 64 * 1024 * 1024;
 
 /// Which failures a committed transaction survives. This controls SQLite's `PRAGMA synchronous`.
@@ -76,8 +76,8 @@ impl SqliteStoreBuilder {
     /// applies to your own statements in `bus.transaction` and in transactional handlers.
     ///
     /// Pass `true` in new programs, so that these connections behave like sqlx's own. The default is `false`, because
-    /// existing programs may rely on it. If you do not call this method and the file has a foreign key, the store logs a
-    /// warning.
+    /// existing programs may rely on it. If you do not call this method and the file has a foreign key, the store logs
+    /// a warning.
     #[doc(alias = "cascade")]
     pub fn foreign_keys(mut self, enforce: bool) -> Self {
         self.foreign_keys = Some(enforce);
@@ -155,17 +155,20 @@ impl SqliteStoreBuilder {
         options.journal_mode(SqliteJournalMode::Wal)
     }
 
-    /// The options of the store's own readers. Unlike a read-only connection, the last of them to close removes the log.
+    /// Returns the options of the store's own read connections. They use `query_only` instead of read-only mode,
+    /// because a read-only connection cannot remove the write-ahead log when it is the last to close.
     pub(super) fn reader(&self, path: &Path) -> SqliteConnectOptions {
         self.common(path).pragma("query_only", "ON")
     }
 
-    /// The options of the readers that the application gets. `query_only` would reject `VACUUM INTO`.
+    /// Returns the options of the read connections for the application. They use read-only mode, because `query_only`
+    /// would reject `VACUUM INTO`, which applications use for backups.
     pub(super) fn lent_reader(&self, path: &Path) -> SqliteConnectOptions {
         self.common(path).read_only(true)
     }
 
-    /// Application code runs on these connections, so the manual lists every difference from sqlx's defaults.
+    /// Returns the options that all connections share. Application code runs on these connections, so the manual must
+    /// list every difference from sqlx's defaults.
     fn common(&self, path: &Path) -> SqliteConnectOptions {
         use sqlx::ConnectOptions as _;
         let (synchronous, fullfsync) = match self.durability {
@@ -195,13 +198,13 @@ impl SqliteStoreBuilder {
     }
 }
 
-/// The path of a URL such as `sqlite://data/bus.db`.
+/// Extracts the file path from a URL such as `sqlite://data/bus.db`.
 pub(super) fn path_of_url(url: &str) -> Result<PathBuf> {
     let path = url
         .strip_prefix("sqlite://")
         .or_else(|| url.strip_prefix("sqlite:"));
     match path {
-        // Earlier releases took the whole text as the file's name.
+        // For backward compatibility, an existing file with exactly this name wins, even if the name has `?` or `%`.
         Some(path) if Path::new(path).is_file() => Ok(PathBuf::from(path)),
         Some(path) if !path.is_empty() && !path.starts_with('?') => decoded_path(path),
         _ => Err(Error::configuration(format!(
@@ -223,12 +226,14 @@ fn decoded_path(text: &str) -> Result<PathBuf> {
     let options = format!("sqlite://{path}")
         .parse::<SqliteConnectOptions>()
         .ok();
-    // sqlx would invent a name for a database in memory, which `resolve` rejects by its own name.
+    // Use sqlx's result only to decode percent-escapes. sqlx replaces `:memory:` with a generated name, but `resolve`
+    // must see the original name to reject it with a clear error.
     let decoded = options.filter(|_| path.contains('%'));
     Ok(decoded.map_or_else(|| path.into(), |options| options.get_filename().into()))
 }
 
-/// The path SQLite will use, links in it resolved. Refuses what a store cannot live in.
+/// Returns the absolute path of the database, with symbolic links resolved. Rejects paths that cannot hold a store,
+/// such as `:memory:`, a directory or a device.
 pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let shown = path.display();
     let text = path.to_string_lossy();
@@ -278,8 +283,8 @@ fn no_folder(path: &Path, error: &std::io::Error) -> Error {
     ))
 }
 
-/// SQLite finds the log by the file's name: two names would be two logs of one file,
-/// which damages it.
+/// Rejects a file with several hard links. SQLite derives the name of the write-ahead log from the file's name, so two
+/// names would give one database two logs, which corrupts it.
 #[cfg(unix)]
 fn refuse_hard_link(path: &Path, metadata: &std::fs::Metadata) -> Result<()> {
     use std::os::unix::fs::MetadataExt as _;
@@ -302,7 +307,7 @@ fn refuse_hard_link(_path: &Path, _metadata: &std::fs::Metadata) -> Result<()> {
 mod tests {
     use super::*;
 
-    /// The test `lent_connections` compares the pragmas.
+    /// Checks which sqlx options differ from their defaults. The test `lent_connections` checks the individual pragmas.
     #[test]
     fn the_client_differs_from_the_default_of_sqlx_only_as_the_manual_says() {
         let path: &Path = Path::new("app.db");

@@ -1,21 +1,20 @@
-//! Deleting what is past its retention.
+//! Deletes events and dead letters whose retention period has passed.
 //!
-//! Invariant: an event is deleted only when no delivery of it is left, its last completion is past
-//! the cut, and nothing was added to it since that was read. The newest event is never deleted, so
-//! that its number is not used again.
+//! Invariant: an event is deleted only if it has no unfinished delivery or dead letter, its last completion is before
+//! the cutoff, and no delivery was added since those facts were read. The newest event is never deleted, so that its
+//! sequence number is not reused.
 //!
-//! Candidates and what still needs them are read outside the lock, a range of numbers at a time;
-//! the deletes name each event by its number and the `handlers` that were read. Whoever adds a
-//! delivery to an old event changes `handlers`, and requeueing only moves a delivery that was
-//! counted, so nothing that came in between is missed.
+//! Candidates are selected without the write lock, one range of sequence numbers at a time. Each delete then matches
+//! the event by its `seq` and by the `handlers` that were read. Adding a delivery to an old event changes `handlers`,
+//! so the delete skips that event. A requeue only moves a dead letter, which had already excluded its event.
 //!
-//! A completion is recorded only when it came later than [`SLACK`] after its event.
-//! Without a record the retention counts from creation plus the slack: never too early,
-//! at most the slack late.
+//! The time of a completion is recorded only if it is more than [`SLACK`] after the event was stored. Without that
+//! record, retention counts from the event's creation plus `SLACK`. An event is therefore never deleted too early, and
+//! at most `SLACK` too late.
 //!
-//! Events are numbered in the order of their times, unless the clock was set back. After a whole range of recent events,
-//! the regular purge therefore only samples the rest. A few old events between two samples wait until their neighbours
-//! expire. An operator's purge reads every event.
+//! Events are numbered in the order of their times, unless the clock was set back. After a whole range of recent
+//! events, the regular purge therefore only samples the rest. A few old events between two samples wait until their
+//! neighbours expire. An operator's purge reads every event.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,29 +29,30 @@ use super::args::{Binds, integer};
 use super::connection::call::{Call, Outcome, changes};
 use super::inner::Inner;
 
-/// Completions within this time of their event are not recorded.
+/// A completion within this time after its event was stored is not recorded in `event_completions`, which saves a
+/// write.
 pub(super) const SLACK: Duration = Duration::from_secs(60);
-/// Rows that one call deletes.
+/// The maximum number of events or dead letters that a regular purge deletes in one transaction.
 const ROWS_A_CALL: usize = 128;
-/// Most rows of an operator's step, which is one transaction.
+/// The maximum number of rows in one step of an operator's purge. Each step is one transaction.
 const ROWS_A_STEP: usize = 500;
-/// Most rows of one purge call.
+/// The upper bound for the row limit of one [`PurgeRequest`].
 const MAX_ROWS: usize = 10_000;
 
-/// The latest creation of an event whose completion now is late.
+/// Returns `now` minus [`SLACK`]. A completion at `now` must be recorded if its event was stored before that time.
 pub(super) fn latest_creation(now: Timestamp) -> i64 {
     now.before(SLACK).as_micros()
 }
 
-/// Deletes that were chosen outside the lock. Each checks again what it was chosen for.
+/// Delete statements for rows that were selected without the write lock. Each one checks that its row still qualifies.
 #[derive(Debug, Default)]
 pub(super) struct Deletes {
-    /// The first statement of each deletes one dead letter or event.
+    /// One call per dead letter or event. Its first statement deletes that row.
     pub(super) calls: Vec<Call>,
     pub(super) more: bool,
-    /// Where the next purge goes on once these are committed.
+    /// The event sequence number after which the next purge continues, once these deletes are committed.
     cursor: Option<i64>,
-    /// Whether the whole range was stored after the cutoff.
+    /// Whether every scanned event was stored at or after the cutoff, so that the purge may skip ahead.
     is_recent: bool,
 }
 
@@ -89,8 +89,8 @@ impl Inner {
         Ok(purged)
     }
 
-    /// What one step of an operator's purge deletes: dead letters while there are any, then events.
-    /// Only when the former are gone can it be read which events they have let go.
+    /// Selects the rows for one step of an operator's purge: dead letters while any are left, and then events. Dead
+    /// letters go first, because an event qualifies only after its dead letters are deleted.
     pub(super) async fn deletes_of_step(
         &self,
         step: &Step,
@@ -117,7 +117,7 @@ impl Inner {
         }
     }
 
-    /// The deletes were committed.
+    /// Advances the purge's scan position. Call this after `deletes` have been committed.
     pub(super) fn go_on_behind(&self, deletes: &Deletes) {
         if let Some(cursor) = deletes.cursor {
             self.purge_cursor.store(cursor, Ordering::Relaxed);
@@ -162,7 +162,7 @@ impl Inner {
         let mut deletes: Deletes = Deletes {
             calls: Vec::new(),
             more: range.len() >= limit,
-            // After the last range, the next call begins again.
+            // At the end of the table, reset the position to 0, so that the next purge starts over.
             cursor: Some(range.get(limit - 1).map_or(0, |last| last.0)),
             is_recent: true,
         };
@@ -188,7 +188,7 @@ impl Inner {
         Ok(last.await?.pop().unwrap_or(after))
     }
 
-    /// Runs deletes in transactions of [`ROWS_A_CALL`].
+    /// Runs the deletes in transactions of up to [`ROWS_A_CALL`] rows, then advances the purge's scan position.
     async fn delete(&self, mut deletes: Deletes) -> Result<Vec<Vec<Outcome>>> {
         let mut answers = Vec::with_capacity(deletes.calls.len());
         let mut calls = std::mem::take(&mut deletes.calls).into_iter().peekable();

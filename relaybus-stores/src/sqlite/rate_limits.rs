@@ -37,7 +37,8 @@ impl Inner {
         Ok(())
     }
 
-    /// For an operator, who need not know whether the file has scheduling.
+    /// Lists the rate limits for an admin query. It checks that the table exists, because an admin tool may open the
+    /// file without knowing whether scheduling is enabled.
     pub(super) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
         let table = self.ask(
             &self.sql.fixed.has_rate_limits,

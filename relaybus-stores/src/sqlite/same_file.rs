@@ -1,5 +1,5 @@
-//! Whether the file is still the one that was opened: a store whose file was deleted or replaced
-//! would write into a file that has no name any more.
+//! Detects that the database file was deleted or replaced while it was open. The store would otherwise keep writing to
+//! the unlinked file, and that data would be lost.
 
 use std::sync::PoisonError;
 
@@ -13,9 +13,9 @@ impl Inner {
         *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
     }
 
-    /// As [`Self::check_file`], once it is known which file it was: before a write of the store's
-    /// own, so that a process without a dispatcher does not publish into a file that has no name
-    /// any more. Costs one look at the file system.
+    /// Like [`Self::check_file`], but only requires the file to exist if its identity is not recorded yet. The store
+    /// calls this before it starts a write, so that even a process without a dispatcher, which never sweeps, does not
+    /// publish into an unlinked file. It costs one `stat` call.
     pub(super) fn recheck_file(&self) -> Result<()> {
         let known = self
             .file
@@ -34,8 +34,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Notices that the file was deleted or replaced: SQLite would go on with the one that has
-    /// no name any more.
+    /// Fails if the file was deleted or replaced since its identity was recorded. SQLite itself would keep using the
+    /// unlinked file.
     pub(super) fn check_file(&self) -> Result<()> {
         let now = identity(&self.path);
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);

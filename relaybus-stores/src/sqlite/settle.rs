@@ -1,15 +1,14 @@
-//! Ending attempts: reschedule, bury, release, and completing inside a handler's transaction.
+//! Records the result of an attempt: a retry, a dead letter, a release, or a completion inside a handler's transaction.
 //!
-//! Invariant: each write names the delivery by its whole key and compares session and `claims`;
-//! what misses changes nothing. Ending an attempt without completing it raises `claims`, so that
-//! its token never fits again.
+//! Invariant: each write matches the delivery by its full primary key, its session and `claims`, and changes nothing if
+//! they differ. Ending a claim without completing the delivery raises `claims`, which invalidates the fencing token.
 //!
-//! The answer to a write that missed is looked up afterwards. That the delivery may move on between
-//! the write and the look does no harm: whoever moved it had the lease, and `Gone` and `Lost` both
-//! mean that this one is over.
+//! If a write matches no row, a separate read determines whether to report `Gone` or `Lost`. The delivery can change
+//! between the write and that read. This is harmless, because both results tell the dispatcher that its claim has
+//! ended.
 //!
-//! Order: after a keyed head was let go, an earlier delivery of its key that came while it was
-//! held goes first.
+//! Order: an earlier delivery of a key can arrive while the key's head is claimed, for example through a requeue. When
+//! that claim ends, the earlier delivery becomes the head.
 
 use relaybus::store::operate::{ErrorId, Failure};
 use relaybus::store::{Completed, Settled, Settlement, Verdict};
@@ -27,7 +26,7 @@ use super::sql::Frame;
 /// The maximum number of completions in one statement of a handler's transaction.
 const MAX_COMPLETIONS: usize = 64;
 
-/// A delivery that a session holds, by everything that its row is found by.
+/// The values that identify a claimed delivery's row in `ready`.
 struct HeldRow<'a> {
     handler: &'a str,
     due_at: i64,
@@ -71,7 +70,7 @@ impl Inner {
             .await?;
         let mut settled = Vec::with_capacity(settlements.len());
         for (index, settlement) in settlements.iter().enumerate() {
-            // The first statement after `BEGIN` is the one that tells.
+            // The first statement after any `BEGIN` changes a row only if the fencing token still matched.
             let outcome = answers
                 .get(index)
                 .and_then(|outcomes| outcomes.get(usize::from(frame(index).begins())));
@@ -83,8 +82,8 @@ impl Inner {
             });
             self.forget(settlement.rest.iter().chain([&settlement.lease]));
         }
-        // A failure is due later, and whoever buried a delivery claims what it released. Only a
-        // release hands work to others.
+        // Only a release needs a wake-up. A retry is due later, and after a dead letter the same dispatcher claims the
+        // key's next delivery itself.
         let is_release = |(settlement, settled): (&Settlement, &Settled)| {
             settlement.verdict == Verdict::Release && *settled == Settled::Applied
         };
@@ -125,7 +124,8 @@ impl Inner {
         }
     }
 
-    /// Makes a delivery pending again: at `due_at`, or due as it was.
+    /// Builds the call that makes a delivery pending again. It becomes due at `due_at`, or immediately if that is
+    /// `None`. `charge` is the number of attempts to count, 0 or 1.
     fn reschedule(
         &self,
         row: &HeldRow<'_>,
@@ -164,7 +164,8 @@ impl Inner {
         self.end("bury", row, binds, frame)
     }
 
-    /// The call of such a text; it puts the key in order, if there is one.
+    /// Builds the call for the statement `text`, which is `reschedule` or `bury`. If the delivery has a key, the call
+    /// also makes the key's earliest pending delivery its head.
     fn end(&self, text: &'static str, row: &HeldRow<'_>, mut binds: Binds, frame: Frame) -> Call {
         if let Some(key) = row.key {
             binds.push("keys.handler", row.handler);
@@ -176,7 +177,7 @@ impl Inner {
         Call::new(&self.sql.shaped(text, &[begin, keys, parks, commit]), binds)
     }
 
-    /// Buries deliveries whose event cannot be read, without charging them: no handler ran.
+    /// Dead-letters deliveries whose stored event cannot be decoded. No attempt is counted, because no handler ran.
     pub(super) async fn bury_broken(
         &self,
         session: &SqliteSession,
@@ -219,8 +220,8 @@ impl Inner {
         if self.complete_all_in(transaction, all, now).await? {
             return Ok(Settled::Applied);
         }
-        // The caller rolls back; until then nobody else can change the row, and a reader sees
-        // what was committed.
+        // The completion matched no row, so look up why on a read connection, which sees the committed state. The row
+        // cannot change meanwhile, because the caller holds the write lock until it rolls back.
         self.gone_or_lost(&completed.lease).await
     }
 

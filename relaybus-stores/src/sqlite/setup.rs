@@ -1,15 +1,15 @@
 //! Creating the tables, and checking the file before anything is written to it.
 //!
-//! A file that is there is first opened for reading, and without setting the journal mode:
-//! turning a file of another application over to the write-ahead log would already change it.
-//! Its `application_id` tells whose it is: ours, nobody's (a database of the application:
-//! prefixed tables are added and the id stays 0), or another's, which is refused unless our
-//! tables are already in it.
+//! An existing file is first opened read-only, without setting the journal mode, because switching another
+//! application's file to WAL mode would already modify it. Its `application_id` identifies the owner:
+//! - [`APPLICATION_ID`]: this store created the file.
+//! - 0: an ordinary database of the application. The store adds its prefixed tables, and the id stays 0.
+//! - Any other value: another application's file. It is rejected unless it already has the store's tables.
 //!
-//! No step opens the file by ordinary means: closing such a descriptor would drop the locks that
-//! SQLite holds on the file for this process.
+//! The store opens the database file only through SQLite. Closing any other descriptor of the file would release the
+//! POSIX locks that SQLite holds on it for this process.
 //!
-//! Under the names of our tables there must be our tables (`tables`).
+//! Existing tables with the store's names must have the expected definitions, which the module `tables` checks.
 //!
 //! Setup is one transaction of `IF NOT EXISTS` statements, so any number of processes may run it at
 //! once. It also adds the columns that tables of an earlier version lack; `upgrade` then fills them in
@@ -34,7 +34,7 @@ use super::upgrade::{alter_tables, marker_of, upgrade_from};
 use crate::background::{instant, passed_since};
 use crate::revision::{MINIMUM_READER, Marker, REVISION};
 
-/// Marks a file that this store created: `RBus`.
+/// The `PRAGMA application_id` of a file that this store created. It is `RBus` in ASCII.
 const APPLICATION_ID: i64 = 0x5242_7573;
 
 impl SqliteStoreBuilder {
@@ -55,7 +55,8 @@ impl SqliteStoreBuilder {
     }
 }
 
-/// Refuses a file that is not ours to write to.
+/// Checks, without writing, that the store can use the file. Rejects another application's file, an encoding other than
+/// UTF-8, an incompatible schema version, and unrelated tables that have the store's names.
 pub(super) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Result<()> {
     match std::fs::metadata(path) {
         Ok(metadata) if metadata.len() > 0 || missing == Missing::Refused => {}
@@ -123,7 +124,7 @@ fn unreadable(path: &Path) -> String {
     )
 }
 
-/// What a file is.
+/// The properties of a database file that [`check_file`] validates.
 struct Kind {
     id: i64,
     encoding: String,
@@ -131,7 +132,7 @@ struct Kind {
     marker: Option<Marker>,
 }
 
-/// In one transaction: another process may be upgrading the tables at this moment.
+/// Reads the file's properties in one transaction, because another process may be upgrading the tables concurrently.
 async fn kind_of(connection: &mut SqliteConnection, sql: &Sql) -> Result<Kind, sqlx::Error> {
     connection.execute("BEGIN").await?;
     let id = connection
@@ -167,14 +168,15 @@ impl Inner {
     async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
         let began = instant();
         let pass = self.gate.enter(Role::Other).await;
-        // Set in the same transaction as the tables, and only where nothing else is in the file.
+        // Only an empty file gets the store's application id. It is set in the same transaction that creates the
+        // tables.
         let mine = {
             let row = connection
                 .fetch_one("SELECT count(*) FROM sqlite_schema")
                 .await?;
             row.try_get::<i64, _>(0)? == 0
         };
-        // The lock comes first: another process may be upgrading at this moment.
+        // Take the write lock before reading the schema version, because another process may be upgrading the tables.
         let locked = connection.execute("BEGIN IMMEDIATE").await;
         self.counters.write_took(passed_since(began), &locked);
         locked?;
@@ -203,7 +205,8 @@ impl Inner {
         created.map(|_| ())
     }
 
-    /// Takes no lock, so that operators can inspect a file whose write lock is held.
+    /// Checks that the file has the store's tables and is writable. It takes no write lock, so that operators can
+    /// inspect a file while another transaction holds that lock.
     pub(super) async fn verify(&self) -> Result<()> {
         if identity(&self.path).is_none() {
             return Err(Error::configuration(format!(
@@ -213,7 +216,7 @@ impl Inner {
         }
         check_file(&self.path, &self.sql, Missing::Refused).await?;
         if !is_writable(&self.path) {
-            // SQLite rejects this before it takes the lock, with an error that names the cause.
+            // Attempt a write to get SQLite's own error, which names the cause. It fails before it waits for the lock.
             let lock = &self.sql.fixed.write_lock;
             self.write_one("write", lock, Binds::default()).await?;
         }
@@ -229,12 +232,12 @@ impl Inner {
         std::fs::metadata(beside(&self.path, "-wal")).map_or(0, |metadata| metadata.len())
     }
 
-    /// Shrinks the write-ahead log when a long read has let it grow past its limit and nobody
-    /// has written since.
+    /// Truncates the write-ahead log if it is above its size limit. A long read transaction can let the log grow, and
+    /// SQLite itself shrinks it only at a later write.
     ///
-    /// First only what disturbs nobody; the log is cut off when that has emptied it, which
-    /// waits for reads of this moment. It is a matter of space: what fails is tried again
-    /// at the next sweep.
+    /// A passive checkpoint, which blocks no other connection, runs first. Only if it copied the whole log does a
+    /// truncating checkpoint follow, which briefly waits for current readers. Errors are ignored, because only disk
+    /// space is at stake and the next sweep tries again.
     pub(super) async fn keep_log_small(&self) {
         if self.log_size() <= self.builder.log_limit {
             return;
@@ -258,11 +261,11 @@ impl Inner {
     }
 }
 
-/// How long cutting off the log waits for others.
+/// The busy timeout of the checkpoint that truncates the write-ahead log.
 const CUT_PATIENCE: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// Opens the file and turns it over to the write-ahead log. Several processes may do so at once;
-/// the mode is set when nobody else is in the way, and again when somebody was.
+/// Opens or creates the file, and switches it to WAL mode. If several processes do this at once, SQLite can return
+/// `BUSY` without waiting, so this function retries.
 async fn open_for_setup(
     builder: &SqliteStoreBuilder,
     path: &Path,
@@ -283,7 +286,7 @@ async fn open_for_setup(
     }
 }
 
-/// How long setup waits for others.
+/// The busy timeout of the connection that `setup` uses.
 const SETUP_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
-/// How often it tries where SQLite does not wait by itself.
+/// How many times `setup` retries opening the file after a `BUSY` error.
 const SETUP_TRIES: u32 = 100;

@@ -1,7 +1,8 @@
-//! The statements of the store: the texts lie in `sql/`, one name a text.
+//! Loads the store's SQL statements from the named templates in `sql/`. `crate::statements` describes their syntax.
 //!
-//! A call of several statements is one text, prepared once a connection. Texts have room for fixed
-//! numbers of rows and are padded with nulls, which match no row; so a few texts serve every batch.
+//! A template can contain several SQL statements, and each connection prepares it once. Batch statements exist for a
+//! few fixed row counts, and unused rows are bound to nulls, which match nothing. A few prepared statements therefore
+//! serve every batch size.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -71,7 +72,7 @@ statements! {
 }
 
 statements! {
-    /// Those that make the tables, and look at files and connections.
+    /// The statements that create and upgrade the tables, and that inspect files and connections.
     Setup {
         connection_state;
         end_backfill;
@@ -91,7 +92,7 @@ statements! {
 }
 
 statements! {
-    /// Those of operators.
+    /// The statements for admin queries, admin actions and durable subscriptions.
     Operate {
         chain;
         count_completed;
@@ -146,7 +147,7 @@ statements! {
 }
 
 statements! {
-    /// Those that need the tables of `scheduling(true)`.
+    /// The statements that need the tables of `scheduling(true)`.
     Queues {
         add_rate_limit;
         all_rate_limits;
@@ -156,10 +157,10 @@ statements! {
     }
 }
 
-/// The place of a call among those of one transaction.
+/// A call's position within its transaction, which determines whether the call includes `BEGIN` or `COMMIT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// The only one: it begins the transaction and commits it.
+    /// The transaction's only call, which includes both `BEGIN` and `COMMIT`.
     Whole,
     First,
     Middle,
@@ -167,7 +168,7 @@ pub(super) enum Frame {
 }
 
 impl Frame {
-    /// That of the call `index` of `calls`.
+    /// Returns the position of the call `index` in a transaction of `calls` calls.
     pub(super) fn of(index: usize, calls: usize) -> Self {
         match (index == 0, index + 1 >= calls) {
             (true, true) => Self::Whole,
@@ -181,7 +182,7 @@ impl Frame {
         matches!(self, Self::Whole | Self::First)
     }
 
-    /// As parts of a text.
+    /// Returns the template parts `begin` and `commit`, each enabled if a call at this position needs it.
     pub(super) fn parts(self) -> [Part; 2] {
         let commits = matches!(self, Self::Whole | Self::Last);
         [
@@ -191,16 +192,16 @@ impl Frame {
     }
 }
 
-/// A part of a text, and how many times it is there.
+/// The name of an optional or repeated section of a SQL template, and how many times to include it.
 type Part = (&'static str, usize);
 
-/// The name of a text with the parts that it has.
+/// A template's name and its parts, which together identify one generated statement in the cache.
 type Shape = (&'static str, SmallVec<[Part; 10]>);
 
-/// The name of an example, its text, and its parts.
+/// An example's name, the name of its SQL template, and the parts to include.
 type Example = (&'static str, &'static str, &'static [Part]);
 
-/// One of each statement whose text depends on what it is for.
+/// Representative variants of the statements that are generated on demand, so that tests can check their query plans.
 const EXAMPLES: [Example; 18] = [
     ("append_one", "append_one", &[("rows", 1)]),
     (
@@ -326,7 +327,7 @@ impl Sql {
         self.history
     }
 
-    /// A statement whose text depends on what it is for; put together at its first use.
+    /// Returns the statement for the template `name` with these parts. It is generated at first use, and then cached.
     pub(super) fn shaped(&self, name: &'static str, parts: &[Part]) -> Statement {
         let mut shaped = self.shaped.lock().unwrap_or_else(PoisonError::into_inner);
         let make = || self.texts.statement(name, parts);
@@ -334,7 +335,8 @@ impl Sql {
         shaped.entry(shape).or_insert_with(make).clone()
     }
 
-    /// One of each statement of the store's work, by name.
+    /// Returns the fixed statements and representative generated ones, with their names, for tests. The setup
+    /// statements are left out.
     pub(super) fn examples(&self) -> Vec<(String, Statement)> {
         let fixed = self.fixed.all().into_iter().chain(self.operate.all());
         let mut all: Vec<(String, Statement)> = fixed
@@ -367,7 +369,7 @@ impl Sql {
     }
 }
 
-/// The parts of a list of deliveries of one status, or of `all`.
+/// Returns the parts of the template `list` that select the deliveries of one status, or of every status for `all`.
 pub(super) fn statuses(status: &str) -> [Part; 5] {
     ["pending", "processing", "completed", "dead", "all"]
         .map(|part| (part, usize::from(part == status || status == "all")))

@@ -1,8 +1,8 @@
-//! What is in the file under the store's names, compared with what `schema.sql` makes.
+//! Compares the file's tables, views, triggers and indexes with those that `schema.sql` creates.
 //!
-//! The tables are made by `IF NOT EXISTS`, which takes any table of the name for ours. So before
-//! anything is written, each one that is there is compared: a foreign one is refused with what was
-//! found, and the file stays as it is.
+//! `CREATE .. IF NOT EXISTS` would silently accept an unrelated table with the same name. The store therefore compares
+//! each existing object before it writes anything. If one differs, the error shows its definition, and the file stays
+//! unchanged.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,27 +15,27 @@ use super::args::Binds;
 use super::connection::call::{Call, rows, run};
 use super::sql::Sql;
 
-/// Whether a file without the tables will do.
+/// Whether a check accepts a file that lacks the store's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// They will be made, all together.
+    /// Missing tables are accepted, because `setup` will create them.
     Allowed,
-    /// They must be there.
+    /// Missing tables are an error.
     Refused,
 }
 
-/// Tables, views, triggers and indices by their names in small letters.
+/// Tables, views, triggers and indexes, keyed by their lowercase names.
 pub(super) type Objects = BTreeMap<String, Object>;
 
-/// One of them.
+/// The type and the definition of a table, view, trigger or index.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Object {
     kind: String,
-    /// The columns of a table; of anything else the text that makes it.
+    /// The column list of a table, or the `CREATE` statement of any other object.
     is: String,
 }
 
-/// What is in the database under the names of the store.
+/// Reads the schema objects whose names start with the store's table prefix.
 pub(super) async fn found(
     connection: &mut SqliteConnection,
     sql: &Sql,
@@ -56,7 +56,7 @@ pub(super) async fn found(
         .collect()
 }
 
-/// What the store makes, by making it in memory.
+/// Returns the schema objects that the store expects, by creating them in an in-memory database.
 pub(super) async fn expected(sql: &Sql) -> Result<Objects, sqlx::Error> {
     let options = SqliteConnectOptions::new()
         .in_memory(true)
@@ -85,7 +85,8 @@ pub(super) fn accept_additions(found: &Objects, expected: &mut Objects) {
     }
 }
 
-/// Refuses what is there under a name of ours and is not ours.
+/// Fails if an existing object has one of the store's names but a different definition. With [`Missing::Refused`], it
+/// also fails if an object is missing.
 pub(super) fn compare(
     path: &Path,
     found: &Objects,

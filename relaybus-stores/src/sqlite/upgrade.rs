@@ -1,9 +1,9 @@
 //! Upgrading tables of an earlier revision.
 //!
-//! The transaction of `setup` adds the missing columns and leaves a `backfill` row in `meta`. The existing
-//! rows are then filled in batches, each in its own write transaction, so publishers get the write lock in
-//! between. The `backfill` row is deleted last: after a crash, the next `setup` fills what is left. Until
-//! then, operators' lookups and error groups are incomplete, and no event is purged or erased. Claims do not read these columns.
+//! The transaction of `setup` adds the missing columns and leaves a `backfill` row in `meta`. The existing rows are
+//! then filled in batches, each in its own write transaction, so publishers get the write lock in between. The
+//! `backfill` row is deleted last: after a crash, the next `setup` fills what is left. Until then, operators' lookups
+//! and error groups are incomplete, and no event is purged or erased. Claims do not read these columns.
 
 use relaybus::Result;
 use relaybus::registry::HandlerId;
@@ -21,8 +21,8 @@ use crate::statements::Statement;
 
 const UPGRADING: &str = "upgrade the tables";
 
-/// The revision of the tables, if they exist. Another application's table under the name of `meta` has
-/// other columns, and `tables` rejects it.
+/// Reads the schema version from `meta`, or returns `None` if the store's tables do not exist. It also returns `None`
+/// for another application's table with that name, which the module `tables` then rejects.
 pub(super) async fn marker_of(connection: &mut SqliteConnection, sql: &Sql) -> Option<Marker> {
     let call = Call::new(&sql.setup.settings, Binds::default());
     let settings = numbers(&run(connection, call).await.ok()?);
@@ -40,7 +40,7 @@ fn numbers(outcomes: &[Outcome]) -> Vec<(String, i64)> {
     .collect()
 }
 
-/// The statements that tables of this revision need before this code can use them.
+/// Returns the upgrade script for tables of this revision, or `None` if they need no script.
 pub(super) fn upgrade_from(sql: &Sql, marker: Marker) -> Option<&Statement> {
     match marker.revision {
         1 => Some(&sql.setup.upgrade_from_1),
@@ -49,7 +49,8 @@ pub(super) fn upgrade_from(sql: &Sql, marker: Marker) -> Option<&Statement> {
     }
 }
 
-/// Alters tables of an earlier revision, so that creating the schema completes them.
+/// Adds the columns that tables of an earlier revision lack, and drops their outdated views. The caller then runs the
+/// schema script, which creates the rest.
 pub(super) async fn alter_tables(
     connection: &mut SqliteConnection,
     sql: &Sql,
@@ -126,8 +127,8 @@ impl Inner {
         }
     }
 
-    /// Writes one batch, then leaves the write lock free for as long again. The application's own
-    /// connections do not queue at the fair lock, and would otherwise starve.
+    /// Writes one batch, then sleeps for as long as the write took. The application's own connections do not queue at
+    /// the fair lock, and would otherwise never get the write lock.
     async fn write_batch(&self, statement: &Statement, rows: &[String]) -> Result<()> {
         if !rows.is_empty() {
             let began = instant();

@@ -1,13 +1,13 @@
-//! Telling dispatchers that something may be due: commits of this store at once, those of others
-//! through the folder.
+//! Wakes the dispatchers when deliveries may have become due. This store's own commits wake them directly. The commits
+//! of other writers are detected by watching the database's directory.
 //!
-//! Invariant: a wake-up is a hint. Nothing is lost without it; the poll finds everything.
+//! Invariant: a wake-up is only a hint. If one is lost, the next poll finds the deliveries.
 //!
-//! Every commit of any process writes the file's log (`-wal`), so the folder's change events report
-//! them all, the application's own transactions included. The log is deleted and made again, so the
-//! folder is watched and not the file. Each is a reason to look whether others have made something
-//! due (`foreign_commits`): at the first event at once, then once in [`MERGE`], and again after each
-//! quiet time of [`LATE`]. Only that wakes.
+//! Every commit of any process writes to the write-ahead log (`-wal`), so file system notifications report all commits,
+//! including the application's. SQLite deletes and recreates the log, so the store watches the directory instead of the
+//! file. A notification only triggers a check of whether another writer has made deliveries due (`foreign_commits`),
+//! and that check decides whether to wake. It runs immediately after the first notification, then at most once per
+//! [`MERGE`], and again after each quiet period in [`LATE`].
 //!
 //! macOS and Windows may report a write only when the file is closed or flushed, and the log stays
 //! open. There, the store also checks every [`UNREPORTED`].
@@ -25,12 +25,12 @@ use super::foreign_commits::Others;
 use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
 use crate::machine::IS_LINUX;
 
-/// Change events within this time are one look.
+/// File system notifications within this interval are combined into one check for commits.
 const MERGE: Duration = Duration::from_millis(2);
 
-/// After each of these quiet times there is one more look: the event tells of the write to the
-/// log, and what it commits can be seen a moment later, which is long where the writer has to wait
-/// for its disk or for a processor.
+/// After the last file system notification, the store checks for commits again after each of these delays. A
+/// notification reports the write to the log, but the commit becomes visible only afterwards. That can take long if the
+/// writer waits for the disk or for a CPU.
 const LATE: [Duration; 3] = [
     Duration::from_millis(100),
     Duration::from_millis(300),
@@ -43,19 +43,20 @@ const UNREPORTED: Duration = Duration::from_millis(100);
 /// Drops all change events, so that `cargo xtask release platforms` tests the worst case of other systems.
 const DROPS_EVENTS: bool = cfg!(target_os = "linux") && !IS_LINUX;
 
-/// Watches the folder and passes its changes on, as long as it lives.
+/// Watches the database's directory for commits of other writers, until it is dropped.
 struct FolderWatch {
     _watcher: RecommendedWatcher,
     _task: AbortOnDrop,
 }
 
-/// Adds `wake` to the store's commits and, where the system allows it, to the folder's changes.
+/// Registers `wake` for this store's commits and, if the directory can be watched, for those of other writers.
 pub(super) fn watch(watchers: &Watchers, path: &Path, wake: WakeUp, others: Others) -> WatchGuard {
     let folder = watch_folder(path, Arc::clone(&wake), others);
     Box::new((watchers.add(wake), folder.map(Mutex::new)))
 }
 
-/// Whether folders can be watched here: the system may be out of watches.
+/// Whether the database's directory can be watched. This can fail, for example at the system's limit of inotify
+/// watches.
 pub(super) fn can_watch(path: &Path) -> bool {
     let ignore = |_: notify::Result<notify::Event>| {};
     let Some(folder) = path.parent() else {
@@ -72,7 +73,8 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
     let signal = Arc::clone(&changed);
     let mut rested_at = instant();
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        // An error may mean that events were lost: a wake-up too many costs one empty claim.
+        // React to writes to the log, and to `need_rescan`, which means that notifications were lost. Errors from the
+        // watcher are ignored.
         let concerns = event.is_ok_and(|event| {
             let kind = matches!(
                 event.kind,

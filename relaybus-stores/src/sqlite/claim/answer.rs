@@ -1,8 +1,8 @@
-//! What a turn claimed, as it comes back: deliveries with their events, packed into one value
-//! (`packed` in `turn.sql`).
+//! Decodes the result of a claim, in which many deliveries and their events are packed into one value (see `packed` in
+//! `turn.sql`).
 //!
-//! A value that cannot be read breaks its own delivery and no other: the lengths of its texts are
-//! told before them, so the next delivery is found whatever is in this one.
+//! An undecodable field affects only its own delivery. Each delivery starts with the lengths of its fields, so the
+//! decoder finds the next delivery whatever those fields contain.
 
 use std::sync::Arc;
 
@@ -23,18 +23,18 @@ pub(crate) struct Candidate {
     pub(crate) due_at: Timestamp,
     pub(crate) position: i64,
     pub(crate) claims: i64,
-    /// The key in whose order it is.
+    /// The delivery's ordering key. It is `None` if the event has no key or is exempt from ordering.
     pub(crate) key: Option<OrderingKey>,
     pub(crate) stored_at: Timestamp,
-    /// Bytes of the payload and the headers.
+    /// The combined size of the payload and the headers, in bytes.
     pub(crate) bytes: usize,
-    /// Headers and payload; none of a large event, whose are read apart.
+    /// The headers and the payload, or `None` if they were too large for the claim's result and need a separate read.
     pub(crate) body: Option<(Headers, RawPayload)>,
     attempts: u32,
     envelope: Envelope<()>,
 }
 
-/// A delivery whose event cannot be read: another program wrote to the store.
+/// A delivery whose stored event cannot be decoded, for example because another program has modified the row.
 #[derive(Debug)]
 pub(crate) struct Broken {
     pub(crate) handler: String,
@@ -45,10 +45,11 @@ pub(crate) struct Broken {
     pub(crate) reason: String,
 }
 
-/// Numbers of a delivery in their order.
+/// How many comma-separated numbers start each packed delivery.
 const NUMBERS: usize = 16;
 
-/// Reads packed deliveries one after another. Names that repeat are shared.
+/// Decodes packed deliveries one at a time. Consecutive deliveries share the allocation of an equal handler id, event
+/// type or source.
 #[derive(Debug)]
 pub(crate) struct Unpacker<'r> {
     rest: &'r [u8],
@@ -58,12 +59,13 @@ pub(crate) struct Unpacker<'r> {
     source: Option<Arc<str>>,
 }
 
-/// The value is not what the text of a turn makes: SQLite or the file is at fault.
+/// The packed value is truncated or does not have the expected format, which indicates a fault in SQLite or the file.
 #[derive(Debug)]
 pub(crate) struct Malformed;
 
 impl<'r> Unpacker<'r> {
-    /// `cap`: the most bytes of headers and payload that are in the value.
+    /// Creates a decoder. `cap` must be the size limit that the claim used: the headers and payload of a larger event
+    /// are not in `packed`.
     pub(crate) fn new(packed: &'r [u8], cap: usize) -> Self {
         Self {
             rest: packed,
@@ -74,7 +76,8 @@ impl<'r> Unpacker<'r> {
         }
     }
 
-    /// The next delivery; the outer error ends it all.
+    /// Decodes the next delivery, or returns `None` at the end. [`Broken`] affects only that delivery, whereas
+    /// [`Malformed`] makes the rest of the value unreadable.
     pub(crate) fn next(&mut self) -> Result<Option<Result<Candidate, Broken>>, Malformed> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -209,12 +212,12 @@ impl<'r> Unpacker<'r> {
     }
 }
 
-/// Whether a delivery is in the order of its event's key.
+/// Whether the packed delivery is subject to per-key ordering.
 fn is_ordered(numbers: &[Option<i64>; NUMBERS]) -> bool {
     numbers[15] == Some(1)
 }
 
-/// The value of the same text as the last one, or a new one.
+/// Returns a clone of `last` if it equals `text`, which saves an allocation. Otherwise creates and caches a new value.
 fn shared<T: Clone>(
     last: &mut Option<T>,
     text: &str,
@@ -242,7 +245,8 @@ fn length(number: Option<i64>) -> Result<Option<usize>, Malformed> {
 }
 
 impl Candidate {
-    /// The delivery as claimed by `session`; `body` when it was read apart.
+    /// Converts this into a delivery claimed by `session`. `body` supplies the headers and payload of a large event,
+    /// which were read separately.
     pub(crate) fn claimed(self, session: i64, body: Option<(Headers, RawPayload)>) -> Claimed {
         let token = LeaseToken {
             lane: lane_of(

@@ -1,25 +1,23 @@
-//! One turn of a session: settle what completed, renew, take over what is orphaned,
-//! claim what is due.
+//! A session's dispatch cycle: complete finished deliveries, renew the lease, take over dead sessions and claim due
+//! deliveries.
 //!
-//! A turn that has something to settle is one call: one transaction of the writer, which
-//! completes, renews, reads what is due with its payloads, and marks it. A turn that has nothing
-//! to settle first looks, without a lock, whether anything is due: an idle turn is that look
-//! alone, and takes no write lock.
+//! A cycle with completions or a renewal normally needs one call: a transaction on the write connection that renews,
+//! completes, reads the due deliveries with their payloads, and marks them as claimed. Any other cycle first checks
+//! with a plain read whether anything is due, so an idle worker does not take the write lock.
 //!
-//! Invariant: what is handed out was read and marked in one transaction, and there is one writer.
-//! So nobody else can have it, and no mark misses.
+//! Invariant: the returned deliveries are read and marked as claimed in one transaction, and SQLite has only one
+//! writer. No other session can therefore claim them in between.
 //!
-//! Interleavings and what stops them:
-//! - *The answer is lost* (the future is dropped): marks are in the file, nobody runs them. The
-//!   session notes that an answer is missing before it sends, and the next turn first frees every
-//!   row of the session that is not among the leases this process handed out.
-//! - *A completion meets no delivery*, because its session was taken over or an earlier answer was
-//!   lost: the whole transaction is taken back, and its completions are done one by one, which
-//!   tells them apart.
-//! - *A delivery is put between a head and its followers after the claim*: the run goes on with the
-//!   followers it has; the late one comes after the run. Promotion names the follower by its `seq`.
-//! - *The session was ended by another*: nothing is marked, its completions stand where its rows
-//!   were still its own.
+//! Races, and how each is handled:
+//! - *The result is lost*, because the future is dropped. Rows are then claimed, but no handler runs them. The session
+//!   sets `unanswered` before it sends the call, so its next cycle first releases every row of the session for which
+//!   this process has not returned a lease.
+//! - *A completion matches no delivery*, because the session was taken over or an earlier result was lost. The whole
+//!   transaction is rolled back, and the completions are repeated one at a time to find the result of each.
+//! - *A delivery is inserted between a head and its followers after the claim.* The run continues with the followers
+//!   that it has, because each completion promotes the next one by its `seq`. The new delivery runs afterwards.
+//! - *Another worker has fenced the session.* The cycle claims nothing. Its completions still apply to the rows that
+//!   the session still owns.
 
 pub(super) mod answer;
 pub(super) mod paused;
@@ -44,9 +42,10 @@ use super::lease::session::SqliteSession;
 use crate::background::instant;
 use statement::Wanted;
 
-/// Handlers that one transaction reads; more take turns.
+/// The maximum number of handlers in one claim statement, where each is one arm of a `UNION ALL`. Further handlers are
+/// claimed in further transactions.
 const MAX_ARMS: usize = 256;
-/// Most runs of one claim.
+/// The maximum number of runs that one claim returns.
 const MAX_RUNS: usize = 512;
 
 impl Inner {
@@ -81,20 +80,20 @@ impl Inner {
             let seen = self.read(&self.sql.fixed.paused, Binds::default()).await?;
             session.paused = Some(self.column(paused::read(&seen))?);
         }
-        // More handlers than a text has room for are read group by group.
+        // If there are more handlers than fit into one statement, claim for one group of handlers at a time.
         for (index, mut handlers) in groups.into_iter().enumerate() {
             let left = limit - turn.runs.len();
             if index > 0 && (turn.more || left == 0) {
                 turn.more = true;
                 break;
             }
-            // A search stands in for the probe if there is no other handler to ask about.
+            // Skip the probe for due deliveries if this cycle only searches queues and has no handler to claim for.
             let only_searches =
                 handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
             if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {
                 continue;
             }
-            // A first turn knows the pauses only now.
+            // In a session's first cycle, the pauses have only just been loaded, so filter the handlers again.
             handlers.retain(|slots| session.may_claim(slots));
             let wanted = match &request.claim {
                 Some(claim) if !handlers.is_empty() => {
@@ -121,7 +120,8 @@ impl Inner {
         Ok(turn)
     }
 
-    /// Looks whether one of the handlers has something due, and whether the session lives.
+    /// Returns whether one of the handlers has a due delivery, without taking the write lock. Fails with `SessionLost`
+    /// if the session is fenced or deleted.
     async fn is_due(
         &self,
         session: &mut SqliteSession,
@@ -201,7 +201,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Completions of a batch of which one is not there any more, each in a transaction of its own.
+    /// Completes each delivery in its own transaction. This is the fallback after a batch of completions was rolled
+    /// back because one of them matched no row.
     async fn complete_singly(
         &self,
         session: &mut SqliteSession,
@@ -220,7 +221,7 @@ impl Inner {
             });
             self.forget([&done.lease]);
         }
-        // Renews, and tells whether the session lives.
+        // Repeat the renewal, which was rolled back with the batch, and check that the session is still alive.
         let call = statement::turn(self, session.id, request, &[], None);
         let answers = self.write("renew a session", vec![call]).await?;
         let answer = answers.first().map_or(&[][..], Vec::as_slice);
@@ -237,16 +238,16 @@ impl SqliteSession {
         slots.limit > 0 && !paused.is_some_and(|paused| paused.blocks(&slots.handler, None))
     }
 
-    /// How many events like those of the last claim have so many bytes: what is claimed beyond them
-    /// would only be given back.
+    /// Estimates how many events fit into `bytes`, from the average event size of the last claim. Claiming more would
+    /// be wasteful, because the excess has to be released again.
     fn fitting(&self, bytes: usize) -> usize {
         bytes
             .checked_div(self.usual_bytes)
             .map_or(usize::MAX, |whole| whole.saturating_add(1))
     }
 
-    /// The handlers of a claim in groups that a text has room for; one group, maybe empty, at
-    /// least. Groups take turns at being first, so that none starves.
+    /// Splits the claimable handlers into groups of at most [`MAX_ARMS`]. Always returns at least one group, which may
+    /// be empty. The first group rotates from cycle to cycle, so that no group starves.
     fn groups<'a>(&mut self, claim: Option<&ClaimRequest<'a>>) -> Vec<Vec<&'a HandlerSlots>> {
         let wanted: Vec<&HandlerSlots> = match claim {
             Some(claim) if claim.limit > 0 => claim

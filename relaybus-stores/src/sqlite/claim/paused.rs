@@ -1,7 +1,7 @@
-//! Reads the pauses for a session, at its first turn and at each sweep.
+//! Loads a session's copy of the paused handlers and keys, at its first dispatch cycle and at each sweep.
 //!
-//! Claims go by this copy and not by the table. So they cost the same as ever while nothing is
-//! paused, and never hand out what the dispatcher was told to be paused.
+//! Claims use this copy instead of the table `pauses`. Pausing therefore costs nothing while nothing is paused, and a
+//! claim never returns a delivery that the store has reported to the dispatcher as paused.
 
 use relaybus::store::PauseSet;
 use relaybus::store::operate::PauseTarget;
@@ -15,7 +15,7 @@ use crate::sqlite::connection::call::{Outcome, last_rows};
 /// The paused keys of a handler as JSON, if it has any.
 pub(super) type KeyList = Option<String>;
 
-/// From a call that ends with the statement `paused`.
+/// Decodes the pauses from the results of a call whose last statement is `paused`.
 pub(crate) fn read(outcomes: &[Outcome]) -> sqlx::Result<PauseSet> {
     last_rows(outcomes).iter().map(target).collect()
 }
@@ -25,7 +25,7 @@ pub(super) fn key_list(paused: &PauseSet, handler: &HandlerId) -> KeyList {
     keys.peek().is_some().then(|| json_list(keys))
 }
 
-/// What a row of `pauses` is about.
+/// Decodes which handler or key a row of `pauses` applies to. An empty key means the whole handler.
 pub(crate) fn target(row: &SqliteRow) -> sqlx::Result<PauseTarget> {
     let key: String = row.try_get("key")?;
     Ok(PauseTarget {

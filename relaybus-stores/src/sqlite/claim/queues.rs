@@ -1,7 +1,8 @@
 //! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues.
 //!
-//! A queued claim is an ordinary turn whose candidates come from the table `queued`. That table also has the heads of
-//! keys, so a claim without queues leaves scheduled handlers out.
+//! A claim from queues is an ordinary dispatch cycle whose candidates come from the table `queued`. That table also
+//! contains the heads of keys, so it covers all claimable deliveries of a scheduled handler, and other claims leave
+//! such handlers out.
 
 use relaybus::event::Priority;
 use relaybus::store::Run;
@@ -44,7 +45,7 @@ fn entry(row: &SqliteRow) -> sqlx::Result<QueueEntry> {
     ))
 }
 
-/// Adds the binds of `queued_candidates`, in a text with room for so many reads.
+/// Adds the binds of `queued_candidates`. The statement has `room` queue reads, and the unused ones are padded.
 pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, room: usize) {
     binds.push("handler", claim.handler.as_str());
     binds.push(
@@ -54,8 +55,9 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, room:
     binds.push("paused", paused);
     for place in 0..room {
         let read = claim.reads.get(place);
-        // SQLite keeps no entries of deleted rows, so only a queue with skipped tenants gains from its cursor. The
-        // default queue must ignore it, because a key's next head can be older than the previous one.
+        // A read's cursor is the position up to which the queue may be skipped. SQLite keeps no index entries of
+        // deleted rows, so only the high-priority queue gains from it, by not rereading skipped tenants. The default
+        // queue must ignore it, because a key's next head can be older than the previous one.
         let cursor = read
             .filter(|read| read.queue.priority() == Priority::High)
             .and_then(|read| read.after);
@@ -68,7 +70,7 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, room:
     }
 }
 
-/// Tells each run its queue. The triggers derive the same queue from the same headers.
+/// Sets the queue on the head of each run, by the same rule with which the triggers fill the table `queued`.
 pub(super) fn name_queues(runs: &mut [Run]) {
     for head in runs.iter_mut().filter_map(|run| run.deliveries.first_mut()) {
         head.queue = Some(match head.lease.key {

@@ -1,5 +1,4 @@
-//! What a claim hands out: the heads that it read and marked become runs, with the followers that may
-//! go after them.
+//! Builds the runs that a claim returns: each claimed head, followed by the followers that may run directly after it.
 
 use std::collections::HashMap;
 
@@ -21,7 +20,7 @@ use crate::sqlite::lease::free::{Freeing, HeldRow};
 use crate::sqlite::lease::held::{Held, held_key};
 use crate::sqlite::lease::session::SqliteSession;
 
-/// What a transaction claimed.
+/// The decoded result of one claim transaction.
 #[derive(Default)]
 pub(super) struct Claim {
     pub(super) heads: Vec<Candidate>,
@@ -37,7 +36,8 @@ impl Claim {
         }
     }
 
-    /// An unreadable follower is dead-lettered when it is the head. It may park its key, so nothing overtakes it.
+    /// Cuts a run off before a follower that cannot be decoded. That follower is dead-lettered once it becomes the
+    /// head. It may then park its key, so later deliveries must not overtake it.
     fn end_run_before(&mut self, broken: Broken) {
         let Some(key) = broken.key else { return };
         let name = (HandlerId::stored(broken.handler), OrderingKey::stored(key));
@@ -48,8 +48,8 @@ impl Claim {
 }
 
 impl Inner {
-    /// Remembers the leases of runs, once the whole turn has succeeded: what a failed one
-    /// claimed is nobody's.
+    /// Records the leases of `runs` as held. Call this only after the whole dispatch cycle has succeeded, so that the
+    /// rows claimed by a failed cycle stay unknown and the next cycle releases them.
     pub(super) fn hold(&self, runs: &[Run]) {
         if runs.is_empty() {
             return;
@@ -73,7 +73,7 @@ impl Inner {
         }
     }
 
-    /// What a turn's row tells; `None` when the session is gone.
+    /// Decodes the result row of the statement `turn`. Returns `None` if the session is fenced or deleted.
     pub(super) fn read_claim(
         &self,
         outcomes: &[Outcome],
@@ -120,7 +120,8 @@ impl Inner {
         Ok(Some(claim))
     }
 
-    /// Makes runs of the claimed heads.
+    /// Builds runs from the claimed heads and adds them to `turn`. Heads beyond the byte limit `bytes` are released
+    /// again.
     pub(super) async fn hand_out(
         &self,
         session: &SqliteSession,
@@ -164,7 +165,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Headers and payload that were too large to come with the claim.
+    /// Reads the headers and payload of an event that was too large to be returned with its claim.
     async fn read_large(&self, position: i64) -> Result<(Headers, RawPayload)> {
         let binds = Binds::default().with("seq", position);
         let outcomes = self.read(&self.sql.fixed.large, binds).await?;
@@ -180,11 +181,11 @@ impl Inner {
     }
 }
 
-/// A head and the followers that may run after it: those due, in order, until one that
-/// was claimed before.
+/// Builds a run from a head and its followers, in order. The run ends before the first follower that is not due, was
+/// claimed before, or is too large.
 ///
-/// A head that was claimed before runs alone, so that the next crash charges exactly the one that
-/// ran. The follower that uses up the bytes of the claim is the last.
+/// A head that was claimed before runs alone, so that another crash counts an attempt only for the delivery that was
+/// running. `room` is the claim's remaining byte budget, and the follower that exhausts it is the last one included.
 fn run_of(
     head: Candidate,
     followers: Vec<Candidate>,
@@ -218,7 +219,8 @@ fn run_of(
     run
 }
 
-/// How many of the heads the claim may have: the one that uses up its bytes is the last.
+/// Returns how many heads fit into the byte budget `room`, and subtracts their sizes from it. The head that exhausts
+/// the budget is still included.
 fn excess_of(heads: &[Candidate], room: &mut usize) -> usize {
     let fits = heads.iter().take_while(|head| {
         let fits = *room > 0;

@@ -1,5 +1,5 @@
-//! The statement of a turn and its binds (`turn.sql`): completions with room to spare, then the fixed
-//! ones, then the handlers.
+//! Builds the statements of a dispatch cycle (`turn.sql`) and their binds. The binds come in this order: the
+//! completions with their padding, the scalar parameters, and the handlers.
 
 use std::sync::Arc;
 
@@ -16,35 +16,36 @@ use crate::sqlite::lease::held::held_key;
 use crate::sqlite::lease::session::SqliteSession;
 use crate::sqlite::purge::latest_creation;
 
-/// Binds of a turn beside those of its completions and handlers, at most.
+/// The maximum number of binds in a dispatch cycle, not counting those of its completions and handlers.
 const FIXED_BINDS: usize = 7;
-/// Binds of one completion.
+/// The number of bind parameters per completion.
 const COMPLETION_BINDS: usize = 7;
-/// Most bytes of payload and headers that come back with a claim, whatever its limit; larger
-/// ones are read apart.
+/// The maximum total size of the heads' payloads and headers in a claim's result, in bytes. It is divided by the
+/// claim's limit, and an event that exceeds its share is read separately.
 const CLAIM_BYTES: usize = 32 * 1024 * 1024;
-/// So many come back whatever the claim may have: small events are not read apart because
-/// there is little room.
+/// The minimum byte budget for payloads in a claim's result. Without it, a claim with a low byte limit would have to
+/// read even small events separately.
 const LEAST_BYTES: usize = 1024 * 1024;
-/// Most of one head.
+/// The maximum size of one head's payload and headers in a claim's result, in bytes. Larger ones are read separately.
 const HEAD_BYTES: usize = 256 * 1024;
-/// Most that the followers of one run may have together.
+/// The maximum total size of the followers of one run, in bytes.
 pub(crate) const RUN_BYTES: usize = 1024 * 1024;
-/// Most that the followers of all runs may have together.
+/// The maximum total size of the followers of all runs in one claim, in bytes.
 const FOLLOWERS_BYTES: usize = 64 * 1024 * 1024;
-/// Most heads and followers of one claim, which holds the write lock while it reads them.
+/// The maximum number of heads and followers in a claim that reads followers. It bounds how long the claim holds the
+/// write lock.
 const MOST_DELIVERIES: usize = 10_240;
-/// Keys that such a claim has room for, beyond twice those of the last.
+/// A claim that [`Wanted::narrow`] reduces may take twice as many runs as the previous claim found, plus this many.
 const NEW_KEYS: usize = 32;
 
-/// What a turn claims at most, of the handlers it reads this time.
+/// The handlers and the limits of one claim statement.
 #[derive(Debug)]
 pub(crate) struct Wanted<'a> {
     pub(crate) handlers: Vec<&'a HandlerSlots>,
     pub(crate) limit: usize,
     pub(crate) run_length: usize,
     pub(crate) bytes: usize,
-    /// Whether followers are read along.
+    /// Whether the claim also reads the followers of its heads, to form runs.
     pub(crate) followers: bool,
     pub(crate) queues: Option<&'a QueueClaim>,
     paused_keys: Vec<KeyList>,
@@ -73,8 +74,8 @@ impl<'a> Wanted<'a> {
         wanted
     }
 
-    /// Fits a claim of many long runs to what the last one found: few keys get long runs, many keys
-    /// and large events get short ones.
+    /// Reduces a claim that could exceed [`MOST_DELIVERIES`], using the previous claim as an estimate. With few keys
+    /// the runs stay long. With many keys or large events they get shorter.
     fn narrow(&mut self, session: &SqliteSession) {
         self.limit = self.limit.min(2 * session.found + NEW_KEYS);
         let run_bytes = RUN_BYTES.min(self.at_most(FOLLOWERS_BYTES) / self.limit);
@@ -89,12 +90,12 @@ impl<'a> Wanted<'a> {
         self.run_length.saturating_sub(1)
     }
 
-    /// Most bytes of a head's headers and payload.
+    /// The size in bytes up to which a head's headers and payload are included in the claim's result.
     pub(crate) fn head_cap(&self) -> usize {
         HEAD_BYTES.min(self.at_most(CLAIM_BYTES) / self.limit.max(1))
     }
 
-    /// Most bytes of a follower's headers and payload.
+    /// The size in bytes up to which a follower's headers and payload are included in the claim's result.
     pub(crate) fn follower_cap(&self) -> usize {
         let each = self.prefetch().max(1);
         (RUN_BYTES / each).min(self.at_most(FOLLOWERS_BYTES) / each / self.limit.max(1))
@@ -109,7 +110,8 @@ impl<'a> Wanted<'a> {
         self.handlers.iter().any(|slots| slots.limit < self.limit)
     }
 
-    /// Its binds in a text with room for so many handlers, or for so many queues.
+    /// Adds the claim's binds. The statement has `room` places for handlers, or for queues, and the unused ones are
+    /// padded.
     fn bind(&self, binds: &mut Binds, room: usize) {
         binds.push("limit", integer(self.limit));
         if self.followers {
@@ -139,7 +141,8 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// The call of a turn.
+/// Builds the call for a dispatch cycle's transaction, which renews the lease, completes `completed` and claims
+/// `wanted`.
 pub(crate) fn turn(
     inner: &Inner,
     session: i64,
@@ -189,7 +192,7 @@ pub(crate) fn turn(
     Call::new(&statement, binds)
 }
 
-/// The call that looks whether one of the handlers has something due.
+/// Builds the read-only call that checks whether the session is alive, and whether a handler has a due delivery.
 pub(crate) fn probe(
     inner: &Inner,
     session: &SqliteSession,
@@ -223,7 +226,7 @@ pub(crate) fn probe(
     Call::new(&inner.sql.shaped("probe", &parts), binds)
 }
 
-/// One list for each handler, or none if no handler has a paused key.
+/// Returns each handler's paused keys, or an empty vector if none of the handlers has a paused key.
 fn paused_keys(session: &SqliteSession, handlers: &[&HandlerSlots]) -> Vec<KeyList> {
     let lists = handlers
         .iter()
@@ -235,7 +238,7 @@ fn paused_keys(session: &SqliteSession, handlers: &[&HandlerSlots]) -> Vec<KeyLi
     }
 }
 
-/// The handler at a place of a text, with its paused keys where the text asks for them.
+/// Binds the handler at index `place`, or null as padding. Also binds its paused keys if any handler has some.
 fn bind_handler(binds: &mut Binds, handlers: &[&HandlerSlots], paused: &[KeyList], place: usize) {
     let slots = handlers.get(place);
     binds.push("handlers.id", slots.map(|slots| slots.handler.as_str()));
@@ -244,7 +247,7 @@ fn bind_handler(binds: &mut Binds, handlers: &[&HandlerSlots], paused: &[KeyList
     }
 }
 
-/// Seven binds a completion; see the view `completions` in `schema.sql`.
+/// Adds the seven binds of each completion. The view `completions` in `schema.sql` describes their meaning.
 pub(crate) fn bind_completions(
     inner: &Inner,
     binds: &mut Binds,
@@ -277,7 +280,8 @@ pub(crate) fn bind_completions(
                 RunPart::Continues => Some(known.and_then(|known| known.next).unwrap_or(0)),
             },
         );
-        // Recorded when it is late, and when that is not known.
+        // Have the trigger record the completion time for the purge if the event is older than `purge::SLACK`. If the
+        // event's age is unknown here, the trigger checks it.
         binds.push(
             "done.late",
             known
@@ -287,8 +291,8 @@ pub(crate) fn bind_completions(
     }
 }
 
-/// Room in a text: a power of two or one and a half of it, or none. So few texts serve every batch,
-/// and at most a third of one is empty.
+/// Rounds a number of rows up to a statement size: 0, a power of two, or 1.5 times a power of two. A few prepared
+/// statements then serve every batch, and at most a third of a statement's rows are padding.
 fn room(items: usize) -> usize {
     let power = items.next_power_of_two();
     match items {

@@ -1,12 +1,14 @@
-//! Makes a backlog leave the write lock free for connections that do not queue at the fair lock.
+//! Makes a busy worker pause regularly, so that connections which bypass the fair lock (`fair_lock`), such as the
+//! application's own pool, can get SQLite's write lock. Such a pause is called a *break*.
 //!
-//! Such a connection polls for the write lock every 100 ms, and fails after five seconds. A worker passes the lock from
-//! one transaction to the next within microseconds, so every poll could miss. A worker therefore owes a break of a fifth
-//! of the time for which it held the lock, and takes it once that is longer than the interval of the polls.
-//! Connections that share a break can still miss it, so the worker owes a half after a break in which another connection wrote.
+//! SQLite's busy handler makes those connections poll for the write lock every 100 ms, and fail after five seconds. A
+//! worker with a backlog passes the lock from one transaction to the next within microseconds, so every poll could
+//! miss. The worker therefore accumulates break time, a fifth of the time for which it holds the lock, and takes the
+//! break once it exceeds the polling interval. Several connections that compete for one break can still miss it, so the
+//! share rises to a half after a break in which another connection wrote.
 //!
-//! Half of the time in which the lock was free anyway counts as a break, so a worker that leaves it free for 30% of the
-//! time takes none. Neither does a worker on a file without other connections.
+//! Half of the time in which the lock was free anyway is deducted, so a worker that leaves the lock free for 30% of the
+//! time takes no breaks. Neither does a worker whose file has no such connections.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,7 +18,8 @@ use crate::sqlite::neighbours::Neighbours;
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
-/// After a transaction of this length, a request cannot wait for another one, so the worker awaits its search for connections.
+/// After a transaction this long, a waiting connection might time out during the next one. The worker then awaits the
+/// search for other connections before it decides on a break, instead of using the previous search's result.
 const LONG_HOLD: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug)]
@@ -54,14 +57,16 @@ impl Breaks {
         self.neighbours.has_others()
     }
 
-    /// Records that a writer of this process wants the lock, which ends its free time.
+    /// Records that a writer of this process wants the write lock. Half of the time for which the lock was free is
+    /// deducted from the break time owed.
     pub(crate) fn wanted(&self) {
         let mut account = self.account();
         let since: Instant = std::mem::replace(&mut account.free_since, instant());
         account.owed = account.owed.saturating_sub(passed_since(since) / 2);
     }
 
-    /// Records that the lock is free, after a worker held it for `held`.
+    /// Records that the write lock is free again, and adds a share of `held`, the time for which a worker held it, to
+    /// the break time owed.
     pub(crate) fn released(&self, held: Duration) {
         let mut account = self.account();
         let share: Duration = held / if account.was_used { 2 } else { 5 };
@@ -70,7 +75,7 @@ impl Breaks {
         account.free_since = instant();
     }
 
-    /// Waits if a break is due.
+    /// Sleeps for the break time owed, if that has reached [`MIN_BREAK`] and the file has other connections.
     pub(crate) async fn take(&self) {
         let owed: Duration = self.account().owed;
         if owed >= MIN_BREAK {

@@ -1,4 +1,5 @@
-//! A call of SQLite: a text of one or more statements with its binds, and what they answer.
+//! A *call* is one round trip to SQLite: a script of one or more statements with its bind values. This module runs
+//! calls and collects their results.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use sqlx::{AssertSqlSafe, Either, Executor, SqlSafeStr};
 use crate::sqlite::args::Binds;
 use crate::statements::Statement;
 
-/// A text to run, with its binds.
+/// A SQL script of one or more statements, with its bind values.
 #[derive(Debug)]
 pub(crate) struct Call {
     text: Arc<str>,
@@ -25,12 +26,12 @@ impl Call {
     }
 }
 
-/// What one statement of a text answered.
+/// The result of one statement of a call.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// Rows that it inserted, updated or deleted; meaningless for other statements.
+    /// The number of rows that the statement inserted, updated or deleted. It is meaningless for other statements.
     pub(crate) changes: u64,
-    /// Rows that it returned.
+    /// The rows that the statement returned.
     pub(crate) rows: Vec<SqliteRow>,
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn rows(outcomes: &[Outcome]) -> &[SqliteRow] {
     outcomes.first().map_or(&[], |outcome| &outcome.rows)
 }
 
-/// The rows that a statement of a call changed, by its place in the text.
+/// Returns how many rows the statement with the index `statement` in a call changed.
 pub(crate) fn changes(outcomes: &[Outcome], statement: usize) -> u64 {
     outcomes.get(statement).map_or(0, |outcome| outcome.changes)
 }
@@ -54,21 +55,22 @@ pub(crate) fn first_row(outcomes: &[Outcome]) -> Option<&SqliteRow> {
     outcomes.iter().flat_map(|outcome| &outcome.rows).next()
 }
 
-/// How often a reader of answers looks again before it waits to be woken.
+/// How many times [`run`] yields and polls for the next result before it waits to be woken.
 ///
-/// A connection's thread sends each row and each statement's end by itself, about one a
-/// microsecond. Woken for each, the two threads would spend most of their time waking one another.
+/// sqlx's connection thread sends each row and each statement's completion as a separate message, about one per
+/// microsecond. If every message woke the reading task, the two threads would spend most of their time on wake-ups.
 const LOOKS: u32 = 24;
-/// The number of results after which the reader does so. Each try costs a system call, which a short response does not repay.
+/// The number of results after which [`run`] starts to poll in that way. Each poll costs a system call, which is not
+/// worthwhile for a short response.
 const LONG_RESPONSE: usize = 8;
 
 #[cfg(test)]
 thread_local! {
-    /// The number of calls that this thread has sent, and of their statements.
+    /// The number of calls that this thread has sent, and the total number of statements in them.
     pub(crate) static SENT: std::cell::Cell<(usize, usize)> = const { std::cell::Cell::new((0, 0)) };
 }
 
-/// Runs a call and collects what each of its statements answered.
+/// Runs a call, and returns the result of each of its statements.
 pub(crate) async fn run(
     connection: &mut SqliteConnection,
     call: Call,

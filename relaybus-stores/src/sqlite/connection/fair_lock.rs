@@ -1,32 +1,33 @@
-//! A fair lock for writers, the gate: whose turn it is to write, across the processes on one file.
+//! A fair lock, called the *gate*, that makes the writers of all processes on one database file take turns.
 //!
-//! SQLite's own lock waiting starves: of three saturated writers one gets nearly everything. Before
-//! each of its transactions a store locks a file beside the database (`flock`, released by the
-//! kernel when a process dies).
+//! SQLite's own busy handler starves writers: of three saturated writers, one gets nearly all transactions. Before each
+//! of its transactions, a store therefore locks a file next to the database. It uses `flock`, which the kernel releases
+//! when a process dies.
 //!
-//! A lock alone is not fair either: whoever leaves is running and takes it again before the one who
-//! waits has woken up. So there are two: only who holds the *queue* may wait for the *gate*, and it
-//! lets the queue go when it has the gate. Whoever leaves the gate finds the queue held by the
-//! next, and comes at best second.
+//! A single file lock is not fair either, because the process that releases it is already running, and can take it
+//! again before the waiting process wakes up. So there are two files. A process must lock the *queue* file before it
+//! waits for the *gate* file, and it unlocks the queue once it has the gate. A process that leaves the gate then finds
+//! the queue locked by the next writer, and cannot overtake it.
 //!
-//! Within a process all wait in one row, as long as SQLite would wait: who left it earlier would ask
-//! SQLite every now and then, against those who take the lock at once. Of the handlers'
-//! transactions only one is in that row, so however many there are, whoever else writes (the
-//! application, a renewal) waits for one of them.
+//! Within a process, writers wait in one FIFO queue for as long as SQLite's busy timeout. A writer that gave up earlier
+//! could only poll SQLite's lock, and would lose against the queued writers, which take it immediately. At most one
+//! handler transaction is in that queue. Other writers, such as the application or a lease renewal, therefore wait for
+//! at most one handler, however many are running.
 //!
-//! A worker also takes breaks for connections that do not use the gate: see `breaks`. If other processes are waiting at
-//! the gate, it holds the gate during its break. Their handlers then keep asking for the gate for [`OWN_PATIENCE`], so that
-//! none fills the break, and let the other writers of their process pass meanwhile.
+//! A worker also pauses so that connections which do not use the gate can write: see `breaks`. If other processes are
+//! waiting at the gate, the worker holds the gate during its break. Their handlers then keep retrying the gate for up
+//! to [`OWN_PATIENCE`], so that none of them writes during the break. Between retries, they let the other writers of
+//! their process go first.
 //!
-//! Invariant: the gate is fairness, never correctness. Whoever does not get it within
-//! [`PATIENCE`], or the process's own turn within [`OWN_PATIENCE`], goes on without it and meets SQLite's own lock, so that a stopped process that
-//! holds the gate stops nobody.
+//! Invariant: the gate provides fairness only, and correctness never depends on it. A writer that does not get the gate
+//! within [`PATIENCE`], or its turn in the process within [`OWN_PATIENCE`], continues without it and relies on SQLite's
+//! own lock. A frozen process that holds the gate therefore cannot block the others.
 //!
-//! Interleavings: a waiter that gives up may still be granted the lock by the kernel later; the
-//! thread that waits for it hands it to whoever wants it then, or unlocks at once. While that
-//! thread waits, the process asks for no lock beside it: both are of one descriptor, and the kernel
-//! would grant the second. On Windows, a second lock through one handle waits for the first forever, so
-//! the process releases the queue before its thread locks it.
+//! Races: a helper thread does the blocking wait for the file locks, so the kernel can grant the gate after the writer
+//! has timed out. The thread then passes the gate to the writer that is waiting by then, or unlocks it immediately.
+//! While the thread waits, the process makes no other attempt to lock the files: both attempts would use the same
+//! descriptor, so the kernel would grant both. On Windows, a second lock through one handle waits for the first
+//! forever, so the process releases the queue before its thread locks it.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -42,44 +43,46 @@ use crate::sqlite::files::beside;
 use crate::sqlite::neighbours::Neighbours;
 use crate::sqlite::options::BUSY_TIMEOUT;
 
-/// How long a writer waits for the gate before it goes on without it.
+/// How long a writer waits for the gate's file lock before it continues without it.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// How long it waits for others of its own process, and a handler's transaction for others of its kind.
+/// How long a writer waits for the other writers of its process. It also limits how long handlers keep retrying a gate
+/// that another process holds.
 const OWN_PATIENCE: Duration = BUSY_TIMEOUT;
-/// How long a writer waits for the gate while an earlier wait that was given up has not ended: somebody is stopped, or keeps a
-/// long transaction open.
+/// Replaces [`PATIENCE`] while an earlier wait for the gate has timed out and is still pending. That indicates that
+/// another process is frozen or has a long transaction open.
 const SHORT_PATIENCE: Duration = Duration::from_millis(20);
-/// The file that is locked, beside the database.
+/// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
-/// The file whose lock is the right to wait.
+/// Appended to the database's path to name the queue file, which a process locks while it waits for the gate.
 const QUEUE_SUFFIX: &str = ".relaybus-queue";
 
-/// Who wants to write.
+/// The kind of writer that asks for the gate. It determines how the writer queues, and whether it takes breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// A handler's transaction.
     Handler,
     /// The store's own work, such as a dispatch cycle or a purge.
     Background,
-    /// A caller that is waiting, such as a publisher. It takes no breaks.
+    /// A caller that waits for the result, such as a publisher. It never pauses for other connections (see `breaks`).
     Other,
 }
 
-/// The gate of one store.
+/// One store's access to the fair lock that writers take before SQLite's write lock.
 #[derive(Debug)]
 pub(crate) struct FairLock {
-    /// One at a time within the process, first come first served.
+    /// Admits one writer of this store at a time, in FIFO order.
     turn: Arc<Semaphore>,
-    /// Which of the handlers' transactions may wait for that.
+    /// Lets only one handler transaction at a time hold or wait for `turn`.
     handlers: Arc<Semaphore>,
     opened: Mutex<Option<Opened>>,
     paths: [PathBuf; 2],
-    /// Whether the last writer found another process at the gate.
+    /// Whether the last attempt to lock the gate found another process holding it or waiting for it.
     is_contended: AtomicBool,
     breaks: Arc<Breaks>,
 }
 
-/// The files, and the thread that waits for their locks: it ends when the gate is dropped.
+/// The open lock files, and the channel to the helper thread that waits for their locks. The thread exits when this
+/// value is dropped.
 #[derive(Debug)]
 struct Opened {
     files: Arc<Files>,
@@ -95,14 +98,14 @@ struct Files {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// Since when the thread has been waiting for a lock, if it is.
+    /// When the helper thread began to wait for the file locks, or `None` if it is idle.
     since: Option<Instant>,
-    /// Who gets it.
+    /// The channel to the writer that receives the gate once the helper thread has locked it.
     wanted: Option<oneshot::Sender<Locked>>,
 }
 
-/// The locked file. Dropping it unlocks, wherever it is dropped: a grant that nobody takes
-/// opens the gate again.
+/// A guard for the locked gate file. Dropping it unlocks the file, so the gate is also released if the writer has timed
+/// out and never receives the guard.
 #[derive(Debug)]
 struct Locked(Arc<Files>);
 
@@ -112,7 +115,7 @@ impl Drop for Locked {
     }
 }
 
-/// The right to write now. Dropping it opens the gate.
+/// A writer's permission to start its transaction. Dropping it releases the gate.
 #[derive(Debug)]
 pub(crate) struct Pass {
     _locked: Option<Locked>,
@@ -124,7 +127,8 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    /// Records that SQLite has granted the write lock. Until now, other connections could take it.
+    /// Records that SQLite has granted the write lock. The time before that does not count as holding the lock, because
+    /// other connections could still take it.
     pub(crate) fn has_begun(&mut self) {
         self.breaks.wanted();
         self.since = instant();
@@ -161,8 +165,8 @@ impl FairLock {
         }
     }
 
-    /// Waits for the turn to write, at most about as long as [`OWN_PATIENCE`]. A handler first waits for the handlers
-    /// before it, without a timeout.
+    /// Waits until it is this writer's turn, or for about [`OWN_PATIENCE`] at most. A handler first waits for the
+    /// handlers before it, without a timeout.
     pub(crate) async fn enter(&self, role: Role) -> Pass {
         let handler = match role {
             Role::Handler => Arc::clone(&self.handlers).acquire_owned().await.ok(),
@@ -170,20 +174,20 @@ impl FairLock {
         };
         let takes_breaks: bool = role != Role::Other;
         if takes_breaks && !self.is_contended.load(Ordering::Relaxed) {
-            // Outside the gate, a break does not delay the application's transactions.
+            // Take a due break before entering the gate, so that it does not delay the application's transactions.
             self.breaks.take().await;
         }
         let (turn, locked) = loop {
             let turn = acquire(&self.turn).await;
             self.breaks.wanted();
-            // Without the process's own turn the file is locked by this very process: waiting for
-            // it adds nothing.
+            // If the wait for `turn` timed out, another writer of this process is still at the gate, so waiting for the
+            // file lock would be pointless.
             let locked = if turn.is_some() {
                 self.lock_file().await
             } else {
                 None
             };
-            // Waiting for another process is no free time.
+            // Time spent waiting for another process must not count as time in which the write lock was free.
             self.breaks.released(Duration::ZERO);
             if locked.is_some() || role != Role::Handler || !self.is_worth_waiting() {
                 break (turn, locked);
@@ -202,7 +206,8 @@ impl FairLock {
         }
     }
 
-    /// Whether a handler must keep waiting for the gate, because it could otherwise fill another process's break.
+    /// Whether a handler whose wait for the gate timed out must try again. Another process may be holding the gate to
+    /// leave the write lock to other connections (see `breaks`), and the handler must not take the lock from them.
     fn is_worth_waiting(&self) -> bool {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let since = opened.as_ref().and_then(|opened| {
@@ -225,7 +230,8 @@ impl FairLock {
                 let is_queued = files.queue.try_lock().is_ok();
                 let is_free = is_queued && files.gate.try_lock().is_ok();
                 self.is_contended.store(!is_free, Ordering::Relaxed);
-                // Keeping the queue would overtake a process that the kernel has just woken for it.
+                // Release the queue file even if the gate is taken. Keeping it would overtake a process that the kernel
+                // has just woken to lock it.
                 if is_queued {
                     let _ = files.queue.unlock();
                 }
@@ -241,14 +247,15 @@ impl FairLock {
         };
         match within(patience, &mut granted).await {
             Some(locked) => locked.ok(),
-            // The grant may have come between the timeout and here.
+            // The helper thread may have delivered the lock just after the timeout.
             None => granted.try_recv().ok(),
         }
     }
 }
 
 impl Opened {
-    /// Opens the files, at first use: the folder may not exist before.
+    /// Opens the lock files and starts the helper thread. This happens at the first write, because the directory may
+    /// not exist earlier.
     fn new([gate, queue]: &[PathBuf; 2]) -> Option<Self> {
         let open = |path| {
             OpenOptions::new()
@@ -277,7 +284,7 @@ impl Opened {
     }
 }
 
-/// Waits for the lock and hands it to whoever wants it by then.
+/// Runs on the helper thread: blocks until the gate is locked, then sends the guard to the writer that is waiting.
 fn wait_for_lock(files: &Arc<Files>) {
     let queued = files.queue.lock().is_ok();
     let locked = files.gate.lock().is_ok().then(|| Locked(Arc::clone(files)));
@@ -289,7 +296,7 @@ fn wait_for_lock(files: &Arc<Files>) {
     let wanted = waiting.wanted.take();
     drop(waiting);
     if let (Some(wanted), Some(locked)) = (wanted, locked) {
-        // A grant that comes too late is dropped in the channel, which unlocks.
+        // If the writer has timed out, the guard is dropped, which unlocks the gate.
         let _ = wanted.send(locked);
     }
 }

@@ -1,12 +1,13 @@
-//! SQLite's hooks on the connections of the store's transactions. They make an early end of a transaction harmless,
-//! without a further statement.
+//! Installs SQLite's commit hook, rollback hook and progress handler on the connections of the store's transactions. If
+//! a transaction ends early, the hooks prevent a partial commit, without the cost of an extra statement.
 //!
 //! Invariant: such a connection commits only when the store asks for it, and only the transaction that the store began.
-//! SQLite turns every other commit into a rollback. That includes the application's `COMMIT`, and the implicit commit of a
-//! statement that runs after the transaction has ended.
+//! SQLite turns every other commit into a rollback. That includes the application's `COMMIT`, and the implicit commit
+//! of a statement that runs after the transaction has ended.
 //!
-//! A transaction gets its number while it holds the write lock, so the latest number belongs to the only one that can
-//! still be open.
+//! Each transaction gets a sequential number while it holds the write lock, so only the transaction with the latest
+//! number can still be open. Before the store commits, it sets a *permit* for that number, which the commit hook
+//! consumes.
 //!
 //! | Interleaving | Rule |
 //! | --- | --- |
@@ -27,7 +28,8 @@ const STEPS_BETWEEN_CHECKS: i32 = 100_000;
 #[derive(Debug, Default)]
 pub(crate) struct Hooks {
     latest: AtomicU64,
-    /// The transaction that the store is committing, until the commit hook takes the permit.
+    /// The number of the transaction that the store is committing. The commit hook allows that one commit, and resets
+    /// this field to 0.
     permitted: AtomicU64,
     rolled_back: AtomicU64,
     abandoned: AtomicU64,
@@ -66,7 +68,7 @@ impl Hooks {
         Ok(())
     }
 
-    /// Numbers a transaction that has just taken the write lock.
+    /// Assigns the next number to a transaction that has just taken the write lock.
     pub(crate) fn began(self: &Arc<Self>) -> Watch {
         Watch {
             hooks: Arc::clone(self),

@@ -1,10 +1,11 @@
 //! Provides the connections of the store's transactions, and keeps the last one for the next transaction.
 //!
-//! SQLite empties a connection's page cache when another connection has written, and a pool uses its connections in turn.
+//! Reusing one connection keeps its page cache warm. A pool rotates through its connections, and SQLite empties a
+//! connection's page cache whenever another connection has written.
 //!
-//! Invariant: a connection is kept only after a successful `COMMIT`, which ends all savepoints, and only if the same call
-//! found its settings unchanged. Every other connection returns to the pool, which checks it too. The store begins and
-//! commits with its own statements on a kept connection, so sqlx believes that one transaction stays open. Nested
+//! Invariant: a connection is kept only after a successful `COMMIT`, which ends all savepoints, and only if the same
+//! call found its settings unchanged. Every other connection returns to the pool, which checks it too. The store begins
+//! and commits with its own statements on a kept connection, so sqlx believes that one transaction stays open. Nested
 //! transactions therefore still become savepoints, and dropping the connection still rolls back.
 
 use std::ops::Deref;
@@ -48,7 +49,8 @@ impl Lender {
         }
     }
 
-    /// Takes the write lock.
+    /// Begins a transaction with `BEGIN IMMEDIATE`, on the kept connection if there is one, or else on one from the
+    /// pool.
     pub(super) async fn begin(&self) -> sqlx::Result<LentConnection> {
         let Some((mut kept, _)) = self.kept().take() else {
             let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
@@ -58,7 +60,8 @@ impl Lender {
         Ok(kept)
     }
 
-    /// Takes back a connection after a call that ended with `checked_commit` and returned `outcomes`.
+    /// Keeps a connection for the next transaction, if its settings are unchanged. `outcomes` are the results of the
+    /// call that committed, which ended with the statement `checked_commit`.
     pub(super) fn committed(&self, connection: LentConnection, outcomes: &[Outcome]) {
         let is_reusable: bool = connection.is_in_transaction()
             && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
@@ -77,7 +80,8 @@ impl Lender {
         closed
     }
 
-    /// sqlx returns a connection in a task, and panics if a connection is dropped outside a runtime.
+    /// Returns the kept connection to the pool. It enters a Tokio runtime first, because sqlx spawns a task to return a
+    /// connection, and panics outside a runtime.
     fn return_kept(&self) {
         if let Some((connection, runtime)) = self.kept().take() {
             let runtime: Handle = Handle::try_current().unwrap_or(runtime);

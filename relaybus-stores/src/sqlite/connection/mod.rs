@@ -1,5 +1,5 @@
-//! The store's connections to its file: the one that writes, those that read, and those that the
-//! application's transactions have.
+//! The store's connections to its database file: one write connection, pools of read connections, and the connections
+//! for the transactions of the application and of handlers.
 
 pub(super) mod breaks;
 pub(super) mod call;

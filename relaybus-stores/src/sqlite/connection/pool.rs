@@ -1,8 +1,8 @@
-//! The connections that the application's code gets hold of, and what it must not leave on them.
+//! The store's connection pools, and the check that application code has left no state on a connection.
 //!
-//! Invariant: a connection that comes back is as it was made, or is closed. A handler may send any
-//! statement through its transaction: a `PRAGMA`, a temporary table of the same name as one of
-//! ours, an attached file or a `BEGIN` would meet whoever gets the connection next.
+//! Invariant: a connection that application code has used returns to its pool in its initial state, or is closed. A
+//! handler can run any statement in its transaction. A changed `PRAGMA`, a temporary table that shadows one of the
+//! store's, an attached database or an open `BEGIN` would otherwise affect the connection's next user.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,10 +16,10 @@ use crate::sqlite::error::is_plain;
 use crate::sqlite::options::CONNECTION_WAIT;
 use crate::statements::Statement;
 
-/// Connections that read, for the store and as many each for operators and for the application,
-/// beside those of the sessions.
+/// The size of each of the three read pools: for the store, for admin queries and for the application. Each session has
+/// one more read connection of its own.
 const READERS: u32 = 4;
-/// Connections for transactions. Only one can write; the others wait for it.
+/// The size of the pool for transactions. Only one of its connections can hold the write lock, and the others wait.
 const TRANSACTIONS: u32 = 8;
 
 async fn state_of(
@@ -35,17 +35,17 @@ pub(super) fn state_in(outcomes: &[Outcome]) -> Option<String> {
     first_row(outcomes)?.try_get_unchecked(0).ok()
 }
 
-/// Connections for the store's own reads.
+/// Creates a pool for the store's own reads or for admin queries.
 pub(crate) fn readers(options: SqliteConnectOptions) -> SqlitePool {
     pool(READERS).connect_lazy_with(options)
 }
 
-/// Connections for the application's reads; `state` reads what it must not leave on them.
+/// Creates the pool for the application's reads. `state` is the query that detects changed connection settings.
 pub(crate) fn lent_readers(options: SqliteConnectOptions, state: &Statement) -> SqlitePool {
     watched(READERS, None, state, Arc::default()).connect_lazy_with(options)
 }
 
-/// Connections for transactions.
+/// Creates the pool for transactions, whose connections have the commit and rollback `hooks` installed.
 pub(super) fn transactions(
     options: SqliteConnectOptions,
     state: &Statement,
@@ -62,8 +62,9 @@ fn pool(size: u32) -> SqlitePoolOptions {
         .test_before_acquire(false)
 }
 
-/// Connections that are compared with their first state when they come back. Those for transactions have `hooks`.
-/// All have the same options, so `made` receives the state of the first one.
+/// Returns the options of a pool that closes a returned connection if it has an open transaction, or if the result of
+/// the query `state` has changed. All connections start with the same settings, so `made` stores the first connection's
+/// result as the reference. Only the pool for transactions passes `hooks`.
 fn watched(
     size: u32,
     hooks: Option<Arc<Hooks>>,
@@ -91,11 +92,11 @@ fn watched(
         .after_release(move |connection, _| {
             let (made, read) = (Arc::clone(&made), read_again.clone());
             Box::pin(async move {
-                // Comes after the end of the transaction before, which may still be on its way
-                // to the connection.
+                // This query also waits for the rollback of the previous transaction, which sqlx may only have queued
+                // on the connection's thread.
                 let state = state_of(connection, &read).await?;
-                // A connection whose rollback failed believes in a transaction that
-                // SQLite has ended.
+                // After a failed rollback, sqlx still counts a transaction that SQLite has ended. Such a connection
+                // must be closed too.
                 let open = connection.is_in_transaction()
                     || (!is_ended_by_store && is_open_on(connection).await?);
                 Ok(!open && Some(&state) == made.get())
@@ -106,8 +107,8 @@ fn watched(
 /// Whether a transaction is open on the connection.
 ///
 /// sqlx does not see the application's own `BEGIN`, `COMMIT` and `ROLLBACK` or SQLite's automatic rollbacks, and it may
-/// only have queued a rollback of its own. So this asks SQLite with a statement that always fails and changes nothing, and
-/// whose error depends on whether a transaction is open.
+/// only have queued a rollback of its own. So this asks SQLite with a statement that always fails and changes nothing,
+/// and whose error depends on whether a transaction is open.
 pub(crate) async fn is_open_on(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
     match sqlx::query("VACUUM INTO NULL").execute(connection).await {
         Err(error) if is_plain(&error) => Ok(error.to_string().contains("within a transaction")),

@@ -1,15 +1,16 @@
-//! Transactions that the store opens, and the handles its statements run through.
+//! The transactions that the store opens, and the connection types through which events can be published.
 //!
-//! Invariant: a transaction ends as a whole. It begins with `BEGIN IMMEDIATE`, so it never
-//! fails for having read first, and goes through the gate like every write of the store.
-//! Dropped, it rolls back.
+//! Invariant: a transaction commits entirely or not at all, and dropping it rolls it back. It starts with
+//! `BEGIN IMMEDIATE`, so it never fails when it upgrades from reading to writing. Like every write of the store, it
+//! first waits at the fair lock (`fair_lock`).
 //!
-//! Faults and what stops them:
-//! - *It ends early*, through a cancelled nested transaction, a `COMMIT` or `ROLLBACK` of application code, or an error
-//!   such as a full disk, after which SQLite rolls back by itself. The connection then commits nothing more: see `hooks`.
-//! - *Its code changes the connection*, by a `PRAGMA` or a temporary table: such a connection is
-//!   closed; see `pool`.
-//! - *A call of the store on it is dropped midway*: it can no longer be committed.
+//! Failures, and how each is handled:
+//! - *The transaction ends early*, through a cancelled nested transaction, a `COMMIT` or `ROLLBACK` in application
+//!   code, or an error such as a full disk, after which SQLite rolls back automatically. The connection then commits
+//!   nothing more: see `hooks`.
+//! - *Application code changes the connection*, with a `PRAGMA` or a temporary table. The connection is closed
+//!   afterwards: see `pool`.
+//! - *The future of a completion is dropped midway.* The transaction can then only be rolled back.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -79,9 +80,10 @@ impl HandleOf<Sqlite> for SqliteTransaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Open,
-    /// A call of the store is under way; found at its end, the call was dropped.
+    /// A completion is running in the transaction. If a later call finds this state, that completion's future was
+    /// dropped.
     Running,
-    /// SQLite may have ended it by itself.
+    /// A statement failed with an error after which SQLite may have rolled the transaction back.
     Failed,
 }
 
@@ -91,8 +93,8 @@ enum State {
 /// The transaction holds the file's only write lock, so keep it short. If a statement fails because the disk is
 /// full or faulty, return the error and run no further statements: SQLite has already rolled back the transaction.
 pub struct SqliteTransaction {
-    /// Rolls back when dropped. A connection whose rollback fails is closed when it comes
-    /// back to the pool.
+    /// The connection with its open transaction, which rolls back when dropped. If that rollback fails, the pool closes
+    /// the connection.
     transaction: LentConnection,
     state: State,
     watch: Watch,
@@ -163,7 +165,8 @@ impl SqliteTransaction {
         &mut self.transaction
     }
 
-    /// Runs the call that completes a delivery in it; false when the lease is gone.
+    /// Runs a call that completes deliveries in this transaction. Returns `false` if the session has lost the claim on
+    /// one of them.
     pub(crate) async fn complete(&mut self, call: Call) -> Result<bool> {
         if self.state != State::Open {
             return Err(self.unusable());
@@ -189,7 +192,8 @@ impl SqliteTransaction {
         }
     }
 
-    /// Commits with a call that ends with `checked_commit`, and that may first complete a delivery.
+    /// Commits by running `call`, which must end with the statement `checked_commit`, and may first complete a
+    /// delivery.
     pub(crate) async fn commit_with(mut self, call: Call) -> std::result::Result<(), CommitError> {
         if let Err(error) = self.check_open().await {
             self.rollback().await.map_err(CommitError::RolledBack)?;
@@ -273,7 +277,8 @@ impl StoreTransaction for SqliteTransaction {
     }
 }
 
-/// Sends the statement itself, because application code may have left sqlx with a wrong number of open transactions.
+/// Rolls back with a raw `ROLLBACK` instead of sqlx's method, because application code may have left sqlx with a wrong
+/// count of nested transactions.
 async fn roll_back(mut transaction: LentConnection) {
     // It fails if the transaction has already ended, and then nothing is left to undo.
     drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);

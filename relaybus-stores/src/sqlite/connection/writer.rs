@@ -1,15 +1,14 @@
-//! The one connection that the store itself writes through.
+//! The single connection on which the store runs its own write transactions.
 //!
-//! Invariant: a text of several statements runs to its end, or is rolled back, whatever becomes of
-//! the future that asked for it. The caller's own task runs it, so that nothing waits for another
-//! task to wake up; when that future is dropped in the middle, a task of the store takes over what
-//! it was doing, with the connection and its lock.
+//! Invariant: a transaction runs to its end or is rolled back, even if the caller's future is dropped. It normally runs
+//! in the caller's own task, which avoids the latency of waking another task. If the future is dropped midway, a
+//! spawned task finishes the transaction, and takes over the connection and its mutex.
 //!
-//! Interleavings: two callers' texts never mix, because whoever runs one holds the connection's
-//! lock, first come first served. An error in the middle of a text leaves SQLite's transaction
-//! open or, after some errors, already ended; `ROLLBACK` is sent in any case, and a connection
-//! that can no longer be trusted is closed. A call that was dropped before it got the connection
-//! leaves no trace.
+//! Races and failures:
+//! - The statements of two callers never interleave, because each caller holds the connection's FIFO mutex.
+//! - After an error, SQLite's transaction may be open or already rolled back. The writer sends `ROLLBACK` in both
+//!   cases, and closes the connection if the error makes its state uncertain.
+//! - A caller that is dropped before it gets the connection has no effect.
 #![allow(
     clippy::disallowed_methods,
     reason = "a task of the store: the rest of a dropped call"
@@ -36,10 +35,10 @@ use crate::sqlite::error;
 /// A write that takes longer has probably waited for another transaction's lock.
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 
-/// The answers of all calls of a job, each with one outcome a statement.
+/// The results of one transaction: a list for each call, with one [`Outcome`] per statement.
 type Answers = Vec<Vec<Outcome>>;
 
-/// The writer of one store.
+/// Owns a store's write connection, and runs one transaction at a time on it.
 #[derive(Debug)]
 pub(crate) struct Writer {
     state: Arc<Mutex<State>>,
@@ -47,13 +46,13 @@ pub(crate) struct Writer {
     database: Database,
 }
 
-/// What the store has sent to SQLite so far.
+/// Statistics about the calls that the store has sent to SQLite.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    /// The number of calls, for the tests of the budgets.
+    /// The number of calls on the write connection. Tests use it to check the cost of operations.
     pub(crate) writes: AtomicU64,
     pub(crate) reads: AtomicU64,
-    /// The totals so far, and as of the last dispatch cycle of any session.
+    /// The totals of slow writes: first the current ones, then a snapshot from the last dispatch cycle of any session.
     blocked: std::sync::Mutex<[Blocked; 2]>,
 }
 
@@ -73,14 +72,16 @@ impl Counters {
         }
     }
 
-    /// The totals for a dispatch cycle.
+    /// Returns the current totals of slow writes for a dispatch cycle, and saves them as the snapshot for
+    /// [`Self::noted`].
     pub(crate) fn note_blocked(&self) -> Blocked {
         let [total, noted] = &mut *self.blocked();
         *noted = *total;
         *total
     }
 
-    /// The baseline of a new session, which thereby learns how long `setup` and its own opening have waited.
+    /// Returns the totals of slow writes as of the last dispatch cycle. A new session starts from this baseline, so its
+    /// first cycle also sees how long `setup` and opening the session waited for the write lock.
     pub(crate) fn noted(&self) -> Blocked {
         self.blocked()[1]
     }
@@ -134,23 +135,23 @@ impl Writer {
         self.run(Role::Other, Vec::new()).await.map(drop)
     }
 
-    /// Lets what was begun end, then closes the connection.
+    /// Waits for the running and queued transactions to end, then closes the connection.
     pub(crate) async fn close(&self) {
         let mut state = self.state.lock().await;
         self.force_close();
         if let Some(connection) = state.connection.take() {
-            // The file stays as it is whatever closing answers.
+            // An error while closing does not affect committed data, so it is ignored.
             let _ = connection.close().await;
         }
     }
 
-    /// Refuses what comes from now on.
+    /// Rejects all further transactions, without waiting for the one in progress.
     pub(crate) fn force_close(&self) {
         self.closed.store(true, Ordering::Release);
     }
 }
 
-/// A future that goes on in a task of its own when it is dropped before its end.
+/// Wraps a future so that, if it is dropped before it completes, a spawned task runs it to completion.
 struct Carried<T: Send + 'static>(Option<BoxFuture<'static, T>>);
 
 impl<T: Send + 'static> Carried<T> {
@@ -174,8 +175,8 @@ impl<T: Send + 'static> Future for Carried<T> {
 
 impl<T: Send + 'static> Drop for Carried<T> {
     fn drop(&mut self) {
-        // Outside a runtime nothing can go on: the connection is closed in the middle,
-        // which rolls back.
+        // Without a runtime, no task can be spawned. Dropping the future then closes the connection, which rolls the
+        // transaction back.
         if let (Some(future), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current())
         {
             drop(runtime.spawn(async move { drop(future.await) }));
@@ -204,8 +205,7 @@ impl State {
             match run(&mut connection, call).await {
                 Ok(outcomes) => answers.push(outcomes),
                 Err(failure) => {
-                    // Harmless when SQLite has rolled back by itself: then there is no
-                    // transaction to end.
+                    // If SQLite has already rolled back, this `ROLLBACK` fails harmlessly.
                     let rolled_back = connection.execute("ROLLBACK").await;
                     let gone = rolled_back.is_err_and(|error| error::ends_transaction(&error));
                     if !gone && !error::ends_transaction(&failure) {

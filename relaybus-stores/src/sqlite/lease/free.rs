@@ -1,4 +1,5 @@
-//! Freeing rows: what a session held becomes due again, whoever ended it.
+//! Releases claimed deliveries, so that they become pending again. Used by a takeover, by closing a session, and for
+//! claims that a session will not run.
 
 use relaybus::store::AfterCrash;
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
@@ -12,9 +13,9 @@ use crate::sqlite::connection::call::{Call, rows};
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
-/// Rows that one call frees.
+/// The maximum number of deliveries that one call releases, or of keys that it reorders.
 const ROWS_A_CALL: usize = 64;
-/// Binds of one of them.
+/// The number of bind parameters per released delivery.
 const BINDS_A_ROW: usize = 7;
 
 /// A row of `ready` that a session holds.
@@ -27,15 +28,16 @@ pub(crate) struct HeldRow {
     pub(super) session: i64,
     key: Option<String>,
     attempts: i64,
-    /// When it is due once it is free; none keeps its time.
+    /// The delivery's due time after its release. With `None`, it is due immediately.
     free_at: Option<i64>,
     is_charged: bool,
-    /// How many deliveries behind it may have been running with it.
+    /// How many followers may have started in the same run as this head before the crash.
     followers: i64,
 }
 
 impl HeldRow {
-    /// Applies the rules for a crash that was noticed at `now` to the rows of dead sessions.
+    /// Decides for each delivery of a dead session whether the crash counts as an attempt, when the delivery is due
+    /// again, and how many of its followers may have started. `now` is the time of the takeover.
     pub(super) fn crashed(rows: &mut [Self], after_crash: &AfterCrash, now: Timestamp) {
         rows.sort_by_key(|row| row.session);
         for of_session in rows.chunk_by_mut(|one, next| one.session == next.session) {
@@ -46,7 +48,7 @@ impl HeldRow {
                 row.is_charged = after_crash.counts(&handler, attempts, row.claims, held);
                 let due_at = after_crash.due_at(&handler, attempts.saturating_add(1), now);
                 row.free_at = due_at.filter(|_| row.is_charged).map(Timestamp::as_micros);
-                // A head that was claimed before has no followers.
+                // A head that was claimed before runs alone, so none of its followers can have started.
                 if row.claims == 0 && row.key.is_some() {
                     row.followers =
                         i64::try_from(after_crash.followers(&handler, held)).unwrap_or(i64::MAX);
@@ -68,23 +70,24 @@ impl HeldRow {
     }
 }
 
-/// Why rows are freed.
+/// The reason why claimed deliveries are released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freeing {
-    /// Their session lives and has not started them.
+    /// Their session is alive, and releases deliveries that it is not running.
     Unstarted,
-    /// This session was closed or has died.
+    /// The session with this id was closed or has died. Its row is deleted in the same transaction.
     Ended(i64),
 }
 
 impl Inner {
-    /// Frees the rows of this session that it does not know of: marks whose answer was lost.
+    /// Releases the rows that are marked with this session, but for which the process holds no lease. Such rows remain
+    /// after a claim's result was lost, or after a backup was restored.
     pub(crate) async fn free_unknown(
         &self,
         session: &mut SqliteSession,
         now: Timestamp,
     ) -> Result<()> {
-        // Behind everything that the lost call may still do.
+        // Take the write lock once, to wait until a dropped call that is still running has ended.
         let lock = &self.sql.fixed.write_lock;
         self.write_one("record the outcome of deliveries", lock, Binds::default())
             .await?;
@@ -103,8 +106,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Frees rows in one transaction, puts their keys in order, and deletes the session that ended.
-    /// Whether it was there.
+    /// Releases `rows` in one transaction, and makes the earliest delivery of each affected key its head. With
+    /// [`Freeing::Ended`], it also deletes the session's row, and returns whether that row still existed.
     pub(crate) async fn free(
         &self,
         rows: &[HeldRow],

@@ -1,7 +1,8 @@
-//! Decides when an expired lease says nothing about its worker, because that worker had no chance to renew it.
+//! Decides when an expired lease is no evidence of a crash, because its worker had no chance to renew it.
 //!
-//! A long wait for the write lock or a change of the schema starts a grace period. Both can recur without end, so a worker
-//! whose lease stays expired for a whole lease is taken over anyway, unless it was locked out meanwhile.
+//! A long wait for the write lock or a schema change starts a grace period, in which this session does not take over
+//! live processes. Both causes can recur indefinitely. A worker whose lease stays expired for a whole lease duration is
+//! therefore taken over anyway, unless this store's own writes were locked out during that time.
 
 use std::time::Duration;
 
@@ -9,11 +10,12 @@ use relaybus::clock::Timestamp;
 
 use crate::sqlite::connection::writer::Blocked;
 
-/// The period in which one session takes over no living process. Its times are monotonic.
+/// The grace period, in which a session does not take over a live process whose lease has expired. Its times are
+/// monotonic.
 #[derive(Debug)]
 pub(crate) struct Grace {
     lease: Duration,
-    /// The store's totals at the previous dispatch cycle.
+    /// The store's totals of slow writes as of the previous dispatch cycle.
     blocked: Blocked,
     until: Option<Timestamp>,
 }
@@ -27,9 +29,11 @@ impl Grace {
         }
     }
 
-    /// Starts the period if the store's writes were blocked since the last call, and returns whether they were locked out.
+    /// Starts a grace period if the store's writes failed or waited long for the write lock since the last call.
+    /// Returns whether they were locked out: a slow write failed, or the waits added up to two thirds of a lease.
     ///
-    /// A lock must last for two thirds of a lease to make one expire, and every session tries to renew in its first half.
+    /// A transaction must hold the write lock for two thirds of a lease to make a lease expire. Every session tries to
+    /// renew during the first half of that time, so every session notices such a transaction.
     pub(super) fn note(&mut self, total: Blocked, now: Timestamp) -> bool {
         let before: Blocked = std::mem::replace(&mut self.blocked, total);
         let waited: Duration = total.time.saturating_sub(before.time);
@@ -40,7 +44,7 @@ impl Grace {
         has_failed || waited >= self.lease / 3 * 2
     }
 
-    /// The period covers two renewals.
+    /// Starts a grace period of two thirds of a lease, which gives other workers two chances to renew.
     pub(super) fn start(&mut self, now: Timestamp) {
         self.until = Some(now.after(self.lease / 3 * 2));
     }

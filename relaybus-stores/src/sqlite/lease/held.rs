@@ -1,22 +1,24 @@
-//! What a process remembers of the leases that it handed out.
+//! The in-memory record of the deliveries that this store's sessions have claimed and returned to their dispatchers.
 
 use std::collections::HashMap;
 
 use relaybus::store::Lease;
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
-/// What the process remembers of a lease it handed out.
+/// The store's in-memory data about one claimed delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
-    /// Its due time and claim count. They distinguish it from earlier leases with its position, which a restore reuses.
+    /// The lease's due time and claim count. They distinguish it from an earlier lease with the same sequence number,
+    /// which can be reused after a backup is restored.
     pub(crate) claim: (Timestamp, i64),
-    /// When its event was stored: tells whether its completion is late.
+    /// When the event was stored. It decides whether the completion time must be recorded for the purge.
     pub(crate) stored_at: Timestamp,
-    /// The event behind it in its run.
+    /// The sequence number of the next delivery in the same run, if there is one.
     pub(crate) next: Option<i64>,
 }
 
-/// A lease by session, position and handler. Nobody outside chooses these, so a fast hash will do.
+/// The claimed deliveries, keyed by session id, event sequence number and handler. Untrusted input cannot choose these
+/// keys, so a fast, non-cryptographic hash is safe.
 pub(crate) type HeldLeases = HashMap<(i64, i64, HandlerId), Held, foldhash::fast::RandomState>;
 
 pub(crate) fn held_key(lease: &Lease) -> (i64, i64, HandlerId) {

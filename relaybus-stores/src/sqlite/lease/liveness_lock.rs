@@ -1,18 +1,18 @@
-//! Signs of life: a locked file for each session, so that a dead process need not be waited for.
+//! Liveness locks: each session locks a file, so that other workers detect a dead process without waiting for its lease
+//! to expire.
 //!
-//! The kernel unlocks the file when its process ends, however that happens, and at no other time: a
-//! process that is stopped or slow keeps its lock. So a session whose file can be locked is dead
-//! for certain, and is taken over whatever its lease says. A sign only shortens a lease. A session
-//! that has expired is taken over with its file locked or not.
+//! The kernel releases the lock when the process exits, for whatever reason. A frozen or slow process keeps its lock. A
+//! session whose file can be locked is therefore certainly dead, and is taken over even if its lease is still valid.
+//! Holding the lock does not extend a lease: an expired session is taken over anyway, apart from the delays in `grace`
+//! and `overdue`.
 //!
-//! Order: the file is locked before the row of the session is written, and is there no longer
-//! than the row. Nobody locks it for this session a second time, so what was once found
-//! unlocked stays dead.
+//! Order: the file is locked before the session's row is inserted, and is deleted when the session is closed or taken
+//! over. A session never locks its file a second time, so a session that was once found dead stays dead.
 //!
-//! Where there is no sign, the lease decides: the file was deleted, cannot be read or locked, or
-//! the session has a name without a random part. Who looks never creates a file. A session that was
-//! dropped without being closed keeps its lock as long as its store lives, for its handlers may
-//! still run; so does a child that was forked without `exec`. Both are late, not wrong.
+//! Only the lease counts if the file was deleted or cannot be opened or locked, or if the session's name has no random
+//! suffix. A check never creates a file. A session that was dropped without being closed keeps its lock as long as its
+//! store exists, because its handlers may still be running. A child process that was forked without `exec` also keeps
+//! the lock. Both cases delay a takeover, but never cause a wrong one.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
@@ -20,21 +20,21 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What the file is called behind the name of the database; the random part of the owner follows.
+/// A lock file's path is the database's path, this suffix, and the random part of the session's name.
 const SUFFIX: &str = ".relaybus-session-";
-/// Digits of that part.
+/// The number of hexadecimal digits in the random part at the end of a session's name.
 const RANDOM: usize = 32;
 
-/// The signs of the sessions on one file.
+/// Creates and checks the liveness locks of the sessions on one database file.
 #[derive(Debug)]
 pub(crate) struct Signs {
-    /// The name of each up to the random part.
+    /// The common prefix of the lock files' paths: the database's path followed by [`SUFFIX`].
     stem: OsString,
-    /// Those of this store's own sessions, by their ids.
+    /// The liveness locks of this store's own sessions, by session id.
     held: Mutex<HashMap<i64, Sign>>,
 }
 
-/// A locked file.
+/// One session's liveness lock: a file that stays locked until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Sign {
     _locked: File,
@@ -51,7 +51,7 @@ impl Signs {
         }
     }
 
-    /// Where the file of this owner is, if it has one.
+    /// Returns the path of a session's lock file, or `None` if the name `owner` does not end in a random part.
     fn path_of(&self, owner: &str) -> Option<PathBuf> {
         let random = owner.get(owner.len().checked_sub(RANDOM)?..)?;
         let mut path = self.stem.clone();
@@ -62,7 +62,7 @@ impl Signs {
             .then(|| path.into())
     }
 
-    /// Locks a new file; `None` when that is not possible.
+    /// Creates and locks the file for a new session. Returns `None` if that is not possible.
     pub(crate) fn begin(&self, owner: &str) -> Option<Sign> {
         let path = self.path_of(owner)?;
         let file = OpenOptions::new()
@@ -82,19 +82,19 @@ impl Signs {
         })
     }
 
-    /// Keeps the sign of a session that was opened.
+    /// Stores the liveness lock of a newly opened session, so that it stays locked until [`Self::end`].
     pub(crate) fn keep(&self, session: i64, sign: Sign) {
         self.lock().insert(session, sign);
     }
 
-    /// The row of this store's session is gone.
+    /// Deletes the lock file of one of this store's sessions, after that session was closed or lost.
     pub(crate) fn end(&self, session: i64) {
         if let Some(sign) = self.lock().remove(&session) {
             sign.end();
         }
     }
 
-    /// The row of another's session is gone.
+    /// Deletes the lock file of a session that is being taken over.
     pub(crate) fn remove(&self, owner: &str) {
         if let Some(path) = self.path_of(owner) {
             let _ = std::fs::remove_file(path);
@@ -106,24 +106,24 @@ impl Signs {
         matches!(self.look(owner), Some(Ok(())))
     }
 
-    /// Whether it certainly lives.
+    /// Whether the process of this session is certainly alive, because it holds its liveness lock.
     pub(crate) fn is_alive(&self, owner: &str) -> bool {
         matches!(self.look(owner), Some(Err(TryLockError::WouldBlock)))
     }
 
-    /// Whether it lives, or has no file that could show it.
+    /// Whether the session holds its liveness lock, or was opened without one, so that its state is unknown.
     pub(crate) fn may_be_alive(&self, owner: &str) -> bool {
         self.path_of(owner).is_none() || self.is_alive(owner)
     }
 
-    /// Whether it certainly lives, in another process.
+    /// Whether a process other than this one holds the session's liveness lock.
     pub(crate) fn is_alive_elsewhere(&self, owner: &str) -> bool {
         let is_here = |path: PathBuf| locked_here().contains(&path);
         !self.path_of(owner).is_some_and(is_here) && self.is_alive(owner)
     }
 
-    /// Tries to lock its file, if it has one. Several may look at once: their locks are shared, and
-    /// end with this call.
+    /// Tries to lock the session's file, and returns `None` if there is no file to open. The lock is shared and is
+    /// released on return, so concurrent checks do not disturb each other.
     fn look(&self, owner: &str) -> Option<Result<(), TryLockError>> {
         let file = self.path_of(owner).and_then(|path| File::open(path).ok());
         file.map(|file| file.try_lock_shared())
@@ -135,7 +135,7 @@ impl Signs {
 }
 
 impl Sign {
-    /// The file goes first: one that is there and not locked is a dead session's.
+    /// Deletes the file before unlocking it, because an existing, unlocked file would look like a crashed session.
     pub(crate) fn end(self) {
         let _ = std::fs::remove_file(&self.path);
     }

@@ -1,4 +1,4 @@
-//! Looking a lease up: what became of a write about it that hit nothing, or never answered.
+//! Looks up the current state of a claimed delivery, after a write matched no row or a commit's outcome is unknown.
 
 use relaybus::Result;
 use relaybus::store::{Lease, LeaseState, Settled};
@@ -9,7 +9,8 @@ use crate::sqlite::connection::call::first_row;
 use crate::sqlite::inner::Inner;
 
 impl Inner {
-    /// The answer to a write about a lease that hit nothing.
+    /// Determines why a write for `lease` matched no row: `Gone` if the delivery was completed or deleted, and `Lost`
+    /// if it still exists but this claim has ended.
     pub(crate) async fn gone_or_lost(&self, lease: &Lease) -> Result<Settled> {
         Ok(self
             .locate(lease)
@@ -17,8 +18,8 @@ impl Inner {
             .map_or(Settled::Gone, |_| Settled::Lost))
     }
 
-    /// What became of a lease whose transaction ended without an answer. The commit may still be on
-    /// its way: taking the write lock waits for it.
+    /// Returns the state of a lease after a commit with an unknown outcome. That commit may still be in progress, so
+    /// this first takes the write lock, which waits for it.
     pub(crate) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
         let lock = &self.sql.fixed.write_lock;
         self.write_one("look up a delivery", lock, Binds::default())
@@ -32,7 +33,7 @@ impl Inner {
         })
     }
 
-    /// The claims and the session that the delivery of a lease has now, or `None` if it completed or was purged.
+    /// Returns the current `claims` and session of a lease's delivery, or `None` if it was completed or deleted.
     async fn locate(&self, lease: &Lease) -> Result<Option<(i64, Option<i64>)>> {
         let sql = &self.sql.fixed;
         let handler = || Binds::default().with("handler", lease.handler.as_str());

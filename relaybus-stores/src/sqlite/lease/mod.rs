@@ -1,60 +1,62 @@
-//! Sessions: opening, ending, and taking over what a dead one held.
+//! Opens and closes sessions, and takes over the deliveries of dead sessions.
 //!
-//! # Who is authoritative
+//! # Ownership of a delivery
 //!
-//! A row of `ready` names its session in `session`; the row in `sessions` says whether that session
-//! still lives. A living session has `expires_at >= 0`. The lease of a delivery is its row's
-//! `session` together with `claims`, and every write about it compares both.
+//! A claimed row of `ready` has its owner's id in `session`. The owner's row in `sessions` shows whether the session is
+//! still alive, which means `expires_at >= 0`. The fencing token of a delivery is its `session` together with `claims`,
+//! and every write by the owner compares both.
 //!
-//! # Which rules of the lease protocol the single writer makes trivial
+//! # Parts of the lease protocol that SQLite's single writer makes unnecessary
 //!
-//! - *Numbered statements, late statements*: one task sends a session's writes one after another
-//!   over one connection in the same process; a statement that was sent has run or never will, so
-//!   no late one exists.
-//! - *Groups of deliveries, taking and handing them back*: there are none; a session marks
-//!   the rows it claims.
-//! - *Lock order and deadlock*: there is one lock. *Snapshots inside a statement*: nothing else
-//!   writes meanwhile.
-//! - *Cursors*: nothing is skipped, because held rows are left out by the same range that finds
-//!   free ones, and followers are in another table.
-//! - *A handler's open transaction during a takeover*: it has the write lock; the takeover comes
-//!   before or after it.
+//! - *Statement sequence numbers.* A session's writes run in order on one connection in the same process, so an
+//!   abandoned statement cannot execute after a later one.
+//! - *Lanes.* Sessions do not divide the deliveries among themselves. A session marks each row that it claims.
+//! - *Lock ordering and snapshot rules.* There is only one lock, and nothing else writes while a session holds it.
+//! - *Scan cursors.* Every claim scans from the start, so it cannot overlook a delivery. The scan filters out claimed
+//!   rows, and followers are in another table.
+//! - *Rules for a handler's open transaction during a takeover.* That transaction holds the write lock, so the
+//!   takeover's writes run entirely before or after it.
 //!
-//! What stays: a fresh id for each session; the fence in every write; charging exactly what may
-//! have started; a margin for the clock; freeing marks whose answer was lost; an open commit is
-//! looked up, not guessed.
+//! The other rules still apply. Each session has a new id, and every write checks the fencing token. A crash counts an
+//! attempt only for deliveries that may have started. A takeover waits for a safety margin after the expiry. Claims
+//! whose result was lost are released, and a commit with an unknown outcome is looked up, never guessed.
 //!
 //! # Takeover
 //!
-//! 1. The expired session is fenced (`expires_at = -1`), in one small transaction. From now
-//!    on it neither claims nor renews, and completing a delivery no longer makes the next of
-//!    its key its own.
-//! 2. Its rows are read, outside any lock: this walks over all of `ready`, and nothing can be added
-//!    to them any more.
-//! 3. Each is freed by its whole key, `claims` and session: `claims + 1`, and an attempt charged,
-//!    because only what may have started is in `ready`; from the second one on it is due later, as
-//!    after a failure. The session's row is deleted in the same transaction.
+//! 1. A small transaction fences the expired session by setting `expires_at = -1`. The session can then neither claim
+//!    nor renew, and a completion does not give it the next delivery of the key.
+//! 2. The session's rows are read without the write lock, because this scans all of `ready`. The fenced session cannot
+//!    gain rows meanwhile.
+//! 3. One transaction releases the rows and deletes the session's row. It matches each row by primary key, `claims` and
+//!    session, and raises `claims`. A claimed row of `ready` may have started, so an attempt is counted unless
+//!    `AfterCrash::counts` exempts it. From the second attempt on, the retry is delayed as after a failure.
 //!
-//! Interleavings: the dead session wakes up between the steps: its completions still count until
-//! step 3 reaches their row, its claims mark nothing. Two that take over the same session: the
-//! second finds `claims` changed. One that dies between the steps: the fenced row stays, and the
-//! next sweep begins again. Rows whose session has no row at all, which these rules never leave,
-//! are freed with them.
+//! Races:
+//! - *The session resumes between the steps.* Its completions still apply until step 3 releases their rows, but it
+//!   claims nothing.
+//! - *Two workers take over the same session.* The second finds `claims` changed, and changes nothing.
+//! - *The worker that takes over dies between the steps.* The fenced row remains, so the next sweep starts again.
 //!
-//! A session that expired but was not taken over goes on: renewal asks only whether
-//! its row is there.
+//! A takeover also releases rows whose session has no row in `sessions`, although these rules never produce such rows.
 //!
-//! No worker can renew while another transaction holds the write lock, and a restore brings back old expiries. After a
-//! long wait for the lock or a change of the schema, a session therefore gives living processes time to renew (`grace`).
+//! A session whose lease has expired continues normally until it is taken over, because a renewal only requires that
+//! its row exists and is not fenced.
+//!
+//! No worker can renew while another transaction holds the write lock, and restoring a backup brings back old expiry
+//! times. After a long wait for the lock or a schema change, a session therefore gives live processes time to renew
+//! before it takes them over (`grace`).
 //!
 //! # Restores
 //!
-//! A restore can bring back rows that name a living session, which has finished them since. It also raises SQLite's schema
-//! version, so the session's next sweep frees the rows that it does not know. A row that it is still running under another
-//! token stays until the write about it misses, and the sweep after that frees it.
+//! Restoring a backup can bring back rows that are marked with a live session, which has since finished them. A restore
+//! also raises SQLite's schema version, so the session's next sweep releases the rows for which it holds no lease. If
+//! the session is still running such a delivery under another fencing token, the row stays until the write of its
+//! result matches nothing. The sweep after that releases it.
 //!
-//! A session whose process is dead for certain (`liveness_lock`) has no lease to wait for: the same steps
-//! begin at the next sweep of anybody.
+//! # Dead processes
+//!
+//! If a session's liveness lock shows that its process is dead (`liveness_lock`), any worker's next sweep takes the
+//! session over without waiting for the lease to expire.
 
 pub(super) mod free;
 mod grace;
@@ -87,7 +89,8 @@ impl Inner {
         let clock = crate::machine::clock_name().unwrap_or_default();
         let ended = self.ended_with_their_clock(clock).await?;
         let sign = self.signs.begin(&request.owner);
-        // Without a file, the name has no random part at its end either: so nobody looks for one.
+        // Without a liveness lock, append a space to the name. It then does not end in a random part, so other workers
+        // do not look for a lock file.
         let owner = if sign.is_some() {
             request.owner.clone()
         } else {
@@ -138,8 +141,8 @@ impl Inner {
         })
     }
 
-    /// The sessions that are measured by another clock than this, without those that live all the
-    /// same, as JSON.
+    /// Returns a JSON list of the sessions to expire because the file records a different monotonic clock than `clock`,
+    /// as after a reboot. Sessions whose liveness lock is held are left out.
     async fn ended_with_their_clock(&self, clock: &str) -> Result<String> {
         let binds = Binds::default().with("clock", clock);
         let text = &self.sql.fixed.sessions_of_another_clock;
@@ -161,14 +164,15 @@ impl Inner {
     }
 
     pub(crate) async fn close_session(&self, session: SqliteSession, now: Timestamp) -> Result<()> {
-        // First, because a fenced session is anybody's to take over, and a takeover
-        // charges an attempt.
+        // Release the deliveries before fencing the session. Any worker may take over a fenced session, and a takeover
+        // would count an attempt for each of them.
         let held = self.rows_of(session.id).await?;
         if !held.is_empty() {
             self.free(&held, Freeing::Unstarted, now).await?;
         }
         self.fence(session.id, i64::MAX).await?;
-        // Only an unanswered claim, or the completion of a held row, can have given the session another row.
+        // Scan again only if the session can have gained a row since the first scan: through a claim whose result is
+        // outstanding, or through a completion that promoted a follower.
         let rows = match held.is_empty() && !session.unanswered {
             true => Vec::new(),
             false => self.rows_of(session.id).await?,
@@ -182,19 +186,19 @@ impl Inner {
         Ok(())
     }
 
-    /// Forgets a session that was taken over.
+    /// Drops the in-memory leases and the liveness lock of a session that was taken over, and returns `SessionLost`.
     pub(crate) fn lost(&self, session: &SqliteSession) -> Error {
         self.held().retain(|(id, _, _), _| *id != session.id);
         self.signs.end(session.id);
         Error::SessionLost
     }
 
-    /// The leases that this process handed out.
+    /// Locks the in-memory record of the deliveries that this store's sessions have claimed.
     pub(crate) fn held(&self) -> MutexGuard<'_, HeldLeases> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets leases that have ended, but not a later lease of the same delivery.
+    /// Removes ended leases from the in-memory record. A newer lease of the same delivery is kept.
     pub(crate) fn forget<'a>(&self, leases: impl IntoIterator<Item = &'a Lease>) {
         let mut held = self.held();
         for lease in leases {

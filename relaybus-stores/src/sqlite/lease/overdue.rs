@@ -1,8 +1,8 @@
 //! Distinguishes a frozen worker from one whose clock lags, on systems where each process has its own clock origin.
 //!
-//! A lagging worker's lease always looks expired, but its expiry changes with every renewal. A living worker in another
-//! process is therefore taken over only after its expiry has stayed the same for the length of a lease. The same
-//! rule limits a grace period on every system: see `grace`.
+//! A lagging worker's lease always looks expired, but its expiry changes with every renewal. A live worker in another
+//! process is therefore taken over only after its expiry has stayed the same for a whole lease duration. On every
+//! system, the same rule limits how long a grace period can delay a takeover: see `grace`.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A dispatcher's session as its process knows it.
+//! The in-memory state of a dispatcher's session.
 
 use relaybus::store::{AfterCrash, PauseSet};
 use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
@@ -16,38 +16,44 @@ use crate::sqlite::inner::Inner;
 #[derive(Debug)]
 pub struct SqliteSession {
     pub(crate) id: i64,
-    /// The session's own connection for reading candidates, opened at first use.
+    /// The session's own read connection, on which it checks for due deliveries. It is opened at first use.
     pub(crate) connection: Option<SqliteConnection>,
-    /// A write was sent and its answer has not come: marks may be in the file that nobody knows.
+    /// Whether a dispatch cycle sent a write and did not finish. The file may then have rows that are claimed by this
+    /// session but were never returned to the dispatcher.
     pub(crate) unanswered: bool,
-    /// A write about a lease has matched no row since the last sweep.
+    /// Whether a completion, retry, release or dead-letter write has matched no row since the last sweep. The next
+    /// sweep then releases the session's rows for which the process holds no lease.
     pub(crate) has_missed: bool,
     /// SQLite's schema version at the last sweep. Migrations and restores raise it.
     pub(super) schema_version: i64,
     pub(super) grace: Grace,
-    /// Which group of handlers was read first.
+    /// The index of the handler group that the last claim read first. It rotates if the handlers need several
+    /// statements.
     pub(crate) turns: usize,
-    /// The last candidates had keys: their followers are read along.
+    /// Whether the last non-empty claim had a delivery with a key. If so, the next claim also reads followers.
     pub(crate) keyed: bool,
-    /// Runs that the last claim found.
+    /// The number of runs that the last claim found.
     pub(crate) found: usize,
-    /// What an event of the last claim took, on the average.
+    /// The average size of the heads' payloads and headers in the last claim, in bytes.
     pub(crate) usual_bytes: usize,
-    /// What it has seen of the wall clock.
+    /// The session's past observations of the wall clock, with which it detects a backward jump.
     pub(crate) clock: Seen,
     pub(super) overdue: Overdue,
-    /// How long what it takes over waits.
+    /// The rules for deliveries that this session takes over: whether an attempt counts, and how long the retry is
+    /// delayed.
     pub(crate) after_crash: AfterCrash,
     /// The handlers whose dead letters block their keys.
     pub(crate) parking: Vec<HandlerId>,
-    /// The handlers that it claims from through queues only.
+    /// The handlers that use scheduling. The session claims their deliveries only through queues.
     pub(crate) scheduled: Vec<HandlerId>,
-    /// What it does not claim; none before its first turn has looked.
+    /// The session's copy of the paused handlers and keys, which claims skip. It is `None` until the first dispatch
+    /// cycle.
     pub(crate) paused: Option<PauseSet>,
 }
 
 impl SqliteSession {
-    /// Takes in how long the store's writes have been blocked.
+    /// Passes the store's totals of slow writes to the grace period. If writes were locked out, other workers could not
+    /// renew either, so the time for which their leases have been overdue is reset.
     pub(crate) fn note_blocked(&mut self, total: Blocked, now: Timestamp) {
         if self.grace.note(total, now) {
             self.overdue.retain(|_| false);
@@ -60,7 +66,7 @@ impl SqliteSession {
 }
 
 impl Inner {
-    /// The connection of a session for reading.
+    /// Returns the session's own read connection, and opens it if necessary.
     pub(crate) async fn session_connection<'s>(
         &self,
         session: &'s mut SqliteSession,

@@ -1,4 +1,5 @@
-//! Taking over what dead sessions held; the steps are told in the module above.
+//! Finds dead sessions during a sweep and takes over their deliveries. `lease/mod.rs` describes the steps and their
+//! races.
 
 use std::time::{Duration, Instant};
 
@@ -17,34 +18,34 @@ use crate::sqlite::inner::Inner;
 use crate::sqlite::rate_limits::rate_limit;
 use relaybus::store::Turn;
 
-/// How long after its expiry a session is taken over at the earliest. All processes on one file
-/// share one clock that only passes, so this covers only the time between reading it and writing.
+/// How long a lease must have been expired before a takeover. All processes on one file share a monotonic clock, so the
+/// margin only has to cover the time between reading that clock and writing.
 const TAKEOVER_MARGIN: Duration = Duration::from_millis(100);
-/// Sessions that one sweep takes over at most.
+/// The maximum number of sessions that one sweep takes over.
 const TAKEOVERS: usize = 32;
 
 /// A session that is to be taken over.
 struct Dead {
     id: i64,
     owner: String,
-    /// Before which time it must have expired.
+    /// The session is fenced only if its `expires_at` is still below this value, so a renewal can prevent the takeover.
     limit: i64,
-    /// Somebody was ending it already.
+    /// Whether the session was already fenced: by another worker, by an operator, or because it is closing.
     is_fenced: bool,
 }
 
-/// Who ended a session.
+/// The result of trying to take over a session.
 enum Ended {
-    /// Another one that was at it too, or it goes on.
+    /// Another worker finished the takeover first, or the session renewed its lease in time.
     ByOthers,
-    /// Its own process, which was closing it and had handed back everything.
+    /// The session was already fenced and held no deliveries, as when its own process is closing it.
     Closed,
     TakenOver,
 }
 
 impl Inner {
-    /// The part of a turn about other sessions and other clocks: takes over those that have
-    /// expired, or whose process is dead. Its first read also fetches the pauses and rate limits.
+    /// Runs the sweep of a dispatch cycle: takes over sessions whose lease has expired or whose process is dead. It
+    /// also reloads the pauses and rate limits, and checks for schema changes and clock jumps.
     pub(crate) async fn look_around(
         &self,
         session: &mut SqliteSession,
@@ -88,7 +89,9 @@ impl Inner {
         Ok(())
     }
 
-    /// Repairs what a restore may have changed: see the module above.
+    /// Handles a change of SQLite's schema version, which may mean that a backup was restored: starts a grace period,
+    /// and releases the session's rows for which it holds no lease. It also releases them after a write matched no row.
+    /// See "Restores" in `lease/mod.rs`.
     async fn follow_the_schema(
         &self,
         session: &mut SqliteSession,
@@ -107,7 +110,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Frees what the ended sessions of a handler still hold, which otherwise waits for a worker's sweep.
+    /// Finishes the takeover of the fenced sessions that run `handler`, so that a hand-over need not wait for a
+    /// worker's sweep.
     pub(crate) async fn take_over_ended(&self, handler: &HandlerId, now: Timestamp) -> Result<()> {
         let binds = Binds::default().with("from", handler.as_str());
         for row in rows(&self.read(&self.sql.operate.sessions_with, binds).await?) {
@@ -128,7 +132,7 @@ impl Inner {
         if !self.fence(dead.id, dead.limit).await? {
             return Ok(Ended::ByOthers);
         }
-        // It has expired for everybody now: the sign says nothing more.
+        // Every worker can see that the session is fenced, so its liveness lock file is not needed.
         self.signs.remove(&dead.owner);
         let mut rows: Vec<HeldRow> = self
             .read_rows(&self.sql.fixed.orphans, Binds::default())
@@ -145,7 +149,8 @@ impl Inner {
         })
     }
 
-    /// The first session that is to be taken over.
+    /// Returns the first session in `others` that must be taken over: it is fenced, its lease has expired, or its
+    /// process is dead.
     fn first_dead(
         &self,
         others: &[SqliteRow],
@@ -166,14 +171,15 @@ impl Inner {
             };
             let has_expired = expires_at < limit
                 && (!may_be_late() || overdue.is_frozen(id, expires_at, request.steady));
-            // An operator may have ended one whose dispatcher lives.
+            // A fenced session is taken over even if its dispatcher is known to be alive, because an operator may have
+            // ended it.
             if is_fenced
                 || !request.living.contains(&owner) && (has_expired || self.signs.is_dead(&owner))
             {
                 return Ok(Some(Dead {
                     id,
                     owner,
-                    // A renewal since the read keeps an expired session.
+                    // If an expired session has renewed its lease since the read, this limit prevents the takeover.
                     limit: if has_expired {
                         expires_at + 1
                     } else {
@@ -186,7 +192,8 @@ impl Inner {
         Ok(None)
     }
 
-    /// Ends a session whose expiry is before `limit`: it claims and renews no more.
+    /// Fences a session if its `expires_at` is below `limit`, so that it can neither claim nor renew. Returns whether
+    /// the row matched.
     pub(super) async fn fence(&self, session: i64, limit: i64) -> Result<bool> {
         let binds = Binds::default()
             .with("session", session)

@@ -1,22 +1,22 @@
-//! Where a page ends: the place of its last row in the index that was read.
+//! Cursors for keyset pagination. A cursor is the position of a page's last row in the index that the query reads.
 
 use relaybus::Result;
 use relaybus::store::operate::{Page, invalid_cursor};
 
 use crate::sqlite::args::integer;
 
-/// A place in a list. Each list uses the parts that it is ordered by.
+/// A position in a paged list. Each list uses only the fields that it is sorted by.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cursor {
     pub(super) kind: i32,
     pub(super) at: i64,
     pub(super) seq: i64,
-    /// Empty unless the row is a follower.
+    /// The ordering key if the row is a follower in `waiting`, and otherwise empty.
     pub(super) key: String,
 }
 
 impl Cursor {
-    /// Reads what [`Self::text`] wrote for the same list.
+    /// Parses a cursor that [`Self::text`] produced. Rejects a malformed cursor, or one that belongs to another list.
     pub(super) fn read(list: &str, text: Option<&str>) -> Result<Option<Self>> {
         let read = |text: &str| {
             let cursor = Self::parse(text).filter(|cursor| cursor.text(list) == text);
@@ -35,19 +35,19 @@ impl Cursor {
         })
     }
 
-    /// As a text that needs no quoting in an address or a shell.
+    /// Encodes the cursor as a string that needs no quoting in a URL or a shell.
     pub(super) fn text(&self, list: &str) -> String {
         let Self { kind, at, seq, key } = self;
         format!("{list}_{kind}_{at}_{seq}_{}", hex(key.as_bytes()))
     }
 }
 
-/// The rows to read for a page: one more tells whether it is the last.
+/// Returns how many rows to fetch for a page of `limit` items. The extra row shows whether another page follows.
 pub(super) fn rows_for(limit: usize) -> i64 {
     integer(limit.saturating_add(1))
 }
 
-/// The page of those rows.
+/// Builds a page from the first `limit` rows. If there are more rows, the page gets the cursor of its last item.
 pub(super) fn page_of<T>(list: &str, mut rows: Vec<(T, Cursor)>, limit: usize) -> Page<T> {
     let has_more = rows.len() > limit;
     rows.truncate(limit);

@@ -21,7 +21,8 @@ pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseP
     Ok(held.into_iter().chain(large_log(store).await?).collect())
 }
 
-/// Watches the lock's holder until the lock is free, a transaction commits, or [`LONG_LOCK`] has passed.
+/// Reports the process that holds the write lock, if no transaction commits for [`LONG_LOCK`]. Returns `None` as soon
+/// as the lock is free or a transaction commits.
 async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
     let writer = async || {
         let path = Arc::clone(&store.path);
@@ -29,7 +30,7 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
             .await
             .ok()?
     };
-    // The version changes when another connection commits, and only one connection's values are comparable.
+    // `data_version` changes when another connection commits. Its values are comparable only within one connection.
     let mut connection = store.operators.acquire().await?;
     let version = || sqlx::query_scalar::<_, i64>("PRAGMA data_version");
     let first: i64 = version().fetch_one(&mut *connection).await?;
@@ -51,7 +52,7 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
                 detail,
             )));
         }
-        // The intervals double, because each check briefly blocks the system's other file locks.
+        // The intervals double, because each read of `/proc/locks` briefly blocks all file locking on the system.
         pause(held.max(FIRST_INTERVAL).min(LONG_LOCK - held)).await;
     }
     Ok(None)
@@ -62,8 +63,8 @@ async fn large_log(store: &Inner) -> Result<Option<DatabaseProblem>> {
     if size <= limit {
         return Ok(None);
     }
-    // The file also stays large after its reader has gone. Only a checkpoint shows the difference, and a passive one
-    // changes no data and does not block readers or writers.
+    // The log also stays large after the blocking reader has finished. Only a checkpoint shows whether a reader still
+    // blocks it. A passive checkpoint changes no data, and does not block readers or writers.
     let (_, frames, copied): (i64, i64, i64) = sqlx::query_as("PRAGMA wal_checkpoint(PASSIVE)")
         .fetch_one(&store.operators)
         .await

@@ -1,4 +1,5 @@
-//! Dead letters by their kinds, read by jumping from one kind to the next.
+//! Groups and counts dead letters by error group (`error_id`, called "kind" in the code). The queries seek from one
+//! group to the next in an index.
 
 use relaybus::store::operate::{Count, Counting, DeadGroup, DeadRange, ErrorId};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
@@ -52,7 +53,8 @@ pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) 
     Ok(counts.await?.pop().unwrap_or_default())
 }
 
-/// A range; where it has all kinds, those from `first_kind` on.
+/// Returns the binds for a range of dead letters. If the range names no error group, they cover all groups from
+/// `first_kind` upward.
 pub(super) fn range_binds(range: &DeadRange, first_kind: i32) -> Binds {
     let kind = range.error_id.map(|kind| kind.0);
     Binds::default()

@@ -1,4 +1,4 @@
-//! Events by their ids, by the beginning of an id, and from the newest back.
+//! Admin queries that find events by id, by id prefix, or newest first.
 
 use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent};
 use relaybus::{Result, event::EventId};
@@ -11,7 +11,7 @@ use crate::ids::uuid_bytes;
 use crate::sqlite::args::{Binds, encode_id, integer, json_array};
 use crate::sqlite::inner::Inner;
 
-/// The name of the list in its cursors.
+/// The tag that identifies the cursors of the newest-first event list.
 const NEWEST: &str = "e";
 
 pub(super) async fn events(
@@ -53,7 +53,8 @@ async fn by_prefix(store: &Inner, prefix: &str, limit: usize) -> Result<Vec<Stor
     Ok(events)
 }
 
-/// Between which bytes the ids with a beginning are stored (`ids.rs`), and whether those are UUIDs.
+/// Returns the byte ranges that contain the stored ids starting with `prefix`, each with whether it is a range of
+/// UUIDs. There are several, because `ids.rs` encodes UUIDs and other ids differently.
 fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
     let filled = |rest: &str| uuid_bytes(&format!("{prefix}{}", rest.get(prefix.len()..)?));
     let low = filled("00000000-0000-0000-0000-000000000000");
@@ -61,7 +62,7 @@ fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
     let mut ranges = Vec::from_iter(uuids.map(|(low, high)| (low.to_vec(), high.to_vec(), true)));
     let texts = |zeros: &[u8]| {
         let low = [zeros, prefix.as_bytes()].concat();
-        // No text has this byte.
+        // UTF-8 never contains the byte 0xff, so this bound is above every id with the prefix.
         let high = [&low[..], &[0xff]].concat();
         (low, high, false)
     };

@@ -1,7 +1,7 @@
-//! Giving the deliveries of one handler to another, inside the transaction of a step.
+//! Reassigns the deliveries of one handler to another, inside one transaction of an admin action.
 //!
-//! Heads are chosen first, and followers only with the room that all of those leave: so a key
-//! goes from its earliest on. Dead letters come last, except that a parked one moves with its marker.
+//! The row limit goes to heads first, and followers get only what remains, so each key moves starting with its earliest
+//! delivery. Dead letters move last, except that a parked one moves together with its marker row (see `parked`).
 
 use relaybus::registry::HandlerId;
 use sqlx::Row;
@@ -15,7 +15,8 @@ use crate::sqlite::inner::Inner;
 const DELETE_FOLLOWERS: usize = 4;
 const DELETE_DEAD: usize = 2;
 
-/// Hands over up to `limit` deliveries. How many; `None` while a session has `from`.
+/// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many. Returns `None` and changes
+/// nothing while a session still runs `from`.
 pub(super) async fn hand_over(
     store: &Inner,
     connection: &mut SqliteConnection,
@@ -23,7 +24,8 @@ pub(super) async fn hand_over(
     to: &HandlerId,
     limit: u64,
 ) -> sqlx::Result<Option<u64>> {
-    // Every event has had `to` then, and all would be deleted.
+    // With equal handlers, every event already lists `to`, so the statements would delete the deliveries without
+    // copying them.
     if from == to {
         return Ok(Some(0));
     }
@@ -43,7 +45,7 @@ pub(super) async fn hand_over(
     let call = |statement, limit| Call::new(statement, up_to(limit).with("to", to.as_str()));
     let counted = run(connection, Call::new(&sql.count_heads, up_to(limit))).await?;
     let heads: u64 = first_row(&counted).map_or(Ok(0), |row| row.try_get(0))?;
-    // Followers are found by their heads, so they leave before them.
+    // The statement finds followers through their heads, so the followers must move before the heads do.
     let followers = run(connection, call(&sql.hand_over_followers, limit - heads)).await?;
     let moved = run(connection, call(&sql.hand_over_heads, heads)).await?;
     let mut headless = Vec::new();

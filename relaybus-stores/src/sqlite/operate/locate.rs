@@ -1,8 +1,9 @@
-//! The deliveries of one event, and where one of them stands in its key.
+//! Admin queries that find an event's deliveries, and a delivery's position among those of its key.
 //!
-//! No index leads from an event to all its deliveries: every publish would have to write it. One with
-//! a key is found by that. One without is at its event's due time, or else in the index `ready_moved`:
-//! so whoever gives it another time raises its `claims` or sets `moved`.
+//! No index maps an event to all its deliveries, because every publish would have to update it. A delivery with a key
+//! is found by that key. A delivery without one is found at its event's due time, or else through the index
+//! `ready_moved`. Any statement that changes such a delivery's due time must therefore raise its `claims` or set
+//! `moved`.
 
 use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, Located};
 use relaybus::{Result, event::EventId};

@@ -4,23 +4,23 @@
 //!
 //! # Invariant
 //!
-//! A step and its audit log entry are one transaction, which holds the only write lock. Afterwards, every delivery is in
-//! exactly one of `ready`, `waiting` and `dead`, every key with followers has a head, and the rows that a session has
-//! claimed are unchanged. A parked dead letter also has a marker: see `parked`.
+//! An admin action runs in *steps*. A step and its audit log entry are one transaction, which holds the only write
+//! lock. Afterwards, every delivery is in exactly one of `ready`, `waiting` and `dead`, every key with followers has a
+//! head, and the rows that a session has claimed are unchanged. A parked dead letter also has a marker: see `parked`.
 //!
 //! # Races
 //!
-//! Nothing runs during a step, but the following can happen after the action has read its deliveries:
+//! No other writer runs during a step, but the following can happen after the action has read its deliveries:
 //! - *A claim.* A step changes no row that has a session.
 //! - *A claim of a run*, which marks only its head. A step does not dead-letter a follower that may be in a run, and
-//!   hands nothing over while a session runs the handler. It does make a follower due. If a claim with a later clock has
-//!   taken that follower, the step has raised its `claims`, so it becomes an unclaimed head.
-//! - *A settlement or a takeover.* Both raise `claims`, which the step compares. Ending a session only begins a takeover,
-//!   which any worker's next sweep or a hand-over finishes.
+//!   hands nothing over while a session runs the handler. It does make a follower due. If a claim with a later clock
+//!   has taken that follower, the step has raised its `claims`, so it becomes an unclaimed head.
+//! - *A retry, release, dead letter or takeover.* Each raises `claims`, which the step compares. Ending a session only
+//!   begins a takeover, which any worker's next sweep or a hand-over finishes.
 //! - *A publish with the same key.* Every delivery becomes pending through the view `place`, which orders it by its
 //!   event's number. When a head is removed, its follower is promoted in the same transaction.
-//! - *A purge.* It reads in one statement which events have deliveries, so it sees a delivery that moves between tables.
-//!   Adding a delivery changes the event's `handlers`, which the purge's delete compares.
+//! - *A purge.* It reads in one statement which events have deliveries, so it sees a delivery that moves between
+//!   tables. Adding a delivery changes the event's `handlers`, which the purge's delete compares.
 //! - *The same step runs twice concurrently.* The second finds a different step count in the audit log entry.
 //! - *The future is dropped.* The transaction has either rolled back or committed as a whole.
 

@@ -1,4 +1,4 @@
-//! Pages of deliveries, each read along an index from where the page before ended.
+//! Paged admin lists of deliveries. Each page continues an index scan where the previous page ended.
 
 use relaybus::store::operate::{COUNTED, DeadRange, Delivery, Listing, Page};
 use relaybus::{Result, registry::HandlerId};
@@ -46,7 +46,8 @@ pub(super) async fn page(
     Ok(page_of(list, rows, limit))
 }
 
-/// One statement a kind: one for all would pass over whatever died outside of the range.
+/// Reads a page of dead letters with one query per error group. A single query for all groups would also have to scan
+/// the dead letters outside the time range.
 async fn kind_by_kind(
     store: &Inner,
     list: &str,
@@ -55,7 +56,8 @@ async fn kind_by_kind(
     limit: usize,
 ) -> Result<Page<Delivery>> {
     let sql = &store.sql.operate;
-    // The first may have nothing left, and the last tells whether more follows.
+    // Fetch two extra error groups: the first may be exhausted by the previous page, and the last shows whether another
+    // page follows.
     let wanted = limit.saturating_add(2);
     let binds = range_binds(range, after.as_ref().map_or(i32::MIN, |after| after.kind))
         .with("most", integer(COUNTED))

@@ -25,7 +25,7 @@ use crate::sqlite::args::Binds;
 use crate::sqlite::connection::call::{Call, run};
 use crate::sqlite::inner::Inner;
 
-/// The name of this list in its cursors.
+/// The tag that identifies the cursors of the list of parked dead letters.
 const LIST: &str = "p";
 
 pub(super) async fn page(

@@ -1,4 +1,5 @@
-//! The table of pauses; `claim/paused.rs` keeps claims to it.
+//! Lists the paused handlers and keys, and builds the binds to pause and resume them. `claim/paused.rs` applies the
+//! pauses to claims.
 
 use relaybus::store::operate::{Pause, PauseTarget};
 use relaybus::{Result, clock::Timestamp};

@@ -1,4 +1,4 @@
-//! The deliveries of each handler, counted.
+//! Admin queries that count each handler's deliveries by state.
 
 use relaybus::store::operate::{Count, Counting, Queue};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
@@ -55,7 +55,7 @@ fn queue(row: &SqliteRow, most: u64, now: Timestamp) -> sqlx::Result<Queue> {
     let count = |name: &str| row.try_get(name).map(|found| Count::up_to(found, most));
     let followers: u64 = row.try_get("followers")?;
     let later: u64 = row.try_get("later_followers")?;
-    // Those that were not read may be due or not.
+    // If the query stopped at its limit, the unread followers may or may not be due, so both counts are lower bounds.
     let of_followers = if followers < most {
         Count::Exact
     } else {

@@ -1,4 +1,4 @@
-//! The reports of workers, kept as texts.
+//! Stores, lists and deletes the reports of workers. The store treats a report's body as opaque text.
 
 use std::ops::Range;
 

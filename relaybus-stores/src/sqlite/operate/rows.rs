@@ -1,4 +1,4 @@
-//! Sending an operator's question, and reading the rows that several of them share.
+//! Runs admin queries on their own connection pool, and decodes the row formats that several queries share.
 
 use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::store::operate::{Delivery, ErrorId, Failure, StoredEvent};
@@ -14,7 +14,7 @@ use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
 impl Inner {
-    /// The rows of a question of one statement, each as `read` makes it.
+    /// Runs an admin query that consists of one statement, and decodes each row with `read`.
     pub(in crate::sqlite) async fn ask<T>(
         &self,
         statement: &Statement,
@@ -25,7 +25,7 @@ impl Inner {
         self.column(rows(&outcomes).iter().map(read).collect())
     }
 
-    /// What each statement of a question answers.
+    /// Runs an admin query, and returns the result of each of its statements.
     pub(super) async fn answers(
         &self,
         statement: &Statement,
@@ -38,7 +38,7 @@ impl Inner {
     }
 }
 
-/// Reads `delivery` of `queries.sql`.
+/// Decodes a row with the columns of the fragment `delivery` in `queries.sql`.
 pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     let text = |name: &str| row.try_get::<Option<&str>, _>(name);
     let number = |name: &str| row.try_get::<Option<i64>, _>(name);
@@ -71,12 +71,12 @@ pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     Ok(delivery)
 }
 
-/// A session's name as it was given: one without a sign of life is stored with a space behind it.
+/// Returns a session's original name. The name of a session without a liveness lock is stored with a trailing space.
 pub(super) fn owner(stored: &str) -> String {
     stored.strip_suffix(' ').unwrap_or(stored).to_owned()
 }
 
-/// Reads `event` of `queries.sql`.
+/// Decodes a row with the columns of the fragment `event` in `queries.sql`.
 pub(super) fn stored_event(row: &SqliteRow) -> sqlx::Result<StoredEvent> {
     Ok(StoredEvent {
         envelope: event(row)?,
@@ -85,14 +85,14 @@ pub(super) fn stored_event(row: &SqliteRow) -> sqlx::Result<StoredEvent> {
     })
 }
 
-/// The column `handlers`, one a line: their ids have no control characters.
+/// Decodes the column `handlers`, which has one handler id per line. Handler ids cannot contain control characters.
 pub(super) fn handlers(row: &SqliteRow) -> sqlx::Result<Vec<HandlerId>> {
     let list: Option<&str> = row.try_get("handlers")?;
     let ids = list.unwrap_or_default().lines();
     Ok(ids.map(|id| HandlerId::stored(id.to_owned())).collect())
 }
 
-/// The binds of `as_read` in `step.sql`.
+/// Encodes dead letters, each with its new due time, as the JSON bind `rows` of the fragment `as_read` in `step.sql`.
 pub(super) fn dead_binds<'d>(rows: impl Iterator<Item = (&'d Delivery, Timestamp)>) -> Binds {
     let rows = rows.map(|(dead, due_at)| {
         let (seq, handler) = (dead.position, JsonText(dead.id.handler().as_str()));

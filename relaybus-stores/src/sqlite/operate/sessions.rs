@@ -1,4 +1,4 @@
-//! The sessions, with their leases told by the wall clock.
+//! Lists the sessions for admin queries, and converts their lease expiries from monotonic time to wall-clock time.
 
 use relaybus::store::operate::Session;
 use relaybus::{Result, clock::Timestamp};
@@ -19,7 +19,8 @@ pub(super) async fn sessions(
         let name: &str = row.try_get("owner")?;
         let expires_at: i64 = row.try_get("expires_at")?;
         let left = expires_at.saturating_sub(steady.as_micros());
-        // As a worker would judge: a lease ends with its process, and with its clock.
+        // Apply the same rules as a worker: a lease has ended if its process is dead, or if it was measured by another
+        // monotonic clock and its liveness lock is not held.
         let has_ended = if row.try_get("same_clock")? {
             store.signs.is_dead(name)
         } else {

@@ -25,7 +25,8 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     let mut deletes = Deletes::default();
     for &(edit, now) in &edits.list {
         match edit {
-            // Choosing the rows reads all unfinished deliveries, so it happens before the write lock is taken.
+            // These preparations run before the transaction: a purge selects its rows without the write lock, and a
+            // takeover needs transactions of its own.
             Edit::Purge(request) => deletes = store.deletes_of_step(step, request).await?,
             Edit::HandOver(from, ..) => store.take_over_ended(from, now).await?,
             _ => {}

@@ -22,9 +22,10 @@ use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
 const CHANGING: &str = "change the subscriptions";
-/// The beginning of a subscription's name in `meta`. An event type has no spaces.
+/// The prefix of a subscription's row name in `meta`. The event type and the handler follow, separated by a space,
+/// which an event type cannot contain.
 const PREFIX: &str = "subscription ";
-/// The name of the scan in its cursors.
+/// The tag that identifies the cursors of `scan_events`.
 const SCAN: &str = "s";
 
 impl SubscriptionStore for Inner {
@@ -63,7 +64,8 @@ impl SubscriptionStore for Inner {
         })
     }
 
-    /// `verify` changes nothing, so this is where `start` switches a file that a migration tool created to WAL mode.
+    /// Opens the write connection, which switches the file to WAL mode. `start` needs this for a file that a migration
+    /// tool created, because `verify` changes nothing.
     fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
         Box::pin(async {
             let opened = self.writer.open().await;

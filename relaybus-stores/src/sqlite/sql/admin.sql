@@ -1,4 +1,4 @@
--- The lists of deliveries and events.
+-- Paged lists of deliveries and events, used by `admin.rs`.
 
 -- name: events
 -- A page of events in the order of their ids.
@@ -7,7 +7,7 @@ SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation
 FROM {events} e WHERE e.id > :after AND (:type IS NULL OR e.type = :type) ORDER BY e.id LIMIT :limit + 0;
 
 -- name: list
--- A page of deliveries in the order of their events: of one status, or of `all`.
+-- A page of deliveries in event order, either of one status or (with the part `all`) of every status.
 -- binds: after_seq after_handler limit handler key type
 SELECT l.*, e.id, e.type, e.created_at, e.key, l.status = 3 AND {>is_parked} FROM (
   {#pending}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL AS ended_at, 0 AS status, d.claims, NULL AS session, d.last_error

@@ -1,8 +1,10 @@
--- Storing events with their deliveries: one insert an event into a view whose trigger does the rest (`schema.sql`).
--- A batch is several calls where it is large: the first has the part `begin`, the last `commit`.
+-- Statements that store events with their deliveries. Each event is inserted into a view, whose trigger writes the
+-- event and its deliveries (see `schema.sql`). A large batch takes several calls. If the batch has its own transaction,
+-- the first call includes the part `begin` and the last the part `commit`.
 
 -- name: append
--- Events of new ids. The text has room for a power of two; a row of nulls is no event.
+-- Inserts events whose ids were just generated, and so cannot be duplicates. The number of `VALUES` rows is a power of
+-- two. Unused rows are bound to nulls and filtered out.
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT INTO {new_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
 SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, column5, column6, column7, column8, column9, column10,
@@ -11,7 +13,8 @@ SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, colu
 {#commit}COMMIT;{/commit}
 
 -- name: append_one
--- The same for one event. `SELECT` would make SQLite fill a temporary table.
+-- Like `append`, for a single event. It uses plain `VALUES`, because `INSERT .. SELECT` would make SQLite fill a
+-- temporary table.
 -- binds: version rows
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT INTO {new_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
@@ -20,14 +23,18 @@ SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, colu
 {/rows}{#commit}COMMIT;{/commit}
 
 -- name: is_current
--- Whether the publisher's subscriptions are current, or need no check. If not, `created_at` becomes null. That fails the
--- statement, which reports it without an extra result row, and leaves the transaction usable.
+-- True if the publisher's cached version of the subscriptions is current, or if the publisher sent no version.
+-- Otherwise the inserts set `created_at` to null, which violates `NOT NULL`. That error reports the outdated version
+-- without an extra result row, and leaves the transaction usable.
 coalesce(:version = ({>subscriptions_version}), 1)
 
 -- name: receive
--- Stores one event whose id may be known, unless the stored event has another type or is erased. The first statement takes the
--- write lock before anything is read, and the second returns the stored event. With an `alias`, nothing is written if either id is
--- stored, because the caller must compare the events first.
+-- Stores one event whose id may already exist. Writes nothing if the stored event has another type or is erased. With
+-- an `alias` (a fallback id, used if another source has taken the id), it also writes nothing if either id is stored,
+-- because the caller must compare the events first.
+-- 1. The `DELETE` matches no row. It only takes the write lock before anything is read.
+-- 2. The `SELECT` returns the stored event, if any, and how many of the new handlers it lacks.
+-- 3. The `INSERT` stores the event, or adds the missing deliveries to the stored event.
 -- binds: version rows.id rows.created_at rows.occurred_at rows.type rows.source rows.key rows.correlation rows.causation rows.payload
 -- binds: rows.headers rows.handlers rows.due_at rows.unordered other_names alias erased
 {#begin}BEGIN IMMEDIATE;

@@ -1,10 +1,14 @@
--- What waits for a clock that was set back: everything that is due later than `now` though it was due before (`was_due`), or
--- though its event was stored without a delay; with `retries`, whatever was claimed before. Followers that were due when the
--- clock went back, at `jump_time`, are recognized later by their numbers, which end at `jump_seq`.
+-- Statements that repair due times after the wall clock has jumped back (see `clock.rs`). A delivery is "late" if its
+-- due time is after `now` and one of the following holds:
+-- - It was already due at `was_due`, the time of the previous sweep.
+-- - Its event was stored without a delay.
+-- - `retries` is set, and the delivery has been claimed before.
+-- - It was never claimed, and was stored and due before the jump. `jump_seq` is the newest event at the jump, and
+--   `jump_time` the time before it. This rule finds followers that could not be repaired immediately.
 
 -- name: late
--- Whether any such delivery can be brought forward now, and whether one waits behind a delivery that is still running.
--- Scans what is due later, without a lock.
+-- Returns whether any late delivery can be made due now, and whether `waiting` has a late follower, including one whose
+-- head is still running. Scans the deliveries that are due in the future, without the write lock.
 SELECT EXISTS (SELECT 1 FROM {ready} r WHERE r.due_at > :now AND r.session IS NULL
     AND (r.due_at <= :was_due OR (:retries AND r.claims > 0) OR (r.claims = 0 AND r.seq <= :jump_seq AND r.due_at <= :jump_time)
       OR r.due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = r.seq)))

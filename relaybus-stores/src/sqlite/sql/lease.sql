@@ -1,4 +1,4 @@
--- Sessions, and the rows that they hold.
+-- Statements for sessions, takeovers, and the deliveries that sessions have claimed.
 
 -- name: begin
 BEGIN IMMEDIATE;
@@ -7,16 +7,19 @@ BEGIN IMMEDIATE;
 COMMIT;
 
 -- name: write_lock
--- Waits until everything that was begun before has ended.
+-- Takes and releases the write lock, which waits until any write transaction in progress has ended.
 BEGIN IMMEDIATE; COMMIT;
 
 -- name: sessions_of_another_clock
 SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock);
 
 -- name: open_session
--- `clock` names the clock that leases are measured by. Sessions of another one have ended, if their processes do not
--- show that they live: `ended` has those; see `clock.rs`. A row in `meta` records the schema revision of the session's code.
--- The id is at least the time in milliseconds, because a restore resets the sequence while later sessions may still be running.
+-- Registers a session, and returns its id and SQLite's schema version.
+--
+-- `clock` identifies the monotonic clock that measures leases, which changes with a reboot (see `clock.rs`). If the
+-- file records another clock, the sessions in `ended`, whose processes hold no liveness lock, are expired first. A row
+-- in `meta` records the schema revision of the session's code. The id is at least the current time in milliseconds,
+-- because restoring a backup resets the id sequence while sessions with higher ids may still be running.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock)
   AND owner IN (SELECT value FROM json_each(:ended));
@@ -29,8 +32,8 @@ PRAGMA schema_version;
 COMMIT;
 
 -- name: look_around
--- The other sessions with their expiries; when the newest event was stored; the schema version;
--- the rate limits; and what is paused.
+-- Reads everything that a sweep needs: the other sessions with their lease expiries, the newest event's time and
+-- sequence number, SQLite's schema version, the rate limits (only with scheduling), and the pauses.
 SELECT id, owner, expires_at FROM {sessions} WHERE id <> :session ORDER BY expires_at;
 SELECT created_at, seq FROM {events} ORDER BY seq DESC LIMIT 1;
 PRAGMA schema_version;
@@ -38,28 +41,32 @@ PRAGMA schema_version;
 {/scheduling}{>paused}
 
 -- name: fence_session
--- From now on it neither claims nor renews.
+-- Fences a session whose lease expires before `limit`. A fenced session can neither claim deliveries nor renew its
+-- lease.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = -1 WHERE id = :session AND expires_at < :limit;
 COMMIT;
 
 -- name: delete_session
--- The end of the transaction that freed what the session held.
+-- Deletes a fenced session, notifies other processes, and commits the transaction that released the session's
+-- deliveries.
 DELETE FROM {sessions} WHERE id = :session AND expires_at < 0;
 {>handed_back}
 COMMIT;
 
 -- name: orphans
--- Rows whose session has ended. Reads the whole of `ready`, outside any lock: an index for it would cost every claim a page.
+-- The claimed deliveries whose session is fenced or deleted. Scans all of `ready`, without the write lock. There is no
+-- index on `session`, because every claim would have to write one more page for it.
 SELECT handler, due_at, seq, claims, session, key, attempts FROM {ready}
 WHERE session IS NOT NULL AND session NOT IN (SELECT id FROM {sessions} WHERE expires_at >= 0);
 
 -- name: rows_of_session
--- Reads as `orphans` does.
+-- The deliveries that one session has claimed. Like `orphans`, it scans all of `ready`.
 SELECT handler, due_at, seq, claims, session, key, attempts FROM {ready} WHERE session = :session;
 
 -- name: free
--- Frees rows of a session that has ended; with the part `own`, rows of one that lives.
+-- Makes claimed deliveries pending again, and invalidates their fencing tokens by raising `claims`. Their session must
+-- have ended, unless the part `own` is set, with which a live session releases its own deliveries.
 -- binds: now rows
 {#rows}UPDATE {ready} SET session = NULL, due_at = coalesce(:rows.free_at, min(due_at, :now)), claims = claims + 1,
   attempts = min(attempts + :rows.charge, 2147483647)
@@ -68,7 +75,8 @@ WHERE handler = :rows.handler AND due_at = :rows.due_at AND seq = :rows.seq AND 
 {/rows}
 
 -- name: mark_followers
--- Ends the claims of the deliveries that may have been running behind a dead session's head, so that each runs alone.
+-- Marks the followers that a dead session may have been running as claimed before. After the takeover each of them then
+-- runs alone, which isolates a poison message.
 UPDATE {waiting} SET claims = 1 WHERE handler = :handler AND key = :key AND claims = 0
   AND seq IN (SELECT seq FROM {waiting} WHERE handler = :handler AND key = :key ORDER BY seq LIMIT :followers + 0);
 
@@ -77,12 +85,13 @@ UPDATE {waiting} SET claims = 1 WHERE handler = :handler AND key = :key AND clai
 {/keys}
 
 -- name: locate
--- Where the delivery of a lease is now.
+-- Looks up a delivery's current `claims` and session: in `ready` by due time and by key, in `waiting`, and in `dead`.
 SELECT claims, session FROM {ready} WHERE handler = :handler AND due_at = :due_at AND seq = :seq;
 SELECT claims, session FROM {ready} WHERE handler = :handler AND key = :key AND seq = :seq;
 SELECT claims, NULL FROM {waiting} WHERE handler = :handler AND key = :key AND seq = :seq;
 SELECT claims, NULL FROM {dead} WHERE seq = :seq AND handler = :handler;
 
 -- name: locate_moved
--- A delivery without a key whose due time changed: reads the rows of its handler. Only after `locate` missed.
+-- Looks up a delivery without a key whose due time has changed. It scans the handler's rows, so it runs only if
+-- `locate` found nothing.
 SELECT claims, session FROM {ready} WHERE handler = :handler AND seq = :seq;

@@ -1,19 +1,20 @@
--- Parked keys. `operate/parked.rs` describes the markers.
+-- Statements for parked keys, which a dead letter blocks. The dead letter leaves a marker row, which is never due, in
+-- `ready` or `waiting`, so that later deliveries of the key wait behind it. See `operate/parked.rs`.
 
 -- name: never
 9223372036854775807
 
 -- name: is_parked
--- Whether the dead letter `l` has a marker.
+-- Whether the dead letter `l` parks its key, which means that it has a marker row in `ready` or `waiting`.
 (EXISTS (SELECT 1 FROM {ready} m WHERE m.handler = l.handler AND m.due_at = {>never} AND m.seq = l.seq)
     OR EXISTS (SELECT 1 FROM {waiting} m WHERE m.handler = l.handler AND m.key = l.key AND m.seq = l.seq))
 
 -- name: is_no_marker
--- Whether the row `d` of `ready` or `waiting` is a delivery.
+-- Whether the row `d` of `ready` or `waiting` is a real delivery, and not the marker row of a parked dead letter.
 (d.claims >= 0 OR NOT EXISTS (SELECT 1 FROM {dead} m WHERE m.seq = d.seq AND m.handler = d.handler))
 
 -- name: unpark
--- Deletes the markers of dead letters that are about to be requeued or discarded.
+-- Deletes the marker rows with which dead letters park their keys, before those are requeued or discarded.
 DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT d.handler, {>never}, d.seq FROM {>as_read});
 DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT d.handler, d.key, d.seq FROM {>as_read});
 
@@ -23,7 +24,8 @@ SELECT {>delivery} FROM ({>from_dead} {ready} r CROSS JOIN {dead} d ON d.seq = r
 ORDER BY l.seq;
 
 -- name: hand_over_parked
--- A dead letter moves in the same transaction as its marker, and before their event lists the new handler.
+-- Reassigns parked dead letters to the new handler, in the same transaction as their marker rows. This must run before
+-- the new handler is added to the event's `handlers`, which `never_had` checks.
 UPDATE {dead} SET handler = :to WHERE (seq, handler) IN (
   SELECT l.seq, l.handler FROM ({>handed}) {>with_event} WHERE l.claims < 0 AND {>never_had});
 DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>handed}) WHERE claims < 0);

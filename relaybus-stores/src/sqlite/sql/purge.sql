@@ -1,8 +1,9 @@
--- Deleting what is past its retention.
+-- Statements that delete events and dead letters whose retention period has passed, and that erase payloads.
 
 -- name: is_unfinished
--- Whether the event `e` has a pending or processing delivery, or parks a key. It looks in the same places as `locate_event`.
--- Until an upgrade has set `moved` on old deliveries, some of them cannot be found, so every event counts as unfinished.
+-- Whether the event `e` has a pending or processing delivery, or parks a key. It uses the same index lookups as
+-- `locate_event`. Until an upgrade has set `moved` on old deliveries, those lookups can miss some, so every event
+-- counts as unfinished during the upgrade's backfill.
 (EXISTS (SELECT 1 FROM {meta} WHERE name = 'backfill')
   OR EXISTS (SELECT 1 FROM {ready} d INDEXED BY {ready_moved} WHERE d.seq = e.seq AND (d.claims > 0 OR d.moved = 1) AND d.key IS NULL)
   OR EXISTS (SELECT 1 FROM json_each(e.handlers) h
@@ -14,8 +15,9 @@
 EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = e.seq)
 
 -- name: purge_candidates
--- The events of a range, the handlers of each that may be deleted, and whether it was stored after the cutoff. `handlers` is
--- stored behind the payload, so it is read last. `CASE` fixes the order of the conditions, which `AND` does not.
+-- Scans the next `limit` events. Returns each event's `seq`, its `handlers` if it may be deleted (otherwise null), and
+-- whether it was stored at or after the cutoff. `handlers` is stored after the payload in the row, which makes it
+-- expensive to read, so it is read last. `CASE` guarantees the order of evaluation, which `AND` does not.
 SELECT e.seq, CASE WHEN coalesce(c.completed_at, e.created_at) >= :before THEN NULL WHEN {>has_dead_letter} THEN NULL
     WHEN (c.seq IS NOT NULL OR e.created_at + :slack < :before OR e.handlers = '[]') AND NOT {>is_unfinished} THEN e.handlers END,
   e.created_at >= :before
@@ -23,7 +25,8 @@ FROM {events} e LEFT JOIN {event_completions} c ON c.seq = e.seq
 WHERE e.seq > :after ORDER BY e.seq LIMIT :limit + 0;
 
 -- name: purge_skip_recent
--- Reads every 2,000th event until one was stored before the cutoff, and returns the number of the one before that.
+-- Skips over recent events by sampling every 2,000th one. Stops at the first sample that was stored before the cutoff,
+-- and returns the `seq` of the previous sample.
 WITH RECURSIVE recent (seq) AS (
   SELECT :after UNION ALL
   SELECT (SELECT CASE WHEN e.created_at >= :before THEN e.seq END FROM {events} e WHERE e.seq >= recent.seq + 2000 ORDER BY e.seq LIMIT 1)
@@ -42,7 +45,8 @@ SELECT seq, handler FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} O
 DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND died_at < :before AND NOT {>is_parked};
 
 -- name: finished_events
--- The unerased events among `ids`, a JSON list of hexadecimal ids, that no delivery needs.
+-- The events among `ids`, a JSON list of hexadecimal ids, whose payloads can be erased: they are not erased yet and
+-- have no unfinished delivery. With `keeps_dead`, events with a dead letter are left out too.
 -- binds: ids headers keeps_dead
 SELECT e.seq, e.handlers FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) AND e.headers <> :headers
   AND NOT {>is_unfinished} AND NOT (:keeps_dead AND {>has_dead_letter});

@@ -1,8 +1,13 @@
--- What operators ask (`operate/`). Whatever must fit together is one statement, and so of one moment.
+-- The admin queries, used by `operate/`. Values that must be consistent with each other are read by one statement, and
+-- therefore from one snapshot.
 --
--- Plan hazards: a page is cut before it is joined and sorted. Handlers and kinds of errors are found by jumping from one to the
--- next, one column at a time: with `(handler, error_id) > (?, ?)` SQLite walks over every row between. Partial indexes are named,
--- because the primary key begins with the same columns and looks as good.
+-- Preserve these properties of the query plans:
+-- - A page is limited in a subquery before it is joined and sorted.
+-- - Distinct handlers and error groups (`error_id`, called "kinds" here) are found by a skip scan: a recursive query
+--   seeks to the next value, one column at a time. With `(handler, error_id) > (?, ?)`, SQLite would read every row in
+--   between.
+-- - Partial indexes are forced with `INDEXED BY`, because the primary key starts with the same columns and looks
+--   equally good to the planner.
 
 -- name: from_ready
 SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, d.session, d.last_error, d.failures, NULL AS died_at,
@@ -17,7 +22,8 @@ SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, NULL AS session,
   d.error_id, 0 AS follows FROM
 
 -- name: delivery
--- One of those rows, `l`, with its event `e`, as `operate/rows.rs` reads it.
+-- The columns that `delivery` in `operate/rows.rs` decodes. `l` is a row from `from_ready`, `from_waiting` or
+-- `from_dead`, and `e` is its event.
 l.handler, l.seq, l.key, l.due_at, l.claims, l.attempts, l.session, l.last_error, l.died_at, l.error_id, l.follows,
   l.died_at IS NOT NULL AND {>is_parked} AS is_parked,
   (SELECT group_concat(value, char(10)) FROM json_each(l.failures)) AS failures,
@@ -27,7 +33,8 @@ l.handler, l.seq, l.key, l.due_at, l.claims, l.attempts, l.session, l.last_error
 l CROSS JOIN {events} e ON e.seq = l.seq
 
 -- name: page_unfinished
--- The heads behind `due_at` and `seq`, then the followers behind `key` and `seq`.
+-- A page of a handler's unfinished deliveries: first the rows of `ready` after the position (`due_at`, `seq`), then the
+-- followers in `waiting` after (`key`, `seq`). A non-empty `key` means that the list has reached the followers.
 -- binds: handler due_at key seq limit
 SELECT {>delivery} FROM (
   SELECT * FROM ({>from_ready} {ready} d WHERE :key = '' AND handler = :handler AND (due_at, seq) > (:due_at, :seq)
@@ -50,21 +57,23 @@ SELECT {>delivery} FROM ({>from_ready} {ready} d INDEXED BY {ready_failing}
 ORDER BY l.due_at, l.seq;
 
 -- name: page_dead
--- Of one kind.
+-- A page of a handler's dead letters in one error group, newest first.
 SELECT {>delivery} FROM ({>from_dead} {dead} d INDEXED BY {dead_kind}
   WHERE handler = :handler AND error_id = :error_id AND died_at >= :since AND (died_at, seq) < (:died_at, :seq)
   ORDER BY died_at DESC, seq DESC LIMIT :limit + 0) {>with_event}
 ORDER BY l.died_at DESC, l.seq DESC;
 
 -- name: page_dead_in_order
--- All pages together pass once over the dead letters. By an index, which `+` forbids, each page would sort the whole range.
+-- A page of dead letters in event order. It follows the primary key, so all pages together scan the table once. The
+-- unary `+` stops SQLite from using a secondary index, with which every page would sort the whole range.
 SELECT {>delivery} FROM ({>from_dead} {dead} d
   WHERE +handler = :handler AND +error_id BETWEEN :first_kind AND :last_kind AND +died_at BETWEEN :since AND :until AND seq > :seq
   ORDER BY seq LIMIT :limit + 0) {>with_event}
 ORDER BY l.seq;
 
 -- name: kinds
--- The kinds of a handler's dead letters, rising and numbered up to `most`; a null follows the last.
+-- Lists the error groups of a handler's dead letters in ascending order, at most `most` of them. `place` numbers them
+-- from 1. A row with a null `error_id` marks the end.
 WITH RECURSIVE kinds (error_id, place) AS (
   SELECT (SELECT min(error_id) FROM {dead} WHERE handler = :handler AND error_id BETWEEN :first_kind AND :last_kind), 1
   UNION ALL SELECT (SELECT min(error_id) FROM {dead} WHERE handler = :handler AND error_id > k.error_id AND error_id <= :last_kind),
@@ -74,20 +83,21 @@ WITH RECURSIVE kinds (error_id, place) AS (
 {dead} d INDEXED BY {dead_kind} WHERE d.handler = :handler AND d.error_id = k.error_id AND d.died_at BETWEEN :since AND :until
 
 -- name: dead_kinds
--- Those with a dead letter in the range, and the one at which looking ended.
+-- The error groups that have a dead letter in the time range. If the scan stops at its limit of `most` groups, the last
+-- scanned group is returned too and flagged, so that the next page can continue there.
 -- binds: handler first_kind last_kind since until most limit
 {>kinds}
 SELECT error_id, place = :most FROM kinds k
 WHERE error_id IS NOT NULL AND (place = :most OR EXISTS (SELECT 1 FROM {>of_kind})) LIMIT :limit + 0;
 
 -- name: count_dead
--- Dead letters, and kinds that were looked at.
+-- Counts the dead letters in a range, up to `most`, and the error groups that were scanned to find them.
 -- binds: handler first_kind last_kind since until most
 {>kinds}
 SELECT count(*), (SELECT count(error_id) FROM kinds) FROM (SELECT 1 FROM kinds k CROSS JOIN {>of_kind} LIMIT :most + 0);
 
 -- name: bereaved
--- The handlers with dead letters; a null follows the last.
+-- Lists the distinct handlers that have dead letters, with one index seek each. A row with a null marks the end.
 bereaved (handler) AS (SELECT (SELECT min(handler) FROM {dead})
   UNION ALL SELECT (SELECT min(handler) FROM {dead} WHERE handler > b.handler) FROM bereaved b WHERE b.handler IS NOT NULL)
 
@@ -106,8 +116,9 @@ FROM kinds k WHERE error_id IS NOT NULL LIMIT :limit + 0;
 {dead} INDEXED BY {dead_kind} WHERE handler = k.handler AND error_id = k.error_id
 
 -- name: queues
--- Whoever has followers has a head. Followers have no index by time, which every publish would have to write: the first `most`
--- are read once, and told apart.
+-- Counts each handler's deliveries by state. Every handler with followers also has a head, so `ready` and `dead`
+-- together yield all handlers. `waiting` has no index by due time, because every publish would have to update it. The
+-- query therefore reads a handler's first `most` followers once, and splits them into due and not yet due.
 WITH RECURSIVE {>bereaved},
 busy (handler) AS (SELECT (SELECT min(handler) FROM {ready})
   UNION ALL SELECT (SELECT min(handler) FROM {ready} WHERE handler > b.handler) FROM busy b WHERE b.handler IS NOT NULL),
@@ -125,7 +136,8 @@ SELECT handler, due, later, processing, dead, oldest, behind ->> 0 AS followers,
 FROM counted;
 
 -- name: count_retries
--- The retries, and the deliveries that were read to find them.
+-- Reads up to `most` unclaimed deliveries that are due after `after`. Returns how many are retries, and how many it
+-- read.
 -- binds: handler after most
 SELECT count(*) FILTER (WHERE attempts > 0), count(*) FROM (SELECT attempts FROM {ready} d
   WHERE handler = :handler AND due_at > :after AND session IS NULL AND {>is_no_marker} LIMIT :most + 0);
@@ -145,7 +157,9 @@ FROM ({>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AN
     WHERE r.handler = :handler AND r.key = :key AND r.claims < 0) {>with_event};
 
 -- name: locate_event
--- An event, and its deliveries: where they were put at first, moved from there, head of their key, follower, or dead.
+-- Returns an event, and then its deliveries. No index lists all deliveries of an event, so the `UNION` tries each
+-- place: `ready` at the original due time, `ready` at a changed due time, `ready` as the head of the key, `waiting` and
+-- `dead`.
 SELECT {>event} FROM {events} e WHERE e.id = :id;
 WITH sought AS MATERIALIZED (SELECT h.value AS handler, e.seq, e.key, coalesce(e.due_at, e.created_at) AS due_at
   FROM {events} e CROSS JOIN json_each(e.handlers) h WHERE e.id = :id)
@@ -168,7 +182,8 @@ e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.cau
 SELECT {>event} FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) LIMIT :limit + 0;
 
 -- name: events_between
--- UUIDs, or the other ids. From above, because all of the others lie below the UUIDs that a bus makes.
+-- The events whose stored ids are between `low` and `high`: only UUIDs (16 bytes) if `uuids` is set, otherwise only
+-- other ids. The scan is bounded and descends, because all other ids sort below the UUIDs that a bus generates.
 SELECT {>event} FROM (SELECT seq, id FROM {events} WHERE id BETWEEN :low AND :high ORDER BY id DESC LIMIT :most + 0) {>with_event}
 WHERE (length(l.id) = 16) = :uuids LIMIT :limit + 0;
 

@@ -1,8 +1,10 @@
--- Queues and rate limits, which only `scheduling(true)` creates.
+-- The tables and statements for priority and tenant queues and for rate limits. Only `scheduling(true)` creates the
+-- tables.
 
 -- name: scheduling_schema
--- `queued` has a row for each row of `ready`. Triggers keep it current, also when an older release writes. The head of a key is
--- in the default queue. `tenant` is set only in the high-priority queue.
+-- `queued` assigns each row of `ready` to a queue. Triggers keep it current, also when an older release writes. The
+-- head of a key is always in the default queue. `tenant` is set only in the high-priority queue, because the names of
+-- the other queues include the tenant.
 
 CREATE TABLE IF NOT EXISTS {queued} (
   handler TEXT NOT NULL, seq INTEGER NOT NULL, queue TEXT NOT NULL, tenant TEXT, due_at INTEGER NOT NULL,
@@ -29,7 +31,8 @@ CREATE TABLE IF NOT EXISTS {rate_limits} (
   handler TEXT NOT NULL, tenant TEXT NOT NULL, until INTEGER NOT NULL, PRIMARY KEY (handler, tenant)) STRICT;
 
 -- name: queued_candidates
--- The due rows of the queues, one queue after another. `paused` and `skipped` are JSON lists of keys and tenants.
+-- The due, unclaimed deliveries of the requested queues, one queue after another. `paused` and `skipped` are JSON lists
+-- of the keys and the tenants to leave out.
 {#reads " UNION ALL "}SELECT * FROM (SELECT r.handler, r.due_at, r.seq, r.claims, r.attempts, r.key
  FROM {queued} q INDEXED BY {queued_due} CROSS JOIN {ready} r ON (r.handler, r.due_at, r.seq) = (q.handler, q.due_at, q.seq)
  WHERE q.handler = :handler AND q.queue = :reads.queue AND q.due_at BETWEEN :reads.from AND :now AND r.session IS NULL
@@ -43,7 +46,8 @@ SELECT q.queue, r.due_at FROM {ready} r CROSS JOIN {queued} q ON q.handler = r.h
 WHERE r.handler = :handler AND r.due_at <= :now AND r.session IS NULL ORDER BY r.due_at, r.seq LIMIT :limit + 0;
 
 -- name: first_of_queues
--- Two index lookups for each queue.
+-- Lists a handler's queues whose names sort after `after`, each with its earliest due time. Costs two index lookups per
+-- queue.
 -- binds: handler limit after
 WITH RECURSIVE names (queue, n) AS (
   SELECT :after, 0

@@ -1,35 +1,38 @@
--- The tables of the SQLite store. Everything is created in one transaction and nothing is changed when it is there, so
--- that any number of processes can run it at once. SQLite keeps these texts, and a store compares them with those of a file:
--- a change of one, be it a space, is another version of the tables.
+-- The schema of the SQLite store. It is created in one transaction, and existing objects are left unchanged, so any
+-- number of processes can run it concurrently. SQLite stores the source of each `CREATE` statement, and the store
+-- compares the file's views, triggers and indexes with these definitions. Any change to one, even a space, therefore
+-- makes a new schema version. Comment lines are stripped before the SQL is sent.
 
 -- name: schema
 
--- `seq` is the commit order: it is the greatest number plus one, drawn while the only write lock is held. Purging
--- never deletes the row with the greatest number, so that no number is ever used twice. `unordered` is 1 for an event
--- outside of the order of its key: its deliveries have none. `due_at` is there only for an event that was delayed.
+-- One row per event. `seq` follows commit order, because SQLite assigns the highest `seq` plus one under the write
+-- lock. A purge never deletes the row with the highest `seq`, so no number is reused. `unordered` is 1 if the event is
+-- exempt from per-key ordering, and its deliveries then have no key. `due_at` is set only for a delayed event.
 CREATE TABLE IF NOT EXISTS {events} (
   seq INTEGER PRIMARY KEY, id BLOB NOT NULL UNIQUE, created_at INTEGER NOT NULL, occurred_at INTEGER, type TEXT NOT NULL,
   source TEXT, key TEXT, correlation BLOB, causation BLOB, payload TEXT NOT NULL, headers TEXT NOT NULL,
   handlers TEXT NOT NULL, unordered INTEGER, due_at INTEGER) STRICT;
 
--- What can be claimed: deliveries without a key, and of each handler and key only the head. `failures` is a JSON list of
--- texts. `moved` is 1 where a delivery that was never claimed may be due at another time than its event says.
+-- The deliveries that can be claimed, or are claimed (`session` is set): all deliveries without a key, and the head of
+-- each handler and key. `failures` is the failure history, as a JSON list of strings. `moved` is 1 if a delivery that
+-- was never claimed may have a different due time than its event.
 CREATE TABLE IF NOT EXISTS {ready} (
   handler TEXT NOT NULL, due_at INTEGER NOT NULL, seq INTEGER NOT NULL, claims INTEGER NOT NULL DEFAULT 0,
   attempts INTEGER NOT NULL DEFAULT 0, session INTEGER, key TEXT, last_error TEXT, failures TEXT, moved INTEGER,
   PRIMARY KEY (handler, due_at, seq)) STRICT, WITHOUT ROWID;
 CREATE UNIQUE INDEX IF NOT EXISTS {ready_key} ON {ready} (handler, key) WHERE key IS NOT NULL;
--- For operators: what neither its key nor its event's time leads to, and the heads that hold their keys up.
+-- Indexes for admin queries. `ready_moved`, which the purge uses too, finds the deliveries that cannot be looked up by
+-- key or by their event's due time. `ready_failing` finds the heads that have failed and so block their keys.
 CREATE INDEX IF NOT EXISTS {ready_moved} ON {ready} (seq) WHERE (claims > 0 OR moved = 1) AND key IS NULL;
 CREATE INDEX IF NOT EXISTS {ready_failing} ON {ready} (handler, due_at, seq) WHERE attempts > 0 AND key IS NOT NULL;
 
--- The followers of the heads. Where a key has followers it has a head in `ready`.
+-- The followers: deliveries that wait behind the head of their key. A key with followers always has a head in `ready`.
 CREATE TABLE IF NOT EXISTS {waiting} (
   handler TEXT NOT NULL, key TEXT NOT NULL, seq INTEGER NOT NULL, due_at INTEGER NOT NULL,
   claims INTEGER NOT NULL DEFAULT 0, attempts INTEGER NOT NULL DEFAULT 0, last_error TEXT, failures TEXT,
   PRIMARY KEY (handler, key, seq)) STRICT, WITHOUT ROWID;
 
--- In the order in which they are listed.
+-- The dead letters. The primary key matches the order in which deliveries are listed.
 CREATE TABLE IF NOT EXISTS {dead} (
   seq INTEGER NOT NULL, handler TEXT NOT NULL, key TEXT, due_at INTEGER NOT NULL, claims INTEGER NOT NULL,
   attempts INTEGER NOT NULL, died_at INTEGER NOT NULL, last_error TEXT, failures TEXT, error_id INTEGER NOT NULL DEFAULT 0,
@@ -37,28 +40,31 @@ CREATE TABLE IF NOT EXISTS {dead} (
 CREATE INDEX IF NOT EXISTS {dead_at} ON {dead} (died_at);
 CREATE INDEX IF NOT EXISTS {dead_kind} ON {dead} (handler, error_id, died_at, seq);
 
--- One row a dispatcher. `expires_at` is negative once the session is being ended by another.
+-- One row per dispatcher. `expires_at` is the lease expiry on the monotonic clock. It is negative once the session is
+-- fenced, which is the first step of a takeover or of closing the session.
 CREATE TABLE IF NOT EXISTS {sessions} (
   id INTEGER PRIMARY KEY AUTOINCREMENT, owner TEXT NOT NULL, expires_at INTEGER NOT NULL, handlers TEXT) STRICT;
 
--- An empty key is the whole handler. `tenant` and `until` are room for pauses of a tenant, and for those that end by themselves.
+-- Paused handlers and keys. An empty `key` pauses the whole handler. `tenant` and `until` are unused, and reserved for
+-- pauses of one tenant and for pauses that expire.
 CREATE TABLE IF NOT EXISTS {pauses} (
   handler TEXT NOT NULL, tenant TEXT NOT NULL DEFAULT '', key TEXT NOT NULL, until INTEGER, since INTEGER NOT NULL,
   actor TEXT NOT NULL, reason TEXT NOT NULL, PRIMARY KEY (handler, tenant, key)) STRICT;
 
--- What operators did: one row an action.
+-- The audit log, with one row per admin action.
 CREATE TABLE IF NOT EXISTS {actions} (
   number INTEGER PRIMARY KEY, plan TEXT NOT NULL UNIQUE, steps INTEGER NOT NULL DEFAULT 0, count INTEGER NOT NULL DEFAULT 0,
   finished INTEGER NOT NULL DEFAULT 0, body TEXT NOT NULL DEFAULT '') STRICT;
 
--- What workers write down about themselves.
+-- The status reports and built-in metrics that workers store for the admin tools.
 CREATE TABLE IF NOT EXISTS {reports} (
   kind INTEGER NOT NULL, at INTEGER NOT NULL, name TEXT NOT NULL, body TEXT NOT NULL, PRIMARY KEY (kind, at, name)) STRICT;
 
--- The last completion of an event, where it was late; an earlier one is covered by the slack of the purge.
+-- The time of an event's last completion, from which retention counts. It is recorded only if the completion came more
+-- than `purge::SLACK` after the event was stored. For events without a row, the purge assumes that slack.
 CREATE TABLE IF NOT EXISTS {event_completions} (seq INTEGER PRIMARY KEY, completed_at INTEGER NOT NULL) STRICT;
 
--- The completion history: filled only where it is switched on.
+-- The history of completed deliveries. It is written only if the option `completion_history` is enabled.
 CREATE TABLE IF NOT EXISTS {completed_deliveries} (
   seq INTEGER NOT NULL, handler TEXT NOT NULL, key TEXT, due_at INTEGER NOT NULL, claims INTEGER NOT NULL,
   attempts INTEGER NOT NULL, completed_at INTEGER NOT NULL, last_error TEXT,
@@ -66,8 +72,8 @@ CREATE TABLE IF NOT EXISTS {completed_deliveries} (
 
 CREATE TABLE IF NOT EXISTS {meta} (name TEXT PRIMARY KEY, value TEXT NOT NULL) STRICT, WITHOUT ROWID;
 
--- Inserting here stores an event of a new id with its deliveries. One statement, so it happens as a whole or not at all,
--- even when the caller of a statement goes away between two of them.
+-- An insert into this view stores an event with a new id, together with its deliveries. The trigger makes that a single
+-- atomic statement, so a caller that is cancelled between two statements cannot leave an event without deliveries.
 CREATE VIEW IF NOT EXISTS {new_events} AS
   SELECT id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers,
     0 AS due_at, unordered FROM {events} WHERE 0;
@@ -85,7 +91,8 @@ CREATE TRIGGER IF NOT EXISTS {append} INSTEAD OF INSERT ON {new_events} BEGIN
       WHERE r.handler = h.value AND r.due_at = NEW.due_at AND r.seq = last_insert_rowid());
 END;
 
--- Inserting here makes a delivery pending in the order of its key: in front of a later head that nobody holds.
+-- An insert into this view makes a delivery pending at its correct position in its key. If the key's head is a later
+-- event and is not claimed, the new delivery becomes the head and the old head moves to `waiting`.
 CREATE VIEW IF NOT EXISTS {place} AS
   SELECT handler, due_at, seq, claims, attempts, key, last_error, failures, moved FROM {ready} WHERE 0;
 CREATE TRIGGER IF NOT EXISTS {place_delivery} INSTEAD OF INSERT ON {place} BEGIN
@@ -103,7 +110,8 @@ CREATE TRIGGER IF NOT EXISTS {place_delivery} INSTEAD OF INSERT ON {place} BEGIN
       WHERE r.handler = NEW.handler AND r.due_at = NEW.due_at AND r.seq = NEW.seq);
 END;
 
--- Inserting here stores an event whose id may be known, and adds deliveries for the handlers it never had.
+-- An insert into this view stores an event whose id may already exist, and adds a delivery for each handler that the
+-- stored event does not list yet.
 CREATE VIEW IF NOT EXISTS {known_events} AS
   SELECT id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers,
     0 AS due_at, unordered FROM {events} WHERE 0;
@@ -124,10 +132,13 @@ CREATE TRIGGER IF NOT EXISTS {receive} INSTEAD OF INSERT ON {known_events} BEGIN
       WHERE NOT EXISTS (SELECT 1 FROM json_each({events}.handlers) k WHERE k.value = h.value));
 END;
 
--- Inserting here completes a delivery, fenced by its session and claims, and makes the next of its key the head: under
--- the same session while the run goes on (`next` is the number of the one behind it, 0 when that is not known), free
--- after its last (`next` is NULL). A session that is being ended gets no more, and none gets a follower whose token an
--- operator has ended. What was not there is an error, so that a batch that met one is done again one by one.
+-- An insert into this view completes a delivery if its session and `claims` still match, and promotes the next delivery
+-- of its key to head.
+-- - If the run continues, `next` is the `seq` of the run's next delivery, or 0 if that is unknown. The same session
+--   then owns the new head, unless the session is fenced or an admin action has raised the follower's `claims`.
+-- - After the last delivery of a run, `next` is NULL, and the new head is unclaimed.
+--
+-- If no delivery matches, the trigger raises an error. A dispatch cycle then repeats its completions one at a time.
 CREATE VIEW IF NOT EXISTS {completions} AS
   SELECT handler, due_at, seq, claims, key, 0 AS next, 0 AS late, session, 0 AS now, 0 AS history FROM {ready} WHERE 0;
 CREATE TRIGGER IF NOT EXISTS {complete} INSTEAD OF INSERT ON {completions} BEGIN
@@ -151,7 +162,8 @@ CREATE TRIGGER IF NOT EXISTS {complete} INSTEAD OF INSERT ON {completions} BEGIN
     ON CONFLICT (seq) DO UPDATE SET completed_at = max(completed_at, excluded.completed_at);
 END;
 
--- Inserting here gives a free delivery to a session. That it is free was read in the same transaction.
+-- An insert into this view claims a delivery by setting its `session`. The caller has read in the same transaction that
+-- the delivery is unclaimed.
 CREATE VIEW IF NOT EXISTS {marks} AS SELECT handler, due_at, seq, session FROM {ready} WHERE 0;
 CREATE TRIGGER IF NOT EXISTS {mark} INSTEAD OF INSERT ON {marks} BEGIN
   UPDATE {ready} SET session = NEW.session

@@ -1,14 +1,16 @@
--- Ending attempts. Each write names its delivery by the whole key and compares session and `claims`.
--- Several settlements are one transaction: the first has the part `begin`, the last `commit`.
+-- Statements that record the result of an attempt. Each write matches its delivery by the full primary key, the session
+-- and `claims`. Several results share one transaction: the first call includes the part `begin`, and the last `commit`.
 
 -- name: complete_in
--- Completes deliveries in their handler's transaction, by the trigger that completes those of a turn (`schema.sql`).
+-- Completes deliveries inside their handler's transaction. It uses the same trigger as a dispatch cycle (see the view
+-- `completions` in `schema.sql`).
 -- binds: done session now
 INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
 SELECT *, :session, :now, {>is_kept} FROM (VALUES {#done ", "}{>completion}{/done});
 
 -- name: complete_and_commit
--- The same for one delivery, together with the commit. `SELECT` would make SQLite fill a temporary table.
+-- Completes one delivery and commits its handler's transaction. It uses plain `VALUES`, because `INSERT .. SELECT`
+-- would make SQLite fill a temporary table.
 INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
 VALUES ({#done}:done.handler, :done.due_at, :done.seq, :done.claims, :done.key, :done.next, :done.late{/done}, :session, :now, {>is_kept});
 {>checked_commit}
@@ -29,8 +31,9 @@ INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 AND
 {/keys}{#commit}COMMIT;{/commit}
 
 -- name: bury
--- With `parks`, the row stays in `ready` as a marker: see `operate/parked.rs`. An operator of release 0.2.0 can run a marker, so
--- its dead letter may still exist.
+-- Dead-letters a claimed delivery. With the part `parks`, its row stays in `ready` as a marker that blocks the key (see
+-- `operate/parked.rs`). `OR REPLACE` is needed because an operator with release 0.2.0 can run such a marker as if it
+-- were a delivery, while its dead letter still exists.
 -- binds: handler due_at seq session claims charge error error_id failure now keys
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT OR REPLACE INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
@@ -43,13 +46,15 @@ WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :ses
 {/keys}{#commit}COMMIT;{/commit}
 
 -- name: one_failure_more
--- The first one stays, and the last nine.
+-- Appends `failure` to the failure history, which keeps the first failure and the latest nine.
 json_insert(CASE WHEN json_array_length(failures) >= 10 THEN json_remove(failures, '$[1]') ELSE coalesce(failures, '[]') END,
     '$[#]', :failure)
 
 -- name: put_in_order
--- Makes the first pending delivery of a key its head, after the head was let go: an earlier one may have come while it was held,
--- by requeueing or by a handler that was added. Where somebody holds the head, nothing changes.
+-- Makes the earliest pending delivery of a key its head, after the head was released or removed. An earlier delivery
+-- can arrive while the head is claimed, through a requeue or a newly added handler. The first two statements move an
+-- unclaimed head that is not the earliest to `waiting`, and the last two promote the earliest. A claimed head stays as
+-- it is.
 INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
 SELECT handler, key, seq, due_at, claims, attempts, last_error, failures FROM {ready} r
 WHERE r.handler = :keys.handler AND r.key = :keys.key AND r.session IS NULL AND EXISTS (SELECT 1 FROM {waiting} w

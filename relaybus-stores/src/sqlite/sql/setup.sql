@@ -1,8 +1,8 @@
--- Whose file it is, and which version its tables have.
+-- Statements that inspect the file's schema, record its version and upgrade it.
 
 -- name: own_tables
--- What is in the file under the names of the store: columns with their types, and what may be null; of anything but a table
--- the text that makes it.
+-- Lists the schema objects whose names start with the store's prefix. A table is described by its columns, with their
+-- types and nullability. Any other object is described by its `CREATE` statement.
 SELECT lower(s.name), s.type, CASE s.type
   WHEN 'table' THEN (SELECT group_concat(c.name || ' ' || c.type || CASE WHEN c."notnull" OR c.pk THEN '' ELSE ' NULL' END, ', ')
     FROM pragma_table_info(s.name) c)
@@ -22,9 +22,10 @@ BEGIN IMMEDIATE;
 COMMIT;
 
 -- name: upgrade
--- From version 2 or, with the part `first`, 1; before the schema is made: views go with their triggers, and are made anew.
--- Processes of those versions may go on publishing, for they name the columns they know. Their workers must have stopped: they
--- know no pauses and no kinds of errors, and those of version 1 measure leases by another clock.
+-- Upgrades the tables from version 2, or from version 1 with the part `first`. It runs before `schema`, which recreates
+-- the dropped views and their triggers. Processes of those versions may keep publishing, because their inserts name
+-- their columns. Their workers must be stopped: they ignore pauses and error groups, and those of version 1 measure
+-- leases with a different clock.
 DROP VIEW {new_events};
 DROP VIEW {known_events};
 DROP VIEW {place};
@@ -56,7 +57,8 @@ SELECT seq, handler, coalesce(last_error, '') FROM {dead}
 WHERE (seq, handler) > (:seq, :handler) AND error_id = 0 ORDER BY seq, handler LIMIT 1000;
 
 -- name: set_error_ids
--- `rows` is a JSON list of `[seq, handler, error id]`. A delivery that was dead-lettered again meanwhile keeps its new id.
+-- `rows` is a JSON list of `[seq, handler, error id]`. A delivery that was dead-lettered again meanwhile keeps its new
+-- id.
 BEGIN IMMEDIATE;
 UPDATE {dead} SET error_id = j.value ->> 2 FROM json_each(:rows) j
 WHERE seq = j.value ->> 0 AND handler = j.value ->> 1 AND +error_id = 0;
@@ -68,8 +70,9 @@ DELETE FROM {meta} WHERE name = 'backfill';
 COMMIT;
 
 -- name: connection_state
--- What a statement can change on a connection and a rollback does not undo.
--- It is one row, because each row and each statement wakes the reader.
+-- Returns a fingerprint of the connection state that application code can change and a rollback does not undo:
+-- temporary tables, attached databases and pragmas. It is a single row, because each further row or statement would
+-- wake the async task that reads the results.
 SELECT concat_ws(',', (SELECT count(*) FROM sqlite_temp_schema), (SELECT count(*) FROM pragma_database_list), query_only, locking_mode, timeout,
   synchronous, foreign_keys, recursive_triggers, ignore_check_constraints, writable_schema, 'a' LIKE 'A')
 FROM pragma_query_only, pragma_locking_mode, pragma_busy_timeout, pragma_synchronous, pragma_foreign_keys, pragma_recursive_triggers,

@@ -1,5 +1,6 @@
--- The steps of operators' actions (`operate/step.rs`). All of it runs under the only write lock, so a selection that is read
--- twice is the same twice. Many rows are few statements, so that workers wait for SQLite alone and not for the way to it and back.
+-- The statements of admin actions (see `operate/step.rs`). A step is one transaction of an action. It holds the write
+-- lock, so no other writer can change a selection between two statements. Many rows are changed with few statements, so
+-- that round trips to SQLite's thread do not prolong the time for which workers wait for the lock.
 
 -- name: take_record
 INSERT INTO {actions} (plan) VALUES (:plan) ON CONFLICT DO NOTHING;
@@ -10,7 +11,8 @@ UPDATE {actions} SET steps = steps + 1, count = count + :hits, finished = :finis
 {>handed_back}
 
 -- name: requeue_dead
--- `rows` is a JSON list of `[seq, handler, claims, due_at]`. One that is named twice is requeued once.
+-- Requeues dead letters. `rows` is a JSON list of `[seq, handler, claims, due_at]`. A dead letter that is listed twice
+-- is requeued once.
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures)
 SELECT d.handler, min(j.value ->> 3), d.seq, d.claims + 1, 0, d.key, d.last_error, d.failures FROM {>as_read} GROUP BY d.seq, d.handler;
 {>discard}
@@ -22,7 +24,8 @@ DELETE FROM {dead} WHERE (seq, handler) IN (SELECT d.seq, d.handler FROM {>as_re
 json_each(:rows) j CROSS JOIN {dead} d ON d.seq = j.value ->> 0 AND d.handler = j.value ->> 1 AND d.claims = j.value ->> 2
 
 -- name: run_now
--- A follower that is due within a minute may have been claimed while this step waited for the lock.
+-- Makes a pending delivery due now. A follower that is due within a minute may have been claimed in a run while this
+-- step waited for the write lock, so it is changed only if `in_no_run` rules that out.
 -- binds: handler due_at seq claims key now
 UPDATE {ready} SET due_at = :now, claims = claims + 1 WHERE {>free_head} AND due_at > :now;
 UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now
@@ -45,12 +48,14 @@ DELETE FROM {waiting} WHERE {>follower} AND {>in_no_run};
 {#keys}{>put_in_order}{/keys}
 
 -- name: in_no_run
--- A run marks only its head. What was claimed before runs alone.
+-- Whether a follower is certainly not part of a claimed run. Only the head of a run has `session` set, so the head is
+-- checked. A delivery that was claimed before (`claims > 0`) always runs alone, whether it is the head or the follower.
 (claims > 0 OR NOT EXISTS (SELECT 1 FROM {ready} r
     WHERE r.handler = :handler AND r.key = :key AND r.session IS NOT NULL AND r.claims = 0))
 
 -- name: deliver
--- `ids` is a JSON list of event ids in hexadecimal.
+-- Adds a delivery for the handler `to` to each event that never had one and is not erased. `ids` is a JSON list of
+-- event ids in hexadecimal.
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, moved)
 SELECT :to, max(:now, coalesce(due_at, :now)), seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE {>lacking};
 UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE {>lacking};
@@ -68,18 +73,21 @@ INSERT INTO {pauses} (handler, key, since, actor, reason) VALUES (:handler, :key
 DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key;
 
 -- name: end_session
--- The first step of a takeover. A session without a sign of life has a space behind its name.
+-- Fences a session by name, which is the first step of a takeover. The name of a session without a liveness lock is
+-- stored with a trailing space.
 UPDATE {sessions} SET expires_at = -1 WHERE owner IN (:owner, :owner || ' ') AND expires_at >= 0;
 
 -- name: sessions_with
--- Also those that are being ended, which may still hold rows.
+-- The sessions that run the handler `from`. Fenced sessions are included, because they may still hold deliveries.
 SELECT id, owner, expires_at < 0 FROM {sessions} WHERE EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :from);
 
 -- name: count_heads
 SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from LIMIT :limit + 0);
 
 -- name: hand_over
--- Of `heads`, `followers` or `dead` letters. The last statement hits them all.
+-- Reassigns up to `limit` deliveries from the handler `from` to the handler `to`. The part `heads`, `followers` or
+-- `dead` selects the table. A delivery is not copied if its event already lists `to`. The last statement deletes all
+-- selected rows, so its row count is the number handed over.
 -- binds: from limit to
 {^dead}{>hand_over_parked}
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures, moved)

@@ -1,12 +1,13 @@
--- Durable subscriptions are rows of `meta`, so tables of release 0.2.0 need no change. The row `subscriptions` has their version.
--- Each subscription has the name `subscription <type> <handler>`, and the value `[is ready, seen at]`.
--- `rows` is a JSON list of `[name, seen at]`.
+-- Durable subscriptions are stored as rows of `meta`, so tables of release 0.2.0 need no change. The row
+-- `subscriptions` holds their version. Each subscription has the name `subscription <type> <handler>` and the value
+-- `[is_ready, seen_at]`. In the statements below, `rows` is a JSON list of `[name, seen_at]`.
 
 -- name: subscriptions_version
 SELECT coalesce((SELECT CAST(value AS INTEGER) FROM {meta} WHERE name = 'subscriptions'), 0)
 
 -- name: advance_version
--- At random, so that a file from a backup is unlikely to reach a version that a publisher has cached.
+-- The new version is random, so that a file restored from a backup is unlikely to reach a version that a publisher has
+-- cached.
 BEGIN IMMEDIATE;
 INSERT OR REPLACE INTO {meta} (name, value) VALUES ('subscriptions', CAST(random() | 1 AS TEXT));
 COMMIT;

@@ -1,15 +1,20 @@
--- A turn: looking whether anything is due, and the one transaction that settles and claims.
+-- The statements of a dispatch cycle: a read-only check for due deliveries (`probe`), and the transaction that renews
+-- the lease, completes deliveries and claims new ones (`turn`).
 --
--- A turn is few statements however many deliveries it has, because each statement costs more on its way to SQLite and back than
--- its work: completions are one insert into a view whose trigger does each by its whole key (`schema.sql`), claims another, and
--- everything that is claimed comes back as one row, packed into one value a kind.
+-- A cycle uses a fixed number of statements for any number of deliveries, because a round trip to SQLite's thread costs
+-- more than the work itself. All completions are one insert into a view whose trigger completes each delivery by its
+-- primary key (see `schema.sql`). All claims are one insert into another view. The claimed deliveries return in a
+-- single row, with one packed value for the heads and one for the followers.
 --
--- Plan hazards: the candidates are one range of the primary key a handler, merged without a sort; where a handler's own limit is
--- below the claim's, its range is cut first and the few rows that remain are sorted. They are read twice, once for what is handed
--- out and once to be marked: nothing changes between, because the transaction has the only write lock. Marking goes through a
--- trigger for its plan's sake: joined to the candidates directly, an `ANALYZE` of an empty table could make SQLite read the whole
--- table. A bind that is a whole `LIMIT` makes SQLite look at its value and prepare the statement anew at each execution, which
--- costs more than the claim: hence `+ 0`.
+-- Preserve these properties of the query plans:
+-- - The candidates are one primary key range per handler, merged without a sort. If a handler's own limit is below the
+--   claim's, each range is limited first, and the few remaining rows are sorted.
+-- - The candidates are read once to return them and again to claim them. They cannot change in between, because the
+--   transaction holds the write lock.
+-- - Claims go through a trigger to keep their plan stable. With a direct join to the candidates, statistics from an
+--   `ANALYZE` of an empty table could make SQLite scan the whole table.
+-- - Limits are written with `+ 0`. If a `LIMIT` is a bare parameter, SQLite plans with its value and prepares the
+--   statement again at each execution, which costs more than the claim.
 
 -- name: alive
 EXISTS (SELECT 1 FROM {sessions} WHERE id = :session AND expires_at >= 0)
@@ -19,8 +24,8 @@ SELECT {>alive}, 0;
 {#first}{>paused}{/first}
 
 -- name: probe
--- Whether the session lives, and whether one of the handlers has something due. Takes no lock. The `first` of a session also
--- reads what is paused.
+-- Returns whether the session is still alive, and whether one of the handlers has a due delivery. Takes no write lock.
+-- A session's first probe (the part `first`) also reads the pauses.
 -- binds: session now handlers
 SELECT {>alive}, EXISTS ({#handlers " UNION ALL "}SELECT 1 FROM {ready} WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{>unpaused}{/handlers});
 {#first}{>paused}{/first}
@@ -29,24 +34,29 @@ SELECT {>alive}, EXISTS ({#handlers " UNION ALL "}SELECT 1 FROM {ready} WHERE ha
 SELECT handler, key FROM {pauses};
 
 -- name: unpaused
--- Only while a key of these handlers is paused. A claim then passes over its head, one row.
+-- Leaves out paused keys. It is included only while one of the handlers has a paused key. A claim then skips one row
+-- per paused key, its head.
 {#paused_keys} AND (key IS NULL OR key NOT IN (SELECT value FROM json_each(:handlers.paused))){/paused_keys}
 
 -- name: turn
--- Its one row: whether the session lives, the heads, and the followers. The completions come first among the binds, so that they
--- need no numbers: SQLite finds a number by walking over all of them.
+-- Renews the lease (part `renewal`), completes deliveries (`completes`) and claims due ones (`claim`). Returns one row:
+-- whether the session is alive, the packed heads, and the packed followers. The final insert into `marks` assigns the
+-- heads to the session. The completions are bound first, so that they can use plain `?` parameters: SQLite looks up a
+-- numbered parameter with a linear search.
 -- binds: done session now renew limit followers head_bytes follower_bytes handlers handler skipped paused reads
 BEGIN IMMEDIATE;
+-- Renew the lease, then complete the finished deliveries, which promotes their followers.
 {#renewal}UPDATE {sessions} SET expires_at = max(expires_at, :renew) WHERE id = :session AND expires_at >= 0;
 {/renewal}{#completes}INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
 SELECT column1, column2, column3, column4, column5, column6, column7, :session, :now, {>is_kept}
 FROM (VALUES {#done ", "}{>completion}{/done}) WHERE column1 IS NOT NULL;
 {/completes}SELECT {>alive}{#claim},
+-- The heads that this claim takes, packed with their events.
 (SELECT group_concat(concat({>packed},
     CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :head_bytes THEN e.headers END,
     CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :head_bytes THEN e.payload END), '')
   FROM ({>candidates}) c CROSS JOIN {events} e ON e.seq = c.seq){#with_followers},
--- What waits behind the heads that were never claimed.
+-- The followers that may join a run. Only a head that was never claimed before gets followers.
 (SELECT group_concat(concat({>packed},
     CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :follower_bytes THEN e.headers END,
     CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :follower_bytes THEN e.payload END), '')
@@ -54,6 +64,7 @@ FROM (VALUES {#done ", "}{>completion}{/done}) WHERE column1 IS NOT NULL;
   CROSS JOIN {waiting} c ON c.handler = h.handler AND c.key = h.key AND c.seq IN (
     SELECT x.seq FROM {waiting} x WHERE x.handler = h.handler AND x.key = h.key ORDER BY x.seq LIMIT :followers + 0)
   CROSS JOIN {events} e ON e.seq = c.seq WHERE h.claims = 0 AND c.seq > h.seq){/with_followers};
+-- Claim the heads that were just read, unless the session is fenced or deleted.
 INSERT INTO {marks} (handler, due_at, seq, session)
 SELECT handler, due_at, seq, :session FROM ({>candidates}) WHERE {>alive}{/claim};
 COMMIT;
@@ -62,23 +73,25 @@ COMMIT;
 (:done.handler, :done.due_at, :done.seq, :done.claims, :done.key, :done.next, :done.late)
 
 -- name: is_kept
--- Whether the completion is recorded.
+-- 1 if completions are recorded in the completion history, otherwise 0.
 {#history}1{/history}{^history}0{/history}
 
 -- name: candidates
--- The due rows of the handlers, oldest first.
+-- The deliveries that this claim takes: the handlers' due, unclaimed rows of `ready`, oldest first. With the part
+-- `queued`, they come from the requested queues instead.
 {#queued}{>queued_candidates}{/queued}{^queued}{#handlers " UNION ALL "}{#limited}SELECT * FROM ({/limited}SELECT handler, due_at, seq, claims, attempts, key FROM {ready}
  WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{>unpaused}{#limited} ORDER BY due_at, seq LIMIT :handlers.limit + 0){/limited}{/handlers}
  ORDER BY due_at, seq LIMIT :limit + 0{/queued}
 
 -- name: packed
--- A delivery `c` with its event `e`: 16 numbers apart by commas and ended by a colon, then the texts they tell the lengths of.
--- `claim/answer.rs` reads it. Headers and payload follow, unless they are large.
+-- Serializes a delivery `c` and its event `e` for `claim/answer.rs`: 16 comma-separated numbers, a colon, and then the
+-- variable-length fields, whose lengths are among those numbers. `turn` appends the headers and the payload, unless
+-- they are too large.
 octet_length(c.handler), ',', c.due_at, ',', c.seq, ',', c.claims, ',', c.attempts, ',', octet_length(e.key), ',', octet_length(e.id), ',',
     e.created_at, ',', e.occurred_at, ',', octet_length(e.type), ',', octet_length(e.source), ',', octet_length(e.correlation), ',',
     octet_length(e.causation), ',', octet_length(e.headers), ',', octet_length(e.payload), ',', c.key IS NOT NULL, ':',
     c.handler, e.key, e.id, e.type, e.source, e.correlation, e.causation
 
 -- name: large
--- Headers and payload that did not come with the claim.
+-- Reads the headers and payload of an event that was too large to be returned with its claim.
 SELECT headers, payload FROM {events} WHERE seq = :seq;

@@ -1,11 +1,13 @@
--- By which others see that something may be due.
+-- Statements with which a process detects that another process may have made deliveries due (see `foreign_commits.rs`).
 
 -- name: look_at_others
--- The greatest number of an event, and how often deliveries were handed back.
+-- Returns the highest event sequence number, and the counter `handed_back`, which increases when deliveries are
+-- released.
 SELECT coalesce(max(seq), 0), coalesce((SELECT CAST(value AS INTEGER) FROM {meta} WHERE name = 'handed_back'), 0) FROM {events};
 
 -- name: handed_back
--- Counts that deliveries were handed back, if the statement before changed something.
+-- Increments the counter `handed_back` if the previous statement changed a row. Other processes watch that counter, and
+-- wake their dispatchers when it changes.
 INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 {>one_more};
 
 -- name: one_more
