@@ -12,11 +12,11 @@
 //! | which sessions have expired leases | `ended_sessions` |
 //! | which deliveries of a crashed worker may have started an attempt | `takeover` |
 
-pub(crate) mod ended_sessions;
-#[cfg(test)]
-mod fleet;
+pub(crate) mod expired_leases;
 mod mask;
 pub(crate) mod sharing;
+#[cfg(test)]
+mod simulation_tests;
 #[cfg(feature = "postgres")]
 pub(crate) mod takeover;
 

@@ -10,16 +10,16 @@ use relaybus::store::{IsolationLevel, Share, TransactionOptions};
 use relaybus::{Error, Result};
 use tokio::sync::Semaphore;
 
-use super::append::together::Together;
-use super::connection::key_lines::{KeyLines, Place};
+use super::append::insert_batcher::Together;
+use super::append::subscriptions_version::SubscriptionsVersion;
+use super::connection::key_locks::{KeyLines, Place};
 use super::connection::lock;
 use super::connection::server::{PATIENCE, Server};
 use super::connection::transaction::{MongoTransaction, Own, Transactions};
 use super::options::{MongoOptions, with_defaults};
-use super::subscriptions_version::SubscriptionsVersion;
 use super::wakeups::Wakeups;
 use crate::background::within;
-use crate::lanes::ended_sessions::Sightings;
+use crate::lanes::expired_leases::Sightings;
 use crate::optional_steps::OptionalSteps;
 
 /// The strictest isolation level that the store supports. MongoDB's snapshot isolation is not serializable, because it

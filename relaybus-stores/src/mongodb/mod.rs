@@ -34,26 +34,19 @@
 //!
 //! The `documents` module defines the document layout.
 
-mod admin;
 mod append;
 mod claim;
 mod connection;
-mod documents;
-mod erase;
+mod encoding;
 mod error;
 mod inner;
 mod lease;
 mod operate;
 mod options;
-mod purge;
-mod rate_limits;
-mod revision;
+mod retention;
+mod scan;
+mod schema;
 mod settle;
-mod setup;
-mod sharding;
-mod subscriptions_version;
-mod upgrade;
-mod url;
 mod wakeups;
 
 use std::fmt;
@@ -195,7 +188,7 @@ impl MongoOptions {
     /// # Cancel safety
     /// Dropping the future leaves no connections open.
     pub async fn connect(self, url: impl AsRef<str>) -> Result<MongoStore> {
-        let of_url = |error| url::error_of(url.as_ref(), error);
+        let of_url = |error| connection::url::error_of(url.as_ref(), error);
         let mut options = ClientOptions::parse(url.as_ref()).await.map_err(of_url)?;
         options
             .max_pool_size

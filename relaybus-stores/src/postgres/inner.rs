@@ -13,22 +13,22 @@ use super::append::contended_keys::HeldKeys;
 use super::append::own_locks::OwnLocks;
 use super::append::shared_connections::Publishing;
 use super::background::{AbortOnDrop, spawn};
-use super::connection::kept::Kept;
 use super::connection::login::Login;
 use super::connection::own_statements::trim;
 use super::connection::pooler::Way;
 use super::connection::read_only::replace;
+use super::connection::reuse::Kept;
 use super::connection::second_connection::WaitingSince;
 use super::connection::shares::Shares;
 use super::connection::spare::Spare;
+use super::encoding::handler_numbers::Remembered;
 use super::error::address_of;
-use super::handler_numbers::Remembered;
-use super::marks::Marks;
 use super::options::{PostgresStoreBuilder, WORK_CONNECTIONS};
-use super::purge_candidates::Candidates;
+use super::retention::candidates::Candidates;
+use super::scan::low_water_marks::Marks;
 use super::sql::{Names, Statements};
 use super::wakeups::Wakeups;
-use crate::lanes::ended_sessions::Sightings;
+use crate::lanes::expired_leases::Sightings;
 use crate::optional_steps::OptionalSteps;
 
 #[derive(Debug)]

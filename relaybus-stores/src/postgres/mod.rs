@@ -50,38 +50,22 @@
 //! - `operate`: admin actions that run concurrently with workers and publishers.
 //! - `complete`, `settle`, `purge`, `setup`, `wakeups` and `handler_numbers`: the races of the operation with that name.
 
-mod admin;
 mod append;
-mod args;
 mod background;
 mod claim;
 pub mod clients;
-mod closing;
-mod complete;
 mod connection;
-mod decode;
-mod erase;
+mod encoding;
 mod error;
-mod event_columns;
-mod handler_numbers;
-mod indexes;
 mod inner;
 mod lease;
-mod marks;
 mod operate;
 mod options;
-mod purge;
-mod purge_candidates;
-mod rate_limits;
-mod repeats;
-mod row_security;
+mod retention;
+mod scan;
 mod schema;
-mod schema_name;
-mod sequences;
 mod settle;
-mod setup;
 mod sql;
-mod upgrade;
 mod wakeups;
 
 use std::sync::Arc;
@@ -357,7 +341,7 @@ impl EventStore for PostgresStore {
         transaction: PgTransaction,
         request: &CommitRequest<'_>,
     ) -> Result<Option<PgTransaction>, CompletionError> {
-        complete::complete_and_commit(self, &self.inner, transaction, request).await
+        settle::complete::complete_and_commit(self, &self.inner, transaction, request).await
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {

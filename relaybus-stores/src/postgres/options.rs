@@ -7,8 +7,8 @@ use std::time::Duration;
 use relaybus::{Error, Result};
 use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 
-use super::args::learn_types;
 use super::connection::pooler::Way;
+use super::encoding::args::learn_types;
 use super::schema::{
     DEFAULT_SCHEMA, REVISIONS, Revision, SCHEDULING, Step, UpgradeStep, schema_sql, upgrade_steps,
 };

@@ -127,7 +127,7 @@ impl Names {
         } else {
             format!(
                 "relaybus_{:016x}",
-                super::args::key_number(&name).cast_unsigned()
+                super::encoding::args::key_number(&name).cast_unsigned()
             )
         }
     }
@@ -135,7 +135,7 @@ impl Names {
     /// The first of the two keys of the advisory locks that this store's publishers take. It is a hash of the schema
     /// and the table prefix, so that stores in one database do not block each other.
     pub(super) fn lock_class(&self) -> i32 {
-        super::args::key_slot(super::args::key_number(&format!(
+        super::encoding::args::key_slot(super::encoding::args::key_number(&format!(
             "relaybus keys {}.{}",
             self.schema, self.prefix
         )))

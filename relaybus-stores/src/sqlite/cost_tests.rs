@@ -53,7 +53,7 @@ async fn publish(bus: &RelayBus<SqliteStore>, events: usize, bytes: usize) {
 /// A counter in `/proc`, summed over the threads of the store's connections.
 #[cfg(target_os = "linux")]
 fn io(store: &SqliteStore, counter: &str) -> usize {
-    let name: String = super::files::thread_name(store.path());
+    let name: String = super::connection::files::thread_name(store.path());
     let of_thread = |thread: std::fs::DirEntry| {
         let read = |file: &str| std::fs::read_to_string(thread.path().join(file)).ok();
         read("comm").filter(|found| found.trim() == name)?;

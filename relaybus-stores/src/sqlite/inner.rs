@@ -9,18 +9,18 @@ use relaybus::{Error, Result};
 use sqlx::SqlitePool;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteRow};
 
-use super::args::Binds;
 use super::connection::call::{Call, Outcome, rows, run};
 use super::connection::fair_lock::{FairLock, Role};
 use super::connection::lender::Lender;
+use super::connection::neighbours::Neighbours;
 use super::connection::writer::{Counters, Writer};
+use super::encoding::args::Binds;
 use super::error::store_error;
-use super::foreign_commits::Own;
 use super::lease::held::HeldLeases;
 use super::lease::liveness_lock::Signs;
-use super::neighbours::Neighbours;
 use super::options::SqliteStoreBuilder;
 use super::sql::Sql;
+use super::wakeups::foreign_commits::Own;
 use crate::statements::Statement;
 
 #[derive(Debug)]

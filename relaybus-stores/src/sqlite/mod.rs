@@ -66,32 +66,21 @@
 //! `purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`, `lender`, `fair_lock`
 //! and `writer` in `connection`.
 
-mod admin;
 mod append;
-mod args;
 mod claim;
-mod clock;
 mod connection;
 #[cfg(test)]
 mod cost_tests;
-mod erase;
+mod encoding;
 mod error;
-mod files;
-mod foreign_commits;
-mod foreign_keys;
 mod inner;
 mod lease;
-mod neighbours;
 mod operate;
 mod options;
-mod purge;
-mod rate_limits;
-mod same_file;
+mod retention;
+mod schema;
 mod settle;
-mod setup;
 mod sql;
-mod tables;
-mod upgrade;
 mod wakeups;
 
 use std::path::{Path, PathBuf};
@@ -113,17 +102,17 @@ pub use connection::transaction::{Sqlite, SqliteTransaction};
 pub use lease::session::SqliteSession;
 pub use options::{DEFAULT_TABLE_PREFIX, Durability, SqliteStoreBuilder};
 
-use args::Binds;
 use connection::call::rows;
 use connection::fair_lock::FairLock;
 use connection::lender::Lender;
+use connection::neighbours::Neighbours;
 use connection::pool;
 use connection::writer::{Counters, Writer};
-use foreign_commits::Others;
+use encoding::args::Binds;
 use inner::Inner;
 use lease::liveness_lock::Signs;
-use neighbours::Neighbours;
 use sql::Sql;
+use wakeups::foreign_commits::Others;
 
 use crate::delegate::delegate;
 use crate::statements::Texts;
@@ -271,7 +260,7 @@ impl SqliteStore {
         builder.check()?;
         let path = Arc::new(options::resolve(&builder.path)?);
         let sql = Sql::new(&builder.prefix, builder.history, builder.scheduling);
-        setup::check_file(&path, &sql, tables::Missing::Allowed).await?;
+        schema::setup::check_file(&path, &sql, schema::tables::Missing::Allowed).await?;
         let options = builder.connection(&path, false);
         let reader_options = builder.reader(&path);
         let neighbours = Arc::new(Neighbours::new(&path));
@@ -417,7 +406,7 @@ impl EventStore for SqliteStore {
             let commit = self.inner.own.storing(events);
             if let Some(appended) = self.inner.append_at_once(batch).await? {
                 commit.stored(&appended);
-                if foreign_commits::is_due(batch, &appended) {
+                if wakeups::foreign_commits::is_due(batch, &appended) {
                     self.inner.watchers.wake();
                 }
                 return Ok(appended);

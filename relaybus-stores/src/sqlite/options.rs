@@ -6,7 +6,7 @@ use std::time::Duration;
 use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
-use super::files::thread_name;
+use super::connection::files::thread_name;
 
 /// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";

@@ -9,9 +9,10 @@
 //! command, no work is lost, so the store restarts the transaction and the caller only notices a delay. Otherwise the
 //! caller gets a serialization failure.
 
+pub(super) mod insert_batcher;
 mod plan;
 mod positions;
-pub(super) mod together;
+pub(super) mod subscriptions_version;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -27,10 +28,10 @@ use super::connection::commands::{Commands, rows};
 use super::connection::lock;
 use super::connection::server::PATIENCE;
 use super::connection::transaction::{Own, Tries, abort, is_open};
-use super::documents::{LARGE, event_id};
 use super::error::{DUPLICATE, STORING, code_in, is_conflict, may_run_again};
 use super::inner::Inner;
 use crate::background::within;
+use crate::mongodb::encoding::documents::{LARGE, event_id};
 use crate::rejections::is_rejected_append;
 use plan::Plan;
 

@@ -14,7 +14,9 @@ use relaybus::store::{AppendBatch, AppendOutcome, NewEvent};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::ids::uuid_bytes;
-use crate::mongodb::documents::{LARGE, Row, bucket_of, event_id, lane, long, queue_fields};
+use crate::mongodb::encoding::documents::{
+    LARGE, Row, bucket_of, event_id, lane, long, queue_fields,
+};
 
 pub(super) struct Plan<'b> {
     /// One entry for each distinct event id in the batch.

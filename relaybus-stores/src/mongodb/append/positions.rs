@@ -13,7 +13,7 @@ use relaybus::{Result, clock::Timestamp};
 use super::plan::Plan;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::connection::{lock, random_byte};
-use crate::mongodb::documents::{long, number_at, position_at};
+use crate::mongodb::encoding::documents::{long, number_at, position_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 

@@ -12,7 +12,7 @@ use mongodb::bson::{Bson, doc};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::{Query, rows};
-use crate::mongodb::documents::{PARKED, id_of};
+use crate::mongodb::encoding::documents::{PARKED, id_of};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 

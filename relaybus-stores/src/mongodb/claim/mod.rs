@@ -10,14 +10,12 @@
 //! deliveries only after a response from the server, and after an interrupted cycle the next one scans from the
 //! beginning.
 
-mod answer;
 mod clock;
-pub(super) mod paused;
+mod limits;
 mod queues;
 mod runs;
 mod scan;
-pub(super) mod search;
-mod wanted;
+mod selection;
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -31,11 +29,11 @@ use super::inner::Inner;
 use super::lease::session::{Along, HeldRun, MongoSession};
 use super::wakeups::ANYTHING;
 use crate::background::{instant, passed_since};
+use crate::mongodb::scan::state::Search;
 use clock::SMALL_STEP;
+use limits::Wanted;
 use runs::Found;
 use scan::Scanned;
-use search::Search;
-use wanted::Wanted;
 
 /// How soon a session tries again to acquire buckets, after another session took one of them first.
 const AFTER_A_RACE: Duration = Duration::from_millis(20);
@@ -224,7 +222,7 @@ impl Inner {
             is_all: true,
         }));
         let read = found.len();
-        answer::choose(session, wanted, &mut found);
+        selection::choose(session, wanted, &mut found);
         turn.more = scanned.more || found.len() < read || (read > 0 && wanted.runs == 0);
         Ok(found)
     }

@@ -9,7 +9,7 @@ use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEAR
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::Query;
-use crate::mongodb::documents::{id_of, long, number_at};
+use crate::mongodb::encoding::documents::{id_of, long, number_at};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 

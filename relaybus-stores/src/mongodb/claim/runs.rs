@@ -9,12 +9,12 @@ use relaybus::event::OrderingKey;
 use relaybus::registry::HandlerId;
 use relaybus::store::lane_of;
 
-use super::search::Candidate;
-use super::wanted::Wanted;
+use super::limits::Wanted;
 use crate::mongodb::connection::commands::{Query, rows};
-use crate::mongodb::documents::{Row, bucket_of};
+use crate::mongodb::encoding::documents::{Row, bucket_of};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::{Handler, MongoSession};
+use crate::mongodb::scan::state::Candidate;
 
 /// The maximum number of ordering keys in one query. It bounds the command's size, because a key can be 64 KiB long.
 const KEYS_OF_A_QUERY: usize = 100;

@@ -12,18 +12,18 @@ use relaybus::store::queues::QueueEntry;
 use relaybus::store::{PauseSet, RateLimit};
 use relaybus::{Result, clock::Timestamp};
 
-use super::paused::target_in;
+use super::limits::Wanted;
 use super::queues::entry_in;
-use super::search::{Candidate, Search};
-use super::wanted::Wanted;
 use crate::background::instant;
 use crate::mongodb::connection::commands::Query;
-use crate::mongodb::documents::{Row, field, id_of, long, number_at};
+use crate::mongodb::encoding::documents::{Row, field, id_of, long, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::Peer;
+use crate::mongodb::lease::paused::target_in;
 use crate::mongodb::lease::session::{Handler, MongoSession};
-use crate::mongodb::rate_limits::rate_limit_in;
+use crate::mongodb::scan::state::{Candidate, Search};
+use crate::mongodb::settle::rate_limits::rate_limit_in;
 
 /// `WINDOW` is the number of oldest due deliveries that one scan reads to discover keys. `PAGE` is the number of keys
 /// that one query of a key-by-key scan (a walk) returns.

@@ -20,7 +20,7 @@ use mongodb::raw_batch_cursor::RawBatch;
 use relaybus::Result;
 
 use super::server::{PATIENCE, Server};
-use crate::mongodb::documents::{Row, long};
+use crate::mongodb::encoding::documents::{Row, long};
 use crate::mongodb::error::{BAD_VALUE, DriverError, checked, code_in, malformed};
 use crate::mongodb::options::PRIMARY;
 

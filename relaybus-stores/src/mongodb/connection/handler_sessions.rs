@@ -69,7 +69,7 @@ impl HandlerSessions {
             .filter_map(|owner| Some(owner.upgrade()?.to_string()))
             .collect();
         if !owners.is_empty() {
-            let push = doc! { "$push": { "ss": { "$each": [&id], "$slice": -crate::mongodb::documents::long(MOST_LISTED) } } };
+            let push = doc! { "$push": { "ss": { "$each": [&id], "$slice": -crate::mongodb::encoding::documents::long(MOST_LISTED) } } };
             let statement = doc! { "q": { "_id": { "$in": owners } }, "u": push, "multi": true };
             server
                 .to("register a handler's session")

@@ -3,10 +3,11 @@
 pub(super) mod clock;
 pub(super) mod commands;
 pub(super) mod handler_sessions;
-pub(super) mod key_lines;
+pub(super) mod key_locks;
 pub(super) mod server;
 pub(super) mod transaction;
 mod transaction_number;
+pub(super) mod url;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -28,7 +28,7 @@ use relaybus::store::{
 use relaybus::{Error, Result};
 
 use super::handler_sessions::HandlerSessions;
-use super::key_lines::Place;
+use super::key_locks::Place;
 use super::server::{PATIENCE, Server};
 use super::transaction_number::transaction_number;
 use super::{lock, random_byte};

@@ -20,9 +20,9 @@ use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::stable_hash;
 
-use crate::lanes::ended_sessions::Other;
+use crate::lanes::expired_leases::Other;
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::documents::{Row, elements, field, handlers_in, number, number_at};
+use crate::mongodb::encoding::documents::{Row, elements, field, handlers_in, number, number_at};
 
 /// Encodes a handler and one of its buckets as one number, for the field `own` of a session's document. The low five
 /// bits are the bucket, and the rest is a hash of the handler.

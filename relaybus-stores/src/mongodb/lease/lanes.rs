@@ -12,7 +12,7 @@ use super::session::MongoSession;
 use crate::lanes::Mask;
 use crate::lanes::sharing::{Load, Rival, Seen, Slots};
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::documents::{BUCKETS, bucket_of};
+use crate::mongodb::encoding::documents::{BUCKETS, bucket_of};
 use crate::mongodb::error::{DUPLICATE, code_in};
 use crate::mongodb::inner::Inner;
 

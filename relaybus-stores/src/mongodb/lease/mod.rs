@@ -14,10 +14,11 @@
 //!   replaces the whole list of claimed deliveries.
 
 pub(super) mod document;
+mod heartbeat;
 mod lanes;
+pub(super) mod paused;
 pub(super) mod reservation;
 pub(super) mod session;
-mod silence;
 pub(super) mod takeover;
 
 use mongodb::bson::{Bson, DateTime, doc};
@@ -28,8 +29,8 @@ use relaybus::{Error, Result, clock::Timestamp};
 use super::connection::lock;
 use super::inner::Inner;
 use document::Peer;
+use heartbeat::Heartbeat;
 use session::{HeldRun, MongoSession};
-use silence::Heartbeat;
 
 impl Inner {
     pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {

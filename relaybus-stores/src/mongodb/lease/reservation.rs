@@ -35,7 +35,7 @@ use relaybus::{Error, Result};
 use super::session::MongoSession;
 use crate::background::passed_since;
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::documents::{Row, due_field, fence, id_of, number_at};
+use crate::mongodb::encoding::documents::{Row, due_field, fence, id_of, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 

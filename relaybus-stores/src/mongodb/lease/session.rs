@@ -12,12 +12,12 @@ use relaybus::registry::HandlerId;
 use relaybus::store::{AfterCrash, DeliveryId, Lease, RateLimit, SessionRequest};
 
 use super::document::{epoch_of, pair};
-use super::silence::Heartbeat;
+use super::heartbeat::Heartbeat;
+use super::paused::Paused;
 use crate::lanes::Mask;
 use crate::lanes::sharing::Owned;
-use crate::mongodb::claim::paused::Paused;
-use crate::mongodb::claim::search::Search;
-use crate::mongodb::documents::{BUCKETS, bucket_of, id_of};
+use crate::mongodb::encoding::documents::{BUCKETS, bucket_of, id_of};
+use crate::mongodb::scan::state::Search;
 use crate::waking::Listener;
 
 /// A worker's registration with a [`MongoStore`](crate::MongoStore), called a session. The store uses it to track which

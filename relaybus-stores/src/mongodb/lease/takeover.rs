@@ -21,12 +21,12 @@ use relaybus::{Result, clock::Timestamp};
 
 use super::document::{InFlight, Peer};
 use super::session::MongoSession;
-use crate::lanes::ended_sessions::Other;
+use crate::lanes::expired_leases::Other;
 use crate::machine::clock_name_or_own;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::transaction::Tries;
-use crate::mongodb::documents::{due_field, elements, fence, field};
+use crate::mongodb::encoding::documents::{due_field, elements, fence, field};
 use crate::mongodb::error::{is_conflict, malformed, may_run_again};
 use crate::mongodb::inner::Inner;
 

@@ -11,7 +11,7 @@ use relaybus::store::operate::Delivery;
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::{Commands, id_parts};
-use crate::mongodb::documents::{
+use crate::mongodb::encoding::documents::{
     Row, apart_id, bucket_of, due_field, event_id, lane, queue_fields, without_delivery,
 };
 use crate::mongodb::error::malformed;

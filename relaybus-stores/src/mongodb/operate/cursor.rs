@@ -9,7 +9,7 @@ use relaybus::Result;
 use relaybus::store::operate::{Page, invalid_cursor};
 use relaybus::store::stable_hash;
 
-use crate::mongodb::documents::{Row, number_at};
+use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 

@@ -9,7 +9,7 @@ use relaybus::store::operate::{Count, DeadGroup, DeadRange, ErrorId};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::Query;
-use crate::mongodb::documents::{long, number_at};
+use crate::mongodb::encoding::documents::{long, number_at};
 use crate::mongodb::inner::Inner;
 
 /// The number of adjacent error groups that are first counted by one shared query. Planning a query costs the server as

@@ -8,7 +8,7 @@ use relaybus::store::operate::{EventSearch, Page, StoredEvent};
 use super::cursor::Stretch;
 use crate::ids::{uuid_bytes, uuid_text};
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::documents::{Row, event_id};
+use crate::mongodb::encoding::documents::{Row, event_id};
 use crate::mongodb::inner::Inner;
 
 /// How often `char::MAX` is appended to a prefix to form the upper bound of a prefix search. It exceeds the length of

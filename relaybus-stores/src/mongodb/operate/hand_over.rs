@@ -18,7 +18,7 @@ use relaybus::registry::HandlerId;
 
 use super::changes::{copy_for, remove};
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::documents::{BUCKETS, Row, apart_id, event_id};
+use crate::mongodb::encoding::documents::{BUCKETS, Row, apart_id, event_id};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::pair;

@@ -11,7 +11,7 @@ use relaybus::store::operate::{Chain, Counting, Delivery, Located};
 
 use super::events::stored_event;
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::documents::{Row, apart_id, event_id};
+use crate::mongodb::encoding::documents::{Row, apart_id, event_id};
 use crate::mongodb::inner::Inner;
 
 impl Inner {

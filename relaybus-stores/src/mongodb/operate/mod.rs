@@ -28,6 +28,7 @@ mod cursor;
 mod dead;
 mod events;
 mod hand_over;
+mod listing;
 mod locate;
 mod page;
 mod pauses;

@@ -14,7 +14,7 @@ use super::cursor::Stretch;
 use super::dead::within;
 use super::sessions::Holders;
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::documents::{PARKED, Row, event_id};
+use crate::mongodb::encoding::documents::{PARKED, Row, event_id};
 use crate::mongodb::inner::Inner;
 
 impl Inner {

@@ -6,10 +6,10 @@ use relaybus::event::OrderingKey;
 use relaybus::store::operate::{Pause, PauseTarget};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
-use crate::mongodb::claim::paused::target_in;
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::documents::number_at;
+use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::inner::Inner;
+use crate::mongodb::lease::paused::target_in;
 
 impl Inner {
     pub(super) async fn read_pauses(&self) -> Result<Vec<Pause>> {

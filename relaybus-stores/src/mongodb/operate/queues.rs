@@ -8,9 +8,9 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::{Count, Counting, Queue};
 use relaybus::{Result, clock::Timestamp};
 
-use crate::mongodb::admin::having;
+use super::listing::having;
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::documents::{PARKED, number_at};
+use crate::mongodb::encoding::documents::{PARKED, number_at};
 use crate::mongodb::inner::Inner;
 
 impl Inner {

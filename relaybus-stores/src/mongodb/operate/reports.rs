@@ -8,7 +8,7 @@ use relaybus::store::operate::{Existing, Report, ReportKind};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::Query;
-use crate::mongodb::documents::number_at;
+use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::inner::Inner;
 
 impl Inner {

@@ -9,7 +9,7 @@ use relaybus::store::operate::Session;
 use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::documents::{Row, number_at};
+use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::Peer;
 use crate::mongodb::lease::takeover::own_clock;

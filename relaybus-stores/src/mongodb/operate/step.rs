@@ -16,11 +16,11 @@ use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::PATIENCE;
 use crate::mongodb::connection::transaction::Tries;
-use crate::mongodb::documents::number_at;
+use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{DUPLICATE, code_in, may_run_again};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::takeover::Takeover;
-use crate::mongodb::purge::Place;
+use crate::mongodb::retention::purge::Place;
 use crate::mongodb::wakeups::{ANYTHING, bell};
 
 /// The result of a step's changes.

@@ -15,7 +15,7 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use super::cursor::Stretch;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::connection::server::PATIENCE;
-use crate::mongodb::documents::{Row, number_at};
+use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
 

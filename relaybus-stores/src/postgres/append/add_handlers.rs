@@ -7,9 +7,9 @@ use relaybus::store::{AppendOutcome, ERASED_HEADERS, StoredCopy, lane_of};
 use relaybus::{Error, Result, clock::Timestamp};
 
 use super::rows::Row;
-use crate::postgres::args::key_number;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
 use crate::postgres::connection::values::{PgValue, Values};
+use crate::postgres::encoding::args::key_number;
 use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 

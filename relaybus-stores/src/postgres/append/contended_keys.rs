@@ -11,7 +11,7 @@ use std::time::Duration;
 use relaybus::clock::Timestamp;
 use relaybus::store::AppendBatch;
 
-use crate::postgres::args::{key_number, key_slot};
+use crate::postgres::encoding::args::{key_number, key_slot};
 
 /// How long a key counts as contended after a publish has timed out waiting for its lock.
 const REMEMBERED: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use relaybus::store::{AppendBatch, Database, NewEvent};
 use relaybus::{Error, Result, event::EventId};
 
-use crate::postgres::args::{key_number, key_slot};
+use crate::postgres::encoding::args::{key_number, key_slot};
 
 /// An exclusive lock that a publish holds until its transaction ends: on an ordering key, identified by its advisory
 /// lock number, or on an event id.

@@ -9,8 +9,8 @@ use smallvec::SmallVec;
 
 use super::atomicity::Required;
 use super::key_locks::KeyLocks;
-use crate::postgres::args::{encode_id, key_number, key_slot};
 use crate::postgres::connection::values::{PgValue, Values};
+use crate::postgres::encoding::args::{encode_id, key_number, key_slot};
 use crate::waking::Targets;
 
 /// The advisory lock numbers of a batch's ordering keys, sorted and without duplicates.

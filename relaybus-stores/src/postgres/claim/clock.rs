@@ -25,8 +25,8 @@ use std::time::Duration;
 use relaybus::store::TurnRequest;
 use relaybus::{Result, clock::Timestamp};
 
-use crate::postgres::args::{Binds, Time};
-use crate::postgres::decode::first_or_default;
+use crate::postgres::encoding::args::{Binds, Time};
+use crate::postgres::encoding::decode::first_or_default;
 use crate::postgres::error::TURN;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;

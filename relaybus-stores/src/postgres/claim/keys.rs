@@ -7,12 +7,12 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::answer::Ended;
-use super::asks::{Ask, Asks, GoesOn, Pass};
-use crate::postgres::args::{Binds, Time};
+use super::result::Ended;
+use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::error::{TURN, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
+use crate::postgres::scan::plan::{Ask, Asks, GoesOn, Pass};
 
 impl Inner {
     /// Returns the keys that the claim takes directly: those whose run ends in this cycle, those found by key lookups,

@@ -30,17 +30,10 @@
 //! - *A completion misses its row because the table was rewritten.* The row is located again through the index
 //!   before any later delivery with the same key is claimed.
 
-mod answer;
-mod asks;
 pub(super) mod clock;
-mod cursors;
-#[cfg(test)]
-mod histories;
-pub(super) mod horizon;
-pub(super) mod key_marks;
 mod keys;
 mod queues;
-pub(super) mod search;
+mod result;
 mod statement;
 mod survey;
 mod unreadable;
@@ -51,15 +44,15 @@ use std::time::Duration;
 use relaybus::store::{ClaimRequest, Completed, Run, RunPart, Settled, Turn, TurnRequest};
 use relaybus::{Result, clock::Timestamp};
 
-use self::answer::Picked;
-use self::answer::{Answer, Ended};
-use self::asks::{Asks, Claim, Free};
+use self::result::Picked;
+use self::result::{Answer, Ended};
 use self::unreadable::Parked;
-use crate::postgres::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::session::PostgresSession;
+use crate::postgres::scan::plan::{Asks, Claim, Free};
 
 /// The most deliveries that a session may have in flight, which is as many ids as fit into its row. At this limit a
 /// dispatch cycle claims nothing and sets `Turn::full`, because more deliveries may be due.

@@ -16,14 +16,14 @@ use relaybus::store::{ClaimRequest, TurnRequest};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::answer::{Answer, Ended};
+use super::result::{Answer, Ended};
 use super::statement::{int, long, read_picked};
-use crate::postgres::args::{Binds, Time};
-use crate::postgres::decode::{each_row, first_or_default};
+use crate::postgres::encoding::args::{Binds, Time};
+use crate::postgres::encoding::decode::{each_row, first_or_default};
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
-use crate::postgres::marks::{Marks, NO_MARK};
+use crate::postgres::scan::low_water_marks::{Marks, NO_MARK};
 use crate::statements::Statement;
 
 impl Inner {

@@ -13,15 +13,15 @@ use relaybus::{Error, Result};
 use sqlx::FromRow;
 use sqlx::postgres::PgRow;
 
-use super::answer::{Answer, Ended, Picked, Summary, broken};
-use super::asks::{Ask, Asks, Cursor, Look};
-use super::key_marks::Key;
-use crate::postgres::args::{Binds, Tid, Time};
-use crate::postgres::decode::each_row;
+use super::result::{Answer, Ended, Picked, Summary, broken};
+use crate::postgres::encoding::args::{Binds, Tid, Time};
+use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::TURN;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
+use crate::postgres::scan::key_marks::Key;
+use crate::postgres::scan::plan::{Ask, Asks, Cursor, Look};
 use crate::statements::Statement;
 
 /// The default for how many followers the runs of one claim may have in total. The claim's limit counts only runs.

@@ -8,11 +8,11 @@ use relaybus::clock::Timestamp;
 use relaybus::store::TurnRequest;
 use sqlx::postgres::PgRow;
 
-use super::key_marks::KeyMarks;
-use crate::postgres::args::Binds;
+use crate::postgres::encoding::args::Binds;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
-use crate::postgres::marks::Marks;
+use crate::postgres::scan::key_marks::KeyMarks;
+use crate::postgres::scan::low_water_marks::Marks;
 
 impl Inner {
     /// While vacuum is held back, recomputes the low-water marks at every sweep and whenever they are stale. Otherwise

@@ -6,8 +6,8 @@ use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use crate::postgres::args::{Binds, Tid, Time};
-use crate::postgres::decode::each_row;
+use crate::postgres::encoding::args::{Binds, Tid, Time};
+use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};

@@ -15,7 +15,7 @@ use relaybus::clock::Timestamp;
 
 use super::diesel_sqlstate::sqlstate;
 use super::pool::ClientResult;
-use crate::postgres::args::Time;
+use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
 
 const BYTEA_OID: u32 = 17;

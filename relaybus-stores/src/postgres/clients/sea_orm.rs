@@ -13,8 +13,8 @@ use super::client::{
     QueryResult, RuntimeErr, Statement, TransactionTrait, Value,
 };
 use super::{execute, is_postgres, query_all, sqlstate};
-use crate::postgres::args::Time;
 use crate::postgres::clients::pool::{ClientResult, PgClientPool};
+use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
 adapter!(DatabaseTransaction, run, |_| true);

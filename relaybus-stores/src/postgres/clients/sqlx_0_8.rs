@@ -19,7 +19,7 @@ use sqlx_postgres_0_8::{
 };
 
 use super::pool::{ClientResult, PgClientPool};
-use crate::postgres::args::Time;
+use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
 
 adapter!(PgConnection, run, |connection| connection

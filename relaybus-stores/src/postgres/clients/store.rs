@@ -15,13 +15,13 @@ use sqlx::Row;
 
 use super::pool::PgClientPool;
 use super::transaction::ClientTransaction;
-use crate::postgres::complete::complete_and_commit;
 use crate::postgres::connection::commit::{CHECK, check};
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::Shares;
-use crate::postgres::decode::each_row;
+use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::fault_of_code;
-use crate::postgres::schema_name::CURRENT_SCHEMA;
+use crate::postgres::schema::name::CURRENT_SCHEMA;
+use crate::postgres::settle::complete::complete_and_commit;
 use crate::postgres::{
     PgClient, PgColumn, PgHandle, PgValue, PostgreSql, PostgresSession, PostgresStore,
 };

@@ -9,7 +9,7 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, Row, Transaction};
 
 use super::pool::ClientResult;
-use crate::postgres::args::Time;
+use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
 
 adapter!(

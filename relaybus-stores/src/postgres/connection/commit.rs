@@ -27,14 +27,15 @@ use relaybus::Error;
 use relaybus::store::{CommitError, LeftSavepoint, StoreTransaction, TransactionOptions};
 
 use super::handle::{Marks, RunError};
+use super::pooled_transaction::UNGUARD;
 use super::read_only::Uncommitted;
 use super::shares::Share;
-use super::taken::UNGUARD;
-use crate::postgres::complete::LEASE_LOST;
 use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
 
+/// The SQLSTATE with which the function in `sql/complete_function.sql` rejects a delivery that the worker no longer holds.
+const LEASE_LOST: &str = "RB002";
 /// Fails if the transaction is aborted, or if it lacks the setting with which the store marks its own transactions. The
 /// error comes from reading a setting that does not exist.
 pub(crate) const CHECK: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \

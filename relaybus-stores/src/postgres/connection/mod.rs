@@ -11,18 +11,19 @@
 //! The store's internal work never waits for the pool. All connections use the pool's credentials (`login`).
 
 pub(super) mod checkout;
+mod closing;
 pub(super) mod commit;
 pub(super) mod handle;
-pub(super) mod kept;
 pub(super) mod login;
 pub(super) mod own_statements;
+mod pooled_transaction;
 pub(super) mod pooler;
 pub(super) mod read_only;
+pub(super) mod reuse;
 pub(super) mod second_connection;
 pub(super) mod session_connection;
 pub(super) mod shares;
 pub(super) mod spare;
-mod taken;
 mod tls;
 pub(super) mod transaction;
 pub(super) mod values;

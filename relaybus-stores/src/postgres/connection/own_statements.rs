@@ -14,8 +14,8 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::{AssertSqlSafe, Connection, PgPool, Row};
 
 use super::pooler::reached;
-use crate::postgres::args::{Binds, Time, query};
 use crate::postgres::background::{SERVER_TIMEOUT, pause, to_its_end, within};
+use crate::postgres::encoding::args::{Binds, Time, query};
 use crate::postgres::error::{is_connection_lost, is_outdated, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::options::WORK_CONNECTIONS;

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use sqlx::Arguments;
 use sqlx::postgres::PgArguments;
 
-use crate::postgres::args::{Binds, JsonText, Time};
+use crate::postgres::encoding::args::{Binds, JsonText, Time};
 use crate::statements::Given;
 
 /// The parameter values of one statement, in bind order. A single value needs no heap allocation.

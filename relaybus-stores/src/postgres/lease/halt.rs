@@ -10,8 +10,8 @@ use sqlx::postgres::PgRow;
 use super::session::PostgresSession;
 use super::takeover::{BEGIN, HeldRow, LONG, Locked};
 use crate::lanes::Mask;
-use crate::postgres::args::Binds;
 use crate::postgres::background::{instant, passed_since};
+use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 

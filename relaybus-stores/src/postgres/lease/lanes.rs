@@ -26,13 +26,13 @@ use sqlx::postgres::PgRow;
 use super::report::{self, Report};
 use super::session::{PostgresSession, busy_lanes};
 use crate::lanes::Mask;
-use crate::lanes::ended_sessions::Other;
+use crate::lanes::expired_leases::Other;
 use crate::lanes::sharing::{Decision, Load, Seen};
-use crate::postgres::args::{Binds, Time, clock_number};
-use crate::postgres::decode::first_or_default;
+use crate::postgres::encoding::args::{Binds, Time, clock_number};
+use crate::postgres::encoding::decode::first_or_default;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
-use crate::postgres::marks::{Marks, NO_MARK};
+use crate::postgres::scan::low_water_marks::{Marks, NO_MARK};
 
 const SHARING: &str = "distribute lanes among the workers";
 /// How many times a lane change is attempted when other workers change the handler's row concurrently. Any remaining

@@ -41,8 +41,8 @@ use relaybus::store::{ALARM_TIME, LeaseAlarm};
 use sqlx::postgres::PgListener;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
-use crate::postgres::args::Time;
 use crate::postgres::background::{instant, passed_since};
+use crate::postgres::encoding::args::Time;
 use crate::statements::Statement;
 
 /// The time between first finding a liveness lock missing and taking its sessions over: [`ALARM_TIME`], plus time for a

@@ -15,7 +15,7 @@ use relaybus::__private::Escaped;
 use relaybus::Result;
 
 use super::session::PostgresSession;
-use crate::postgres::args::Binds;
+use crate::postgres::encoding::args::Binds;
 use crate::postgres::inner::Inner;
 
 /// A renamed row's owner consists of the session's name, this string, a number and `)`. The SQL statement

@@ -1,6 +1,6 @@
 //! The physical location at which a session's row was last written.
 
-use crate::postgres::args::Tid;
+use crate::postgres::encoding::args::Tid;
 
 /// While the session's row is being looked up by `ctid`, one dispatch cycle in this many uses the index on `owner`
 /// instead.

@@ -12,9 +12,9 @@ use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgRow;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::postgres::args::{Binds, query};
 use crate::postgres::background::{SERVER_TIMEOUT, timed_out, to_its_end, within};
-use crate::postgres::decode::each_row;
+use crate::postgres::encoding::args::{Binds, query};
+use crate::postgres::encoding::decode::each_row;
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::BEGIN;
 use crate::postgres::sql::BY_INDEXES;

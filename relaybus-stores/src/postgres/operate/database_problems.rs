@@ -16,7 +16,7 @@ use sqlx::postgres::PgRow;
 use super::admin_query::AdminQuery;
 use super::held_locks::origin;
 use crate::optional_steps::index_problem;
-use crate::postgres::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
 /// A held-back vacuum is reported only when the deliveries table has at least this many dead tuples.

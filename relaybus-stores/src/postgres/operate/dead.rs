@@ -6,7 +6,7 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
 const COUNTING: &str = "count dead letters";

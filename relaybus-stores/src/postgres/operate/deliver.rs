@@ -5,8 +5,8 @@ use relaybus::store::{ERASED_HEADERS, lane_of};
 use relaybus::{clock::Timestamp, event::EventId};
 use sqlx::Row;
 
-use crate::postgres::args::{Binds, Time, decode_id, encode_id, key_number};
 use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_number};
 use crate::postgres::sql::Sql;
 
 /// Adds a delivery for `handler` to each of `events`, except those whose payloads are erased. Returns the number of

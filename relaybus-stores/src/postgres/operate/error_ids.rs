@@ -9,7 +9,7 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::args::Binds;
+use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 

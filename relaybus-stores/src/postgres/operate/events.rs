@@ -8,8 +8,8 @@ use sqlx::postgres::PgRow;
 use super::admin_query::AdminQuery;
 use super::rows;
 use crate::ids::uuid_bytes;
-use crate::postgres::args::{Binds, encode_id};
-use crate::postgres::event_columns::envelope;
+use crate::postgres::encoding::args::{Binds, encode_id};
+use crate::postgres::encoding::event_columns::envelope;
 use crate::postgres::inner::Inner;
 
 /// An upper bound that sorts after every stored event id.

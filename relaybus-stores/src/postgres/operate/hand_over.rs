@@ -4,8 +4,8 @@
 use sqlx::Row;
 
 use super::rows;
-use crate::postgres::args::{Binds, Tid};
 use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::encoding::args::{Binds, Tid};
 use crate::postgres::sql::Sql;
 
 /// Reassigns up to `limit` deliveries from the handler `from` to the handler `to`, and returns how many it removed from

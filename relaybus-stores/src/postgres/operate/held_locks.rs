@@ -8,7 +8,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::admin_query::AdminQuery;
-use crate::postgres::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
 pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<(Waiters, DatabaseProblem)>> {

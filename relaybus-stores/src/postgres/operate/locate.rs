@@ -19,7 +19,7 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::{events, rows};
-use crate::postgres::args::{Binds, encode_id, key_number};
+use crate::postgres::encoding::args::{Binds, encode_id, key_number};
 use crate::postgres::inner::Inner;
 
 const LOOKING: &str = "look up deliveries";

@@ -39,6 +39,7 @@ mod error_ids;
 mod events;
 mod hand_over;
 mod held_locks;
+mod listing;
 mod locate;
 mod page;
 mod parked;

@@ -7,7 +7,7 @@ use sqlx::Row;
 use super::admin_query::AdminQuery;
 use super::dead::range_binds;
 use super::rows;
-use crate::postgres::args::{Binds, Time, key_number};
+use crate::postgres::encoding::args::{Binds, Time, key_number};
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::Sql;
 use crate::statements::Statement;

@@ -7,7 +7,7 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::args::Binds;
+use crate::postgres::encoding::args::Binds;
 use crate::postgres::inner::Inner;
 
 pub(super) async fn page(

@@ -9,10 +9,10 @@ use sqlx::postgres::PgRow;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::args::{Binds, Time, key_number};
+use crate::postgres::encoding::args::{Binds, Time, key_number};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
-use crate::postgres::rate_limits::rate_limit;
+use crate::postgres::settle::rate_limits::rate_limit;
 
 pub(super) async fn list(store: &Inner) -> Result<Vec<Pause>> {
     let question = AdminQuery::new("list pauses", &store.sql.all_pauses, Binds::default());

@@ -6,9 +6,9 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::inner::Inner;
-use crate::postgres::marks::Marks;
+use crate::postgres::scan::low_water_marks::Marks;
 
 pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> Result<Vec<Queue>> {
     let counted = counting.limit();

@@ -8,7 +8,7 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::inner::Inner;
 
 /// Writes reports. Workers call this, so it bypasses `AdminQuery` and does not wait for running admin queries.

@@ -7,7 +7,7 @@ use relaybus::{clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use crate::postgres::args::{Time, decode_id};
+use crate::postgres::encoding::args::{Time, decode_id};
 use crate::postgres::lease::rename::session_name;
 
 /// Decodes a delivery from a row with the columns of the SQL fragment `shown` in `queries.sql`.

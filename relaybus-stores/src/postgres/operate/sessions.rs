@@ -7,8 +7,8 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::args::{Binds, clock_number};
 use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::encoding::args::{Binds, clock_number};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::takeover::{Freeing, Locked};

@@ -15,8 +15,8 @@ use sqlx::postgres::PgRow;
 use super::admin_query::AdminQuery;
 use super::events::{id_at, place_of};
 use super::{rows, step};
-use crate::postgres::args::{Binds, Time, decode_id};
-use crate::postgres::decode::each_row;
+use crate::postgres::encoding::args::{Binds, Time, decode_id};
+use crate::postgres::encoding::decode::each_row;
 use crate::postgres::inner::Inner;
 use crate::statements::Statement;
 

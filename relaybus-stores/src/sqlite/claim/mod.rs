@@ -19,9 +19,8 @@
 //! - *Another worker has fenced the session.* The cycle claims nothing. Its completions still apply to the rows that
 //!   the session still owns.
 
-pub(super) mod answer;
-pub(super) mod paused;
 mod queues;
+pub(super) mod result;
 mod runs;
 pub(super) mod statement;
 
@@ -33,13 +32,13 @@ use relaybus::store::{
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
-use super::args::Binds;
 use super::connection::call::{rows, run};
 use super::connection::fair_lock::Role;
 use super::error::is_missed;
 use super::inner::Inner;
 use super::lease::session::SqliteSession;
 use crate::background::instant;
+use crate::sqlite::encoding::args::Binds;
 use statement::Wanted;
 
 /// The maximum number of handlers in one claim statement, where each is one arm of a `UNION ALL`. Further handlers are
@@ -78,7 +77,7 @@ impl Inner {
         let mut settles = !request.completed.is_empty() || request.renew.is_some();
         if settles && session.paused.is_none() {
             let seen = self.read(&self.sql.fixed.paused, Binds::default()).await?;
-            session.paused = Some(self.column(paused::read(&seen))?);
+            session.paused = Some(self.column(crate::sqlite::lease::paused::read(&seen))?);
         }
         // If there are more handlers than fit into one statement, claim for one group of handlers at a time.
         for (index, mut handlers) in groups.into_iter().enumerate() {
@@ -138,7 +137,7 @@ impl Inner {
             }
         };
         if session.paused.is_none() {
-            session.paused = Some(self.column(paused::read(&outcomes))?);
+            session.paused = Some(self.column(crate::sqlite::lease::paused::read(&outcomes))?);
         }
         let (alive, due) = match rows(&outcomes).first() {
             Some(row) => self.column(

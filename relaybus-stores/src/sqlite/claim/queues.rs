@@ -11,9 +11,9 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::paused::KeyList;
-use crate::sqlite::args::{Binds, integer, json_list};
+use crate::sqlite::encoding::args::{Binds, integer, json_list};
 use crate::sqlite::inner::Inner;
+use crate::sqlite::lease::paused::KeyList;
 
 impl Inner {
     pub(super) async fn search_queues(

@@ -11,10 +11,10 @@ use relaybus::{
 };
 use sqlx::Row;
 
-use super::answer::{Broken, Candidate, Malformed, Unpacker};
+use super::result::{Broken, Candidate, Malformed, Unpacker};
 use super::statement::{RUN_BYTES, Wanted};
-use crate::sqlite::args::Binds;
 use crate::sqlite::connection::call::{Outcome, first_row, rows};
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 use crate::sqlite::lease::free::{Freeing, HeldRow};
 use crate::sqlite::lease::held::{Held, held_key};

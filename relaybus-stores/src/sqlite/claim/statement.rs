@@ -7,14 +7,14 @@ use relaybus::store::queues::QueueClaim;
 use relaybus::store::{ClaimRequest, Completed, HandlerSlots, RunPart, TurnRequest};
 use relaybus::{clock::Timestamp, registry::HandlerId};
 
-use super::paused::{KeyList, key_list};
 use super::queues;
-use crate::sqlite::args::{Binds, integer};
 use crate::sqlite::connection::call::Call;
+use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 use crate::sqlite::lease::held::held_key;
+use crate::sqlite::lease::paused::{KeyList, key_list};
 use crate::sqlite::lease::session::SqliteSession;
-use crate::sqlite::purge::latest_creation;
+use crate::sqlite::retention::purge::latest_creation;
 
 /// The maximum number of binds in a dispatch cycle, not counting those of its completions and handlers.
 const FIXED_BINDS: usize = 7;

@@ -13,8 +13,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::neighbours::Neighbours;
 use crate::background::{instant, passed_since, pause};
-use crate::sqlite::neighbours::Neighbours;
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);

@@ -7,7 +7,7 @@ use futures_util::{FutureExt, TryStreamExt};
 use sqlx::sqlite::{SqliteArguments, SqliteConnection, SqliteRow};
 use sqlx::{AssertSqlSafe, Either, Executor, SqlSafeStr};
 
-use crate::sqlite::args::Binds;
+use crate::sqlite::encoding::args::Binds;
 use crate::statements::Statement;
 
 /// A SQL script of one or more statements, with its bind values.

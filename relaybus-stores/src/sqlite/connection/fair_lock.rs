@@ -38,9 +38,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::breaks::Breaks;
+use super::files::beside;
+use super::neighbours::Neighbours;
 use crate::background::{instant, passed_since, within};
-use crate::sqlite::files::beside;
-use crate::sqlite::neighbours::Neighbours;
 use crate::sqlite::options::BUSY_TIMEOUT;
 
 /// How long a writer waits for the gate's file lock before it continues without it.

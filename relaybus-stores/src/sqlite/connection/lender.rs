@@ -19,7 +19,7 @@ use super::call::{Call, Outcome, run};
 use super::hooks::Hooks;
 use super::pool::{self, state_in};
 use crate::lent::Lent;
-use crate::sqlite::args::Binds;
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::sql::Sql;
 use crate::statements::Statement;
 

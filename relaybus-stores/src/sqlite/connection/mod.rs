@@ -4,8 +4,11 @@
 pub(super) mod breaks;
 pub(super) mod call;
 pub(super) mod fair_lock;
+pub(super) mod files;
 mod hooks;
 pub(super) mod lender;
+pub(super) mod neighbours;
 pub(super) mod pool;
+mod same_file;
 pub(super) mod transaction;
 pub(super) mod writer;

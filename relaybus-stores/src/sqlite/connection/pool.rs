@@ -11,7 +11,7 @@ use sqlx::{Connection, Row, SqlitePool};
 
 use super::call::{Call, Outcome, first_row, run};
 use super::hooks::Hooks;
-use crate::sqlite::args::Binds;
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::is_plain;
 use crate::sqlite::options::CONNECTION_WAIT;
 use crate::statements::Statement;

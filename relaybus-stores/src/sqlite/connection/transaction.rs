@@ -30,10 +30,10 @@ use super::fair_lock::{Pass, Role};
 use super::hooks::Watch;
 use super::lender::{Lender, LentConnection};
 use super::pool::is_open_on;
-use crate::sqlite::args::Binds;
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::{ends_transaction, in_doubt, is_missed, refuse_inside, store_error};
-use crate::sqlite::foreign_commits::Own;
 use crate::sqlite::inner::Inner;
+use crate::sqlite::wakeups::foreign_commits::Own;
 
 /// A marker type for the SQLite store. It tells the compiler which sqlx connection and transaction types you can use to
 /// publish events.

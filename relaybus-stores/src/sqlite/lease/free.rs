@@ -7,9 +7,9 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::session::SqliteSession;
-use crate::sqlite::args::Binds;
-use crate::sqlite::claim::answer::Candidate;
+use crate::sqlite::claim::result::Candidate;
 use crate::sqlite::connection::call::{Call, rows};
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 

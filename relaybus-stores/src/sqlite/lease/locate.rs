@@ -4,8 +4,8 @@ use relaybus::Result;
 use relaybus::store::{Lease, LeaseState, Settled};
 use sqlx::Row;
 
-use crate::sqlite::args::Binds;
 use crate::sqlite::connection::call::first_row;
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 
 impl Inner {

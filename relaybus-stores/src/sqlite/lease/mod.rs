@@ -58,12 +58,14 @@
 //! If a session's liveness lock shows that its process is dead (`liveness_lock`), any worker's next sweep takes the
 //! session over without waiting for the lease to expire.
 
+pub(super) mod clock;
 pub(super) mod free;
 mod grace;
 pub(super) mod held;
 pub(super) mod liveness_lock;
 mod locate;
 mod overdue;
+pub(super) mod paused;
 pub(super) mod session;
 mod takeover;
 
@@ -74,9 +76,9 @@ use relaybus::store::{Lease, SessionRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 
-use super::args::{Binds, json_list};
-use super::clock::Seen;
+use self::clock::Seen;
 use super::inner::Inner;
+use crate::sqlite::encoding::args::{Binds, json_list};
 use free::Freeing;
 use grace::Grace;
 use held::{HeldLeases, held_key};

@@ -5,9 +5,9 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
+use super::clock::Seen;
 use super::grace::Grace;
 use super::overdue::Overdue;
-use crate::sqlite::clock::Seen;
 use crate::sqlite::connection::writer::Blocked;
 use crate::sqlite::inner::Inner;
 

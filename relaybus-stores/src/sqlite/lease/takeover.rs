@@ -9,13 +9,13 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::free::{Freeing, HeldRow};
+use super::paused;
 use super::session::SqliteSession;
 use crate::machine::IS_LINUX;
-use crate::sqlite::args::Binds;
-use crate::sqlite::claim::paused;
 use crate::sqlite::connection::call::rows;
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
-use crate::sqlite::rate_limits::rate_limit;
+use crate::sqlite::settle::rate_limits::rate_limit;
 use relaybus::store::Turn;
 
 /// How long a lease must have been expired before a takeover. All processes on one file share a monotonic clock, so the

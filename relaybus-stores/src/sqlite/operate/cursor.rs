@@ -3,7 +3,7 @@
 use relaybus::Result;
 use relaybus::store::operate::{Page, invalid_cursor};
 
-use crate::sqlite::args::integer;
+use crate::sqlite::encoding::args::integer;
 
 /// A position in a paged list. Each list uses only the fields that it is sorted by.
 #[derive(Clone, Debug, Default)]

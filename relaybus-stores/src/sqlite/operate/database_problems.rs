@@ -7,8 +7,8 @@ use relaybus::store::operate::{DatabaseProblem, Waiters};
 use relaybus::{Result, clock::Timestamp};
 
 use crate::background::{instant, off_the_runtime, passed_since, pause};
+use crate::sqlite::connection::neighbours;
 use crate::sqlite::inner::Inner;
-use crate::sqlite::neighbours;
 
 const MIB: u64 = 1024 * 1024;
 /// How long a transaction must hold the write lock to be reported. A batch of handlers takes about one second at most.

@@ -6,7 +6,7 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use crate::sqlite::args::{Binds, integer};
+use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
 pub(super) async fn groups(

@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteRow;
 use super::cursor::{Cursor, hex, page_of, rows_for};
 use super::rows::stored_event;
 use crate::ids::uuid_bytes;
-use crate::sqlite::args::{Binds, encode_id, integer, json_array};
+use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
 use crate::sqlite::inner::Inner;
 
 /// The tag that identifies the cursors of the newest-first event list.

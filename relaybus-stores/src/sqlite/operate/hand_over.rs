@@ -7,8 +7,8 @@ use relaybus::registry::HandlerId;
 use sqlx::Row;
 use sqlx::sqlite::SqliteConnection;
 
-use crate::sqlite::args::{Binds, integer};
 use crate::sqlite::connection::call::{Call, changes, first_row, last_rows, run};
+use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
 /// The index of the statement that deletes the moved rows, in `hand_over_followers` and in `hand_over_dead`.

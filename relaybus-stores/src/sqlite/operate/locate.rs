@@ -13,8 +13,8 @@ use sqlx::sqlite::SqliteRow;
 
 use super::events::id_list;
 use super::rows::{delivery, stored_event};
-use crate::sqlite::args::{Binds, encode_id, integer};
 use crate::sqlite::connection::call::{last_rows, rows};
+use crate::sqlite::encoding::args::{Binds, encode_id, integer};
 use crate::sqlite::inner::Inner;
 
 pub(super) async fn locate(store: &Inner, event: &EventId) -> Result<Option<Located>> {

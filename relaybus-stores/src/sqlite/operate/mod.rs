@@ -29,6 +29,7 @@ mod database_problems;
 mod dead;
 mod events;
 mod hand_over;
+mod listing;
 mod locate;
 mod page;
 mod parked;
@@ -52,7 +53,7 @@ use crate::admin_store::admin_store;
 admin_store! {
     for Inner;
     description: Inner::describe;
-    purge_slack: super::purge::SLACK;
+    purge_slack: crate::sqlite::retention::purge::SLACK;
     lists_newest_first: true;
     Inner::boxed {
         queues: queues::queues,

@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteRow;
 use super::cursor::{Cursor, page_of, rows_for};
 use super::dead::range_binds;
 use super::rows::delivery;
-use crate::sqlite::args::{Binds, integer};
+use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
 pub(super) async fn page(

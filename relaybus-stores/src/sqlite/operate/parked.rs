@@ -21,8 +21,8 @@ use sqlx::sqlite::SqliteConnection;
 use super::cursor::{Cursor, page_of, rows_for};
 use super::page::with_cursor;
 use super::rows::dead_binds;
-use crate::sqlite::args::Binds;
 use crate::sqlite::connection::call::{Call, run};
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 
 /// The tag that identifies the cursors of the list of parked dead letters.

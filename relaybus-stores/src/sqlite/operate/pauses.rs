@@ -6,9 +6,9 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use crate::sqlite::args::Binds;
-use crate::sqlite::claim::paused::target;
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
+use crate::sqlite::lease::paused::target;
 
 pub(super) async fn pauses(store: &Inner) -> Result<Vec<Pause>> {
     let pause = |row: &SqliteRow| {

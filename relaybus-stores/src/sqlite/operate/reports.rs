@@ -7,7 +7,7 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use crate::sqlite::args::{Binds, JsonText, integer, json_array};
+use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
 use crate::sqlite::inner::Inner;
 
 pub(super) async fn put(store: &Inner, reports: &[Report], existing: Existing) -> Result<()> {

@@ -9,9 +9,9 @@ use relaybus::{Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use crate::sqlite::admin::event;
-use crate::sqlite::args::{Binds, JsonText, decode_id, json_array};
+use super::listing::event;
 use crate::sqlite::connection::call::{Call, Outcome, rows, run};
+use crate::sqlite::encoding::args::{Binds, JsonText, decode_id, json_array};
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 

@@ -6,7 +6,7 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::rows::{handlers, owner};
-use crate::sqlite::args::Binds;
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 
 pub(super) async fn sessions(

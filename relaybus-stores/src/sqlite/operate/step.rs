@@ -13,10 +13,10 @@ use super::hand_over::hand_over;
 use super::parked;
 use super::pauses::{pause_binds, target_binds};
 use super::rows::dead_binds;
-use crate::sqlite::args::{Binds, encode_id, integer, json_array};
 use crate::sqlite::connection::call::{Call, changes, first_row, run};
+use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
 use crate::sqlite::inner::Inner;
-use crate::sqlite::purge::Deletes;
+use crate::sqlite::retention::purge::Deletes;
 
 pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     store.recheck_file()?;

@@ -16,8 +16,8 @@ use super::cursor::{Cursor, page_of, rows_for};
 use super::rows::handlers;
 use super::step::apply;
 use crate::ids::decode_id;
-use crate::sqlite::args::{Binds, JsonText, integer, json_array};
 use crate::sqlite::connection::call::first_row;
+use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 

@@ -1,0 +1,134 @@
+//! Caches the version of the durable subscriptions, which publishers check to detect an outdated list of handlers.
+//!
+//! The write of an event cannot check the version itself: an insert cannot read another document, and a transaction
+//! would read it from an old snapshot. A publisher therefore trusts a cached version for [`LIFETIME`] after it sent the
+//! read, and a process that changes the version waits that long. While a process is publishing, a background task
+//! refreshes the cache, so a publish does not have to wait for a read.
+//!
+//! A publish checks the version before its write and again after it, because the write may have stalled. If the second
+//! check fails, the bus adds the missing deliveries before the publish returns.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use mongodb::bson::{doc, oid::ObjectId};
+use relaybus::Result;
+use relaybus::store::{AppendBatch, stable_hash};
+
+use crate::background::{detach, instant, passed_since, pause};
+use crate::mongodb::connection::lock;
+use crate::mongodb::connection::server::{Server, retry_read};
+use crate::mongodb::encoding::documents::number_at;
+use crate::mongodb::error::{UNAUTHORIZED, code_in};
+
+const LIFETIME: Duration = Duration::from_secs(2);
+/// Extra waiting time after a version change, because the clocks of other processes may run at slightly different
+/// rates.
+const MARGIN: Duration = Duration::from_millis(20);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The background refresh stops when the process has not published for this long.
+const IDLE: Duration = Duration::from_secs(60);
+/// The `_id` of the document in the collection `meta` that holds the version.
+const ID: &str = "subscriptions";
+
+#[derive(Debug)]
+pub(crate) struct SubscriptionsVersion {
+    server: Arc<Server>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// When the last read of the version was sent, and the version that it returned.
+    read: Option<(Instant, i64)>,
+    /// When the last publish began. This is `Some` exactly while the background refresh task is running.
+    published_at: Option<Instant>,
+}
+
+impl SubscriptionsVersion {
+    pub(crate) fn new(server: Arc<Server>) -> Arc<Self> {
+        let state = Mutex::default();
+        Arc::new(Self { server, state })
+    }
+
+    /// Whether the batch's handlers were chosen from the current version of the subscriptions. Uses the cached version
+    /// unless that has expired.
+    pub(crate) async fn is_current(self: &Arc<Self>, batch: &AppendBatch) -> Result<bool> {
+        let Some(version) = batch.subscriptions_version else {
+            return Ok(true);
+        };
+        let (read, is_renewed) = {
+            let mut state = lock(&self.state);
+            (state.read, state.published_at.replace(instant()).is_some())
+        };
+        if !is_renewed {
+            detach(renew(Arc::downgrade(self)));
+        }
+        match read {
+            Some((sent, current)) if passed_since(sent) < LIFETIME => Ok(current == version),
+            _ => Ok(self.read().await? == version),
+        }
+    }
+
+    pub(crate) async fn read(&self) -> Result<i64> {
+        retry_read(|| self.read_once()).await
+    }
+
+    async fn read_once(&self) -> Result<i64> {
+        let sent = instant();
+        let mut commands = self.server.to("read the subscriptions");
+        let found = commands.by_ids(&self.server.meta, vec![ID.into()], doc! {});
+        let version: i64 = match found.await {
+            Ok(found) => found
+                .first()
+                .and_then(|one| number_at(one, "version"))
+                .unwrap_or(0),
+            // A database user with privileges only on the collections of release 0.2.0 cannot read `meta`. It keeps
+            // working, without durable subscriptions.
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
+                if lock(&self.state).read.is_none() {
+                    tracing::warn!(
+                        collection = self.server.meta,
+                        "this process ignores durable subscriptions, because its MongoDB user cannot read them: grant `find` on the collection"
+                    );
+                }
+                0
+            }
+            Err(error) => return Err(error),
+        };
+        let mut state = lock(&self.state);
+        if state.read.is_none_or(|(earlier, _)| earlier <= sent) {
+            state.read = Some((sent, version));
+        }
+        Ok(version)
+    }
+
+    /// Changes the version, then waits until every publisher's cached version has expired. The new version is random,
+    /// so that a database restored from a backup is unlikely to repeat a version that a publisher has cached.
+    pub(crate) async fn advance(&self) -> Result {
+        let version = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
+        let update =
+            doc! { "q": { "_id": ID }, "u": { "$set": { "version": version } }, "upsert": true };
+        let mut commands = self.server.to("change the subscriptions");
+        commands
+            .each("update", &self.server.meta, vec![update])
+            .await?;
+        pause(LIFETIME + MARGIN).await;
+        Ok(())
+    }
+}
+
+async fn renew(version: Weak<SubscriptionsVersion>) {
+    loop {
+        pause(RENEWAL_INTERVAL).await;
+        let Some(version) = version.upgrade() else {
+            return;
+        };
+        let is_idle = |published_at: &mut Instant| passed_since(*published_at) > IDLE;
+        if lock(&version.state).published_at.take_if(is_idle).is_some() {
+            return;
+        }
+        // After a failure, the next publish reads the version itself and reports the error.
+        let _ = version.read().await;
+    }
+}

@@ -1,0 +1,152 @@
+//! The last part of a claim: chooses which of the runs that were read are returned, and loads their events.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use mongodb::bson::doc;
+use relaybus::event::{EventId, RawPayload};
+use relaybus::store::{Claimed, Run};
+use relaybus::{Envelope, Error, Result, clock::Timestamp, observe::ErrorInfo};
+
+use super::limits::Wanted;
+use super::runs::Found;
+use crate::mongodb::connection::commands::rows;
+use crate::mongodb::encoding::documents::{Row, due_field, event_id, fence};
+use crate::mongodb::inner::Inner;
+use crate::mongodb::lease::session::{HeldRun, MongoSession};
+use crate::mongodb::settle::{burial, parking};
+
+const BROKEN: &str = "the event of this delivery cannot be read, because another program deleted or changed it: publish it again";
+
+type Events = HashMap<EventId, (Arc<Envelope<RawPayload>>, Timestamp)>;
+
+/// Keeps in `found` the runs that fit the limits in `left`, earliest due time first. A claim from queues keeps the
+/// order of its reads instead. The next claim finds the dropped runs again.
+pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &mut Vec<Found>) {
+    if left.queues.is_none() {
+        found.sort_by_key(|run| run.rows.first().map(|row| (row.due, row.position)));
+    }
+    // A query that yields on the server can return the same document twice.
+    let mut seen = HashSet::new();
+    found.retain_mut(|Found { rows, is_all }| {
+        let Some(
+            head @ Row {
+                handler: Some(id),
+                bucket: Some(bucket),
+                ..
+            },
+        ) = rows.first()
+        else {
+            return false;
+        };
+        // Skip a bucket that the sweep of this dispatch cycle has just decided to give up.
+        let own = session
+            .handlers
+            .get_mut(id)
+            .filter(|own| own.buckets.claimed().has(*bucket));
+        let Some(handler) = own.filter(|_| seen.insert(head.delivery_id())) else {
+            return false;
+        };
+        let has_slot = left.runs_of(id) > 0;
+        let length = rows
+            .iter()
+            .take_while(|row| has_slot && left.take_delivery(row.bytes))
+            .count();
+        match (length, &head.key) {
+            (0, Some(key)) => handler.search.put_back(key.clone(), head.due),
+            (0, None) => handler.search.unkeyed_from = handler.search.unkeyed_from.min(head.due),
+            _ => left.take_run(id),
+        }
+        *is_all &= length == rows.len();
+        rows.truncate(length);
+        length > 0
+    });
+}
+
+impl Inner {
+    /// Loads the events of the chosen runs. Returns the runs twice: for the dispatcher, and as the session tracks them.
+    /// If a run's first delivery has a missing or incomplete event, it is dead-lettered, because every later claim
+    /// would find it first again.
+    pub(super) async fn with_events(
+        &self,
+        session: &mut MongoSession,
+        mut found: Vec<Found>,
+        is_queued: bool,
+        now: Timestamp,
+    ) -> Result<(Vec<Run>, Vec<HeldRun>)> {
+        let mut commands = self
+            .server
+            .to("read events")
+            .within(session.limit())
+            .in_one_snapshot();
+        let mut events = Events::new();
+        take_events(&mut events, found.iter_mut().flat_map(|run| &mut run.rows));
+        let missing = missing(&found, &events).into_iter().map(event_id).collect();
+        let read = commands
+            .by_ids(self.server.outbox.name(), missing, doc! {})
+            .await?;
+        take_events(&mut events, &mut rows(read)?);
+        let (mut runs, mut held, mut burials) = (Vec::new(), Vec::new(), Vec::new());
+        for Found { rows, is_all } in found {
+            let mut run = Run {
+                deliveries: rows
+                    .iter()
+                    .map_while(|row| claimed(row, session.epoch, &events))
+                    .collect(),
+            };
+            if is_queued && let Some((head, row)) = run.deliveries.first_mut().zip(rows.first()) {
+                head.queue = Some(row.queue.clone().unwrap_or_default());
+            }
+            if !run.deliveries.is_empty() {
+                let is_all = is_all && run.deliveries.len() == rows.len();
+                held.push(HeldRun {
+                    leases: run.deliveries.iter().map(|one| one.lease.clone()).collect(),
+                    ends_key_at: rows.last().filter(|_| is_all).map(|row| row.position),
+                });
+                runs.push(run);
+            } else if let Some(row) = rows.into_iter().next()
+                && let Some(id) = row.handler
+            {
+                let error = ErrorInfo::of(&Error::store(BROKEN, None)).to_json();
+                let burial = if session.parks(&id, row.key.as_ref()) {
+                    parking(&id, row.due, &error, now)
+                } else {
+                    burial(&id, due_field(row.key.as_ref()), &error, now)
+                };
+                burials.push((fence(vec![row.id], row.claims), burial));
+                if let Some((handler, key)) = session.handlers.get_mut(&id).zip(row.key) {
+                    handler.search.go_on_with(key, row.due);
+                }
+            }
+        }
+        commands.update(burials).await?;
+        Ok((runs, held))
+    }
+}
+
+fn take_events<'r>(events: &mut Events, rows: impl IntoIterator<Item = &'r mut Row>) {
+    for row in rows {
+        if let Some((event, stored_at)) = row.take_event().zip(row.stored_at) {
+            events.insert(event.id.clone(), (Arc::new(event), stored_at));
+        }
+    }
+}
+
+fn missing<'f>(found: &'f [Found], events: &Events) -> HashSet<&'f EventId> {
+    let ids = found
+        .iter()
+        .flat_map(|run| &run.rows)
+        .filter_map(|row| row.event_id.as_ref());
+    ids.filter(|id| !events.contains_key(*id)).collect()
+}
+
+fn claimed(row: &Row, epoch: i64, events: &Events) -> Option<Claimed> {
+    let lease = row.lease(epoch)?;
+    let (event, stored_at) = events.get(&lease.event_id)?;
+    Some(Claimed::new(
+        lease,
+        Arc::clone(event),
+        row.attempts,
+        *stored_at,
+    ))
+}

@@ -1,0 +1,3 @@
+//! Converts between the bus's values and the database's.
+
+pub(super) mod documents;

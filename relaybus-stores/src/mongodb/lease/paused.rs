@@ -1,0 +1,23 @@
+//! A session's cached copy of the pauses. The session does not query a paused handler's deliveries, and discards a
+//! paused key when it takes that key from its queue of candidates. When the pauses change, it scans from the beginning.
+
+use mongodb::bson::RawDocument;
+use relaybus::event::OrderingKey;
+use relaybus::registry::HandlerId;
+use relaybus::store::PauseSet;
+use relaybus::store::operate::PauseTarget;
+
+#[derive(Debug, Default)]
+pub(crate) struct Paused {
+    pub(crate) set: PauseSet,
+    /// Whether `set` is up to date. If not, the next scan reloads the pauses.
+    pub(crate) is_current: bool,
+}
+
+pub(crate) fn target_in(pause: &RawDocument) -> Option<PauseTarget> {
+    let text = |name| pause.get_str(name).ok().map(str::to_owned);
+    Some(PauseTarget {
+        handler: HandlerId::stored(text("h")?),
+        key: text("k").map(OrderingKey::stored),
+    })
+}

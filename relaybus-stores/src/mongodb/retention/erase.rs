@@ -1,0 +1,100 @@
+//! Erases the payloads of finished events.
+//!
+//! Invariant: an event with a pending or processing delivery keeps its payload.
+//!
+//! The deliveries are read first. As in a purge, the update then matches an event only if its number of handlers and
+//! its number of hand-overs (reassigned deliveries) are unchanged. Any operation that adds or reassigns a delivery
+//! changes one of the two. A concurrent requeue changes neither, but it matters only if events with dead letters may be
+//! erased, and then the result is the same as if the requeue had come just after the erasure.
+
+use std::collections::{BTreeMap, HashSet};
+
+use mongodb::bson::{Bson, doc};
+use relaybus::Result;
+use relaybus::event::EventId;
+use relaybus::store::operate::Page;
+use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
+
+use super::purge::deliveries_apart;
+use crate::mongodb::connection::commands::rows;
+use crate::mongodb::encoding::documents::{Row, event_id, long};
+use crate::mongodb::inner::Inner;
+
+const ERASING: &str = "erase payloads";
+/// The number of events that `unerased_events` examines per page.
+const PAGE: usize = 2_000;
+
+impl Inner {
+    pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        let mut commands = self.server.to(ERASING);
+        let needs_payload =
+            |row: &Row| row.bucket.is_some() || (request.keeps_dead && row.died_at.is_some());
+        let mut events = commands
+            .states(request.events.iter().map(event_id).collect())
+            .await?;
+        events.retain(|event| !needs_payload(event));
+        let apart = commands
+            .states(events.iter().flat_map(deliveries_apart).collect())
+            .await?;
+        let needed: HashSet<Option<EventId>> = apart
+            .into_iter()
+            .filter(needs_payload)
+            .map(|row| row.event_id)
+            .collect();
+        let mut groups: BTreeMap<(usize, Option<i64>), Vec<Bson>> = BTreeMap::new();
+        for event in events
+            .into_iter()
+            .filter(|event| !needed.contains(&event.event_id))
+        {
+            groups
+                .entry((event.handlers.len(), event.hand_overs))
+                .or_default()
+                .push(event.id);
+        }
+        let changes = groups.into_iter().map(|((count, hand_overs), ids)| {
+            let unchanged = doc! {
+                "_id": { "$in": ids }, "hs": { "$size": long(count) }, "g": hand_overs, "l": null, "hd": { "$ne": ERASED_HEADERS },
+            };
+            let erase = doc! { "$set": { "p": ERASED_PAYLOAD, "hd": ERASED_HEADERS }, "$unset": { "q": 1, "tn": 1 } };
+            (unchanged, erase)
+        });
+        Ok(commands.update(changes.collect()).await? as u64)
+    }
+
+    /// Returns a page of the ids of events whose payload is not erased, oldest first. The cursor `after` holds the
+    /// storage time and the position of the last event examined.
+    pub(crate) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        let cursor = after.and_then(|text| {
+            let (at, position) = text.split_once(' ')?;
+            at.parse::<i64>().ok().zip(position.parse::<i64>().ok())
+        });
+        let (at, position) = cursor.unwrap_or((i64::MIN, i64::MIN));
+        let filter =
+            doc! { "at": { "$gte": at }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
+        let query = self
+            .server
+            .query(filter)
+            .first(PAGE, doc! { "at": 1, "n": 1 });
+        let fields =
+            doc! { "at": 1, "n": 1, "erased": { "$eq": ["$hd", { "$literal": ERASED_HEADERS }] } };
+        let found = self
+            .server
+            .to(ERASING)
+            .ask(vec![query.then(doc! { "$project": fields })])
+            .await?;
+        let erased: Vec<bool> = found
+            .iter()
+            .map(|event| event.get_bool("erased").unwrap_or(false))
+            .collect();
+        let events = rows(found)?;
+        let last = events.get(PAGE - 1);
+        let next =
+            last.and_then(|row| Some(format!("{} {}", row.stored_at?.as_micros(), row.position)));
+        let unerased = events
+            .into_iter()
+            .zip(erased)
+            .filter(|(_, is_erased)| !is_erased);
+        let items = unerased.filter_map(|(row, _)| row.event_id).collect();
+        Ok(Page { items, next })
+    }
+}

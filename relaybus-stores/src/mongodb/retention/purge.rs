@@ -1,0 +1,167 @@
+//! Retention: deletes old dead letters, and old events whose deliveries have all completed.
+//!
+//! A purge works in steps. Each step examines one batch of old events, and the next step resumes after that batch.
+//! Events that must be kept therefore cannot block the purge of later ones, and no step reads a whole backlog.
+//!
+//! - *A concurrent publish adds a handler to the event.* That extends the event's list of handlers, and the delete
+//!   matches only if the list still has the length that the purge read.
+//! - *A delivery is concurrently reassigned to another handler.* That increments the event's hand-over counter, which
+//!   the delete also compares.
+//! - *Another purge deletes the event first, and its id is published again.* The delete repeats the age condition, so
+//!   it does not match the new event.
+//! - *A dead letter is concurrently requeued.* The delete matches it only while it is dead and not parked.
+//! - *A step is interrupted.* Completed deliveries are deleted before their event, so a later step finds the event
+//!   again.
+
+use std::collections::{BTreeMap, HashSet};
+
+use mongodb::bson::{Bson, doc};
+use relaybus::store::{PurgeRequest, Purged};
+use relaybus::{Result, clock::Timestamp};
+
+use crate::mongodb::connection::commands::{Commands, id_parts, rows};
+use crate::mongodb::connection::lock;
+use crate::mongodb::encoding::documents::{Row, apart_id, long, without_delivery};
+use crate::mongodb::inner::Inner;
+use crate::mongodb::settle::SOON;
+
+/// Where a purge resumes: the storage time and the position of the last event that it examined. `None` starts from the
+/// oldest event.
+pub(crate) type Place = Option<(i64, i64)>;
+
+impl Inner {
+    pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+        let (purged, place) = self.purge_by(&mut self.server.to("purge"), request).await?;
+        *lock(&self.purged_to) = place;
+        Ok(purged)
+    }
+
+    /// Runs one purge step. Also returns where the next step resumes, which the caller stores only after this step has
+    /// committed.
+    pub(crate) async fn purge_by(
+        &self,
+        commands: &mut Commands<'_>,
+        request: &PurgeRequest,
+    ) -> Result<(Purged, Place)> {
+        let mut place = *lock(&self.purged_to);
+        let limit = request.limit.clamp(1, self.options.purge_batch);
+        let mut purged = Purged::default();
+        if let Some(cutoff) = request.dead_before {
+            self.purge_dead(commands, cutoff, limit, &mut purged)
+                .await?;
+        }
+        if let Some(cutoff) = request.completed_before.filter(|_| !purged.more) {
+            let events = self.old_events(commands, place, cutoff, limit).await?;
+            place = events
+                .get(limit - 1)
+                .and_then(|row| Some((row.stored_at?.as_micros(), row.position)));
+            self.purge_events(commands, events, cutoff, &mut purged)
+                .await?;
+            purged.more = place.is_some();
+        }
+        Ok((purged, place))
+    }
+
+    async fn purge_dead(
+        &self,
+        commands: &mut Commands<'_>,
+        cutoff: Timestamp,
+        limit: usize,
+        purged: &mut Purged,
+    ) -> Result<()> {
+        let old = doc! { "$lt": cutoff.as_micros() };
+        let query = self
+            .server
+            .query(doc! { "x": &old, "l": null })
+            .first(limit, doc! { "x": 1 });
+        let dead = rows(
+            commands
+                .ask(vec![query.then(doc! { "$project": { "_id": 1 } })])
+                .await?,
+        )?;
+        purged.more = dead.len() == limit;
+        let (mut changes, mut deletes) = (Vec::new(), Vec::new());
+        for row in dead {
+            let filter = doc! { "_id": &row.id, "x": &old, "l": null };
+            if row.is_apart() {
+                deletes.push(filter);
+            } else {
+                changes.push((filter, without_delivery()));
+            }
+        }
+        purged.dead = (commands.update(changes).await? + commands.delete(deletes).await?) as u64;
+        Ok(())
+    }
+
+    async fn old_events(
+        &self,
+        commands: &mut Commands<'_>,
+        after: Place,
+        cutoff: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        let (at, position) = after.unwrap_or((i64::MIN, i64::MIN));
+        let old = cutoff.before(SOON).as_micros();
+        let filter = doc! { "at": { "$gte": at, "$lt": old }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
+        let query = self
+            .server
+            .query(filter)
+            .first(limit, doc! { "at": 1, "n": 1 });
+        let fields = doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1 };
+        rows(
+            commands
+                .ask(vec![query.then(doc! { "$project": fields })])
+                .await?,
+        )
+    }
+
+    async fn purge_events(
+        &self,
+        commands: &mut Commands<'_>,
+        mut events: Vec<Row>,
+        cutoff: Timestamp,
+        purged: &mut Purged,
+    ) -> Result<()> {
+        let stays = |row: &Row| row.is_unfinished() || row.completed_at >= Some(cutoff);
+        events.retain(|event| !stays(event));
+        let ids = events.iter().flat_map(deliveries_apart).collect();
+        let mut apart = commands.states(ids).await?;
+        let kept: HashSet<_> = apart
+            .iter()
+            .filter(|row| stays(row))
+            .map(|row| row.event_id.clone())
+            .collect();
+        events.retain(|row| !kept.contains(&row.event_id));
+        apart.retain(|row| !kept.contains(&row.event_id));
+        purged.records = events
+            .iter()
+            .chain(&apart)
+            .filter(|row| row.handler.is_some())
+            .count() as u64;
+        let mut deletes = Vec::new();
+        for ids in id_parts(apart.iter().map(|row| row.id.clone()).collect()) {
+            deletes.push(doc! { "_id": { "$in": ids }, "z": { "$lt": cutoff.as_micros() } });
+        }
+        let mut by_handlers = BTreeMap::<_, Vec<Bson>>::new();
+        for event in events {
+            by_handlers
+                .entry((event.handlers.len(), event.hand_overs))
+                .or_default()
+                .push(event.id);
+        }
+        let old = doc! { "$lt": cutoff.before(SOON).as_micros() };
+        for ((count, hand_overs), ids) in by_handlers {
+            deletes
+                .push(doc! { "_id": { "$in": ids }, "at": &old, "hs": { "$size": long(count) }, "g": hand_overs });
+        }
+        purged.events = commands.delete(deletes).await?.saturating_sub(apart.len()) as u64;
+        Ok(())
+    }
+}
+
+pub(crate) fn deliveries_apart(event: &Row) -> Vec<Bson> {
+    let handlers = event.handlers.iter();
+    handlers
+        .filter_map(|handler| Some(apart_id(event.event_id.as_ref()?, handler)))
+        .collect()
+}

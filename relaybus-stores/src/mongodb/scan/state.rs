@@ -1,0 +1,133 @@
+//! The scan state of one handler: where the next claim resumes, and which keys it should try. All of it is only a hint.
+//! A sweep scans from the beginning, and a claim reads a key's deliveries before it decides which of them may run.
+//!
+//! The server keeps deleted index entries for five minutes, and a scan has to skip each of them. A claim therefore
+//! resumes where the previous one stopped.
+//!
+//! Keys are normally discovered from the *window*: a limited number of the oldest due deliveries. The window can fill
+//! up with followers of a key that is running, blocked or owned by another worker. The session then starts a *walk*: a
+//! scan of the head of every key, one page at a time, which reads one index entry per key.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+
+use relaybus::event::OrderingKey;
+
+/// While this many candidate keys are queued, a sweep does not force a scan for more.
+const MOST_KEYS: usize = 10_000;
+
+#[derive(Debug)]
+pub(crate) struct Search {
+    /// The due time at which the next scan starts: `unkeyed_from` for deliveries without a key, `keyed_from` for the
+    /// others.
+    pub(crate) unkeyed_from: i64,
+    pub(crate) keyed_from: i64,
+    /// The key after which the key-by-key scan (the walk) resumes, or `None` if no walk is in progress.
+    pub(crate) walk: Option<String>,
+    queue: VecDeque<Candidate>,
+    queued: HashSet<OrderingKey>,
+    /// The keys whose head is not due yet, each with the head's due time.
+    blocked: HashMap<OrderingKey, i64>,
+    is_sweeping: bool,
+}
+
+/// An ordering key that may have a due head. A claim reads the key's deliveries to find out.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    pub(crate) key: OrderingKey,
+    pub(crate) due: i64,
+    /// Whether the key may have more deliveries than fit in one run. Such a key is read by its own query.
+    pub(crate) is_long: bool,
+    /// Whether the key was queued because its previous run has just ended, and not because a scan found it.
+    pub(crate) goes_on: bool,
+}
+
+impl Default for Search {
+    fn default() -> Self {
+        Self {
+            unkeyed_from: i64::MIN,
+            keyed_from: i64::MIN,
+            walk: None,
+            queue: VecDeque::new(),
+            queued: HashSet::new(),
+            blocked: HashMap::new(),
+            is_sweeping: false,
+        }
+    }
+}
+
+impl Search {
+    pub(crate) fn go_back_to(&mut self, due: i64) {
+        self.unkeyed_from = self.unkeyed_from.min(due);
+        self.keyed_from = self.keyed_from.min(due);
+    }
+
+    /// Queues a key again after its run has ended, because it may have more deliveries.
+    pub(crate) fn go_on_with(&mut self, key: OrderingKey, due: i64) {
+        self.offer(
+            Candidate {
+                key,
+                due,
+                is_long: true,
+                goes_on: true,
+            },
+            i64::MAX,
+        );
+    }
+
+    pub(crate) fn sweep(&mut self) {
+        self.unkeyed_from = i64::MIN;
+        // A key-by-key scan (a walk) in progress already visits every key, so the scan by due time need not restart.
+        if self.walk.is_none() {
+            self.keyed_from = i64::MIN;
+        }
+        self.blocked.clear();
+        self.is_sweeping = self.queue.len() < MOST_KEYS;
+    }
+
+    /// Whether a claim of up to `limit` runs should scan for more candidate keys. Keys that were queued again after a
+    /// run do not count, because otherwise a few hot keys would starve all others.
+    pub(crate) fn needs_keys(&mut self, limit: usize) -> bool {
+        let new = self.queue.iter().filter(|candidate| !candidate.goes_on);
+        std::mem::take(&mut self.is_sweeping) || new.take(limit).count() < limit
+    }
+
+    pub(crate) fn offer(&mut self, candidate: Candidate, now: i64) {
+        let is_blocked = self
+            .blocked
+            .get(&candidate.key)
+            .is_some_and(|&until| until > now);
+        if !is_blocked && self.queued.insert(candidate.key.clone()) {
+            self.queue.push_back(candidate);
+        }
+    }
+
+    pub(crate) fn next_due(&self) -> Option<i64> {
+        self.queue.front().map(|candidate| candidate.due)
+    }
+
+    pub(crate) fn take(&mut self) -> Option<Candidate> {
+        let candidate = self.queue.pop_front()?;
+        self.queued.remove(&candidate.key);
+        Some(candidate)
+    }
+
+    /// Returns a key to the front of the queue, because the claim that took it had no capacity left for it.
+    pub(crate) fn put_back(&mut self, key: OrderingKey, due: i64) {
+        if self.queued.insert(key.clone()) {
+            self.queue.push_front(Candidate {
+                key,
+                due,
+                is_long: true,
+                goes_on: false,
+            });
+        }
+    }
+
+    pub(crate) fn block(&mut self, key: OrderingKey, until: i64) {
+        self.blocked.insert(key, until);
+    }
+
+    pub(crate) fn has_more(&self) -> bool {
+        !self.queue.is_empty() || self.walk.is_some()
+    }
+}

@@ -1,0 +1,6 @@
+//! Creates, verifies and upgrades what the store keeps in the database.
+
+mod revision;
+mod setup;
+mod sharding;
+mod upgrade;

@@ -1,0 +1,66 @@
+//! The schema revision. One document in `meta` records the revision of the collections, and the field `rv` of each
+//! session document records the revision of that worker's code.
+
+use mongodb::bson::{RawDocument, doc};
+use relaybus::Result;
+
+use crate::mongodb::connection::commands::Query;
+use crate::mongodb::error::{UNAUTHORIZED, code_in};
+use crate::mongodb::inner::Inner;
+use crate::revision::{MINIMUM_READER, Marker, REVISION};
+
+const READING: &str = "read the schema revision";
+
+impl Inner {
+    /// Reads the schema revision of the collections, and fails if this code is too old for it. Collections that release
+    /// 0.2.0 created have no revision document, and count as that release's revision.
+    ///
+    /// Returns `None` if the user may not read `meta`, so that a role with privileges on each of the
+    /// collections of release 0.2.0 keeps working.
+    pub(crate) async fn schema_marker(&self) -> Result<Option<Marker>> {
+        let query = Query::on(&self.server.meta, doc! { "_id": "schema" });
+        let found = match self.server.to(READING).ask(vec![query]).await {
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(None),
+            found => found?,
+        };
+        let field = |name: &str| number(found.first()?, name);
+        let version = field("version").unwrap_or(MINIMUM_READER);
+        let marker = Marker::new(version, field("revision"));
+        let place = format!("the collections beside `{}`", self.server.meta);
+        marker.require_reader(REVISION, &place)?;
+        Ok(Some(marker))
+    }
+
+    /// Records this code's schema revision and `minimum_reader`, the oldest revision that may start on these
+    /// collections. A higher stored value is kept.
+    pub(crate) async fn raise_marker(&self, minimum_reader: i64) -> Result<()> {
+        let raise = doc! { "$max": { "version": minimum_reader, "revision": REVISION } };
+        let update = doc! { "q": { "_id": "schema" }, "u": raise, "upsert": true };
+        let command = doc! { "update": &self.server.meta, "updates": [update] };
+        let mut commands = self.server.to("record the schema revision");
+        commands.write(command).await.map(|_| ())
+    }
+
+    pub(crate) async fn raise_minimum_reader(&self) -> Result<()> {
+        self.raise_marker(REVISION).await
+    }
+
+    /// Returns the name of each session that has recorded the schema revision of its code, with that revision.
+    pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
+        let query =
+            Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": { "rv": 1 } });
+        let sessions = self.server.to(READING).ask(vec![query]).await?;
+        let recorded = sessions.iter().filter_map(|session| {
+            Some((
+                session.get_str("_id").ok()?.to_owned(),
+                number(session, "rv")?,
+            ))
+        });
+        Ok(recorded.collect())
+    }
+}
+
+fn number(document: &RawDocument, name: &str) -> Option<i64> {
+    let value = document.get(name).ok()??;
+    value.as_i64().or(value.as_i32().map(i64::from))
+}

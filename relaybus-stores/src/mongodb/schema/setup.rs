@@ -1,0 +1,260 @@
+//! Creates the collections and their indexes, and verifies that they exist.
+//!
+//! The outbox indexes are partial, so a completed delivery is in none of the indexes that claims use. A claim combines
+//! its queries in one command, where they cannot have index hints. Each query's filter therefore implies the partial
+//! filter of exactly one index, which leaves the query planner no choice. The indexes that only admin queries use
+//! contain only failed deliveries, except for the optional `history`. The position `n` is part of the index keys so
+//! that a page can begin in the middle of many entries with the same time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mongodb::bson::{Bson, Document, doc};
+use relaybus::{Error, Result};
+
+use crate::background::warn_while_slow;
+use crate::mongodb::connection::server::PATIENCE;
+use crate::mongodb::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
+use crate::mongodb::inner::Inner;
+use crate::optional_steps::Goal;
+use crate::revision::{MINIMUM_READER, REVISION};
+
+/// The TTL of an ordering key's position counter: it is deleted after a week without an event. A new counter starts
+/// from the current time, which is far beyond the deleted value.
+const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
+/// The timeout of an index build. It is long because a dropped index must be rebuilt over all stored documents.
+const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
+/// The indexes that startup, publishing and claiming do not need. Without them, purges and admin queries are slower.
+const OPTIONAL: [&str; 6] = ["dead", "age", "dead_order", "failing", "history", "idle"];
+
+impl Inner {
+    pub(crate) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
+        self.server.hello().await?;
+        self.check_shard_keys().await?;
+        let marker = self.schema_marker().await?;
+        for (collection, _) in self.layout() {
+            self.indexes(collection).await?;
+        }
+        self.check_collections_without_indexes().await?;
+        let is_newer = marker.is_some_and(|marker| marker.revision > REVISION);
+        let outdated = if is_newer {
+            Vec::new()
+        } else {
+            self.outdated_indexes().await?
+        };
+        if !outdated.is_empty() {
+            self.add_error_ids().await?;
+        }
+        let (mut deferred, mut names) = (Vec::new(), Vec::new());
+        for (collection, mut wanted) in self.layout() {
+            let found = self.indexes(collection).await?;
+            if is_newer {
+                // A newer release set up these collections, so keep its index definitions and create only missing
+                // indexes.
+                wanted.retain(|index| is_missing(index, &found));
+            }
+            // On an existing collection, optional indexes are built in the background. A new one gets all indexes at
+            // once.
+            if goal == Goal::Usable && !found.is_empty() {
+                let optional = wanted.extract_if(.., |index| is_optional(index));
+                let missing = Vec::from_iter(optional.filter(|index| is_missing(index, &found)));
+                names.extend(missing.iter().map(|index| name_of(index).to_owned()));
+                deferred.push((collection.to_owned(), missing));
+            }
+            self.create_indexes(collection, wanted).await?;
+        }
+        self.drop_indexes(outdated).await?;
+        if marker.is_some_and(|marker| marker.revision < REVISION) {
+            match self.raise_marker(MINIMUM_READER).await {
+                // The user may not write `meta`. The collections are usable without the revision: see `schema_marker`.
+                Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {}
+                raised => raised?,
+            }
+        }
+        let inner = Arc::clone(self);
+        let rest = async move {
+            for (collection, indexes) in deferred {
+                inner.create_indexes(&collection, indexes).await?;
+            }
+            Ok(())
+        };
+        self.optional_steps.start(&names, Box::pin(rest)).await;
+        let warn =
+            || async { tracing::warn!("still copying the events of the TypeScript package") };
+        warn_while_slow(Box::pin(self.upgrade()), warn).await
+    }
+
+    /// Builds the indexes, which also creates the collection if it is missing. If transactions created it implicitly
+    /// instead, concurrent ones would conflict.
+    async fn create_indexes(&self, collection: &str, indexes: Vec<Document>) -> Result<()> {
+        if indexes.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(indexes.iter().map(name_of)).join(", ");
+        // By default, an index build waits for every voting member, so it would hang while one member is down.
+        let create =
+            doc! { "createIndexes": collection, "indexes": indexes, "commitQuorum": "majority" };
+        let mut commands = self.server.to("create the collections").within(BUILD_LIMIT);
+        let warn = || async {
+            tracing::warn!(
+                collection,
+                indexes = names,
+                "still building indexes, which takes long on a large collection, waits for its open transactions and needs a majority of the replica set"
+            );
+        };
+        warn_while_slow(Box::pin(commands.write(create)), warn)
+            .await
+            .map(drop)
+    }
+
+    async fn check_collections_without_indexes(&self) -> Result<()> {
+        if self.options.scheduling {
+            self.indexes(&self.server.rate_limits).await?;
+        }
+        match self.indexes(&self.server.meta).await {
+            // A user that was created for release 0.2.0 may have no privileges on this collection.
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(()),
+            listed => listed.map(drop),
+        }
+    }
+
+    /// Returns the expected indexes that do not exist, as `collection.index`. An index that is still being built counts
+    /// as existing.
+    pub(crate) async fn missing_index_names(&self) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for (collection, wanted) in self.layout() {
+            let found = self.indexes(collection).await?;
+            let missing = wanted.iter().filter(|index| is_missing(index, &found));
+            names.extend(missing.map(|index| format!("{collection}.{}", name_of(index))));
+        }
+        Ok(names)
+    }
+
+    pub(crate) async fn verify(&self) -> Result<()> {
+        self.server.require_fit().await?;
+        self.schema_marker().await?;
+        self.check_collections_without_indexes().await?;
+        for (collection, wanted) in self.layout() {
+            let found = self.indexes(collection).await?;
+            let mut required = wanted.iter().filter(|index| !is_optional(index));
+            let problem = match required.find(|index| is_missing(index, &found)) {
+                _ if found.is_empty() => "does not exist".to_owned(),
+                Some(index) => format!("lacks its index `{}`", name_of(index)),
+                None => continue,
+            };
+            return Err(Error::configuration(format!(
+                "the collection `{collection}` {problem}: call `setup`, or run `relaybus setup`"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Lists the indexes. Rejects a collection with a default collation, which its index `_id_` shows.
+    pub(crate) async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
+        let indexes: Vec<Bson> = self.list_indexes(collection).await?;
+        let has_collation = |index: &Document| {
+            index.get_str("name").ok() == Some("_id_") && index.contains_key("collation")
+        };
+        if indexes
+            .iter()
+            .filter_map(Bson::as_document)
+            .any(has_collation)
+        {
+            return Err(Error::configuration(format!(
+                "the collection `{collection}` has a default collation, under which different keys and ids can count as equal: create it without a collation, and copy any documents into it"
+            )));
+        }
+        Ok(indexes)
+    }
+
+    async fn list_indexes(&self, collection: &str) -> Result<Vec<Bson>> {
+        let list = self.server.command(doc! { "listIndexes": collection });
+        match self
+            .server
+            .call("list the indexes", PATIENCE, list.into_future())
+            .await
+        {
+            Ok(answer) => answer
+                .get_document("cursor")
+                .and_then(|cursor| cursor.get_array("firstBatch"))
+                .cloned()
+                .map_err(malformed),
+            Err(error) if code_in(&error) == Some(NO_COLLECTION) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn layout(&self) -> [(&str, Vec<Document>); 6] {
+        let failing = doc! {
+            "name": "failing", "key": { "h": 1, "d": 1, "n": 1 },
+            "partialFilterExpression": { "a": { "$gt": 0 }, "d": { "$exists": true } },
+        };
+        let mut outbox = vec![
+            partial("next", &["h", "u", "l", "n"], &["u"]),
+            partial("next_keyed", &["h", "d", "l", "n"], &["d"]),
+            partial("order", &["h", "k", "n", "l"], &["k", "l"]),
+            partial("dead", &["x"], &["x"]),
+            partial("age", &["at", "n"], &["at"]),
+            partial("errors", &["h", "e", "x", "n"], &["e"]),
+            partial("dead_order", &["h", "n", "e", "x"], &["e", "n"]),
+            failing,
+        ];
+        if self.options.history {
+            outbox.push(partial("history", &["z", "h"], &["z", "h"]));
+        }
+        if self.options.scheduling {
+            // This index covers only documents with `n`. Claims that do not use queues have no condition on `n`, so the
+            // query planner cannot choose it for them.
+            outbox.push(partial("queued", &["h", "q", "u", "l", "n"], &["u", "n"]));
+        }
+        let idle =
+            doc! { "name": "idle", "key": { "x": 1 }, "expireAfterSeconds": IDLE_KEY_SECONDS };
+        [
+            (self.server.outbox.name(), outbox),
+            (&self.server.sessions, vec![unique("own", &["own"])]),
+            (&self.server.keys, vec![idle]),
+            (
+                &self.server.pauses,
+                vec![unique("target", &["h", "tenant", "k"])],
+            ),
+            (&self.server.actions, vec![unique("plan", &["plan"])]),
+            (
+                &self.server.reports,
+                vec![unique("report", &["kind", "at", "name"])],
+            ),
+        ]
+    }
+}
+
+fn name_of(index: &Document) -> &str {
+    index.get_str("name").unwrap_or_default()
+}
+
+fn is_optional(index: &Document) -> bool {
+    OPTIONAL.contains(&name_of(index))
+}
+
+fn is_missing(index: &Document, found: &[Bson]) -> bool {
+    let mut found = found.iter().filter_map(Bson::as_document);
+    !found.any(|found| {
+        ["name", "unique"]
+            .iter()
+            .all(|part| found.get(part) == index.get(part))
+    })
+}
+
+/// Returns the definition of a partial index on `key` that contains only the documents with all fields in `having`.
+fn partial(name: &str, key: &[&str], having: &[&str]) -> Document {
+    doc! { "name": name, "key": each(key, 1.into()), "partialFilterExpression": each(having, doc! { "$exists": true }.into()) }
+}
+
+fn unique(name: &str, key: &[&str]) -> Document {
+    doc! { "name": name, "key": each(key, 1.into()), "unique": true }
+}
+
+fn each(fields: &[&str], value: Bson) -> Document {
+    fields
+        .iter()
+        .map(|&field| (field.to_owned(), value.clone()))
+        .collect()
+}

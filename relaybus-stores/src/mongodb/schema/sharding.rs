@@ -1,0 +1,73 @@
+//! Checks the shard keys of the store's collections.
+//!
+//! # Invariant
+//!
+//! A claim sees all deliveries that one transaction has stored, or none, whichever shards hold them.
+//!
+//! | Risk | Prevention |
+//! | --- | --- |
+//! | Shards respond before and after a commit, which leaves a gap in a key's run | Runs are read in one snapshot |
+//! | A delivery is visible before its event, and would be dead-lettered | Events are read in a later snapshot |
+//! | A chunk moves during a completion | See `settle` |
+//! | An update changes the shard key, which MongoDB rejects | `start` rejects such a shard key |
+
+use mongodb::bson::{Document, doc};
+use relaybus::__private::Escaped;
+use relaybus::{Error, Result};
+
+use crate::mongodb::connection::server::PATIENCE;
+use crate::mongodb::inner::Inner;
+use crate::mongodb::options::PRIMARY;
+
+/// The outbox fields that are updated after the insert, and therefore must not be part of a shard key.
+const CHANGING: [&str; 26] = [
+    "p", "hd", "b", "hs", "g", "h", "l", "u", "d", "v", "q", "tn", "pv", "y", "c", "a", "err", "x",
+    "z", "e", "ff", "fl", "ro", "ra", "rj", "i",
+];
+
+impl Inner {
+    pub(crate) async fn check_shard_keys(&self) -> Result<()> {
+        let (outbox, keys) = (self.server.outbox.name(), &*self.server.keys);
+        for collection in [outbox, keys] {
+            let Some(key) = self.shard_key(collection).await else {
+                continue;
+            };
+            if key.keys().eq(["_id"]) {
+                continue;
+            }
+            if collection == keys || key.keys().any(|field| CHANGING.contains(&field.as_str())) {
+                return Err(Error::configuration(format!(
+                    "the store cannot update the collection `{collection}` under its shard key `{key}`: reshard it by `{{ _id: \"hashed\" }}`"
+                )));
+            }
+            tracing::warn!(
+                collection,
+                shard_key = %Escaped(&key),
+                "event ids are unique only within a shard under this shard key, so a duplicate can be handled twice: reshard by `{{ _id: \"hashed\" }}`"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns `None` for an unsharded collection, and for a user who may not read the database `config`.
+    async fn shard_key(&self, collection: &str) -> Option<Document> {
+        let server = &self.server;
+        if !server.is_sharded() {
+            return None;
+        }
+        let catalog = server
+            .db
+            .client()
+            .database("config")
+            .collection::<Document>("collections");
+        let found = catalog.find_one(doc! { "_id": format!("{}.{collection}", server.db.name()) });
+        let found = found.selection_criteria(PRIMARY).into_future();
+        match server.call("read a shard key", PATIENCE, found).await {
+            Ok(found) => found?.get_document("key").ok().cloned(),
+            Err(error) => {
+                tracing::debug!(error = %Escaped(&error), collection, "could not check the shard key");
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Converts an event of the TypeScript package and its deliveries into outbox documents. Each delivery becomes a
+//! separate document.
+
+use mongodb::bson::{Document, RawBsonRef, RawDocument, doc};
+use relaybus::event::{EventId, OrderingKey};
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::ErrorId;
+use relaybus::{Error, Result};
+
+use super::json::text_of;
+use crate::mongodb::encoding::documents::{
+    LARGE, apart_id, bucket_of, due_field, elements, event_id, field, handlers_in, lane, long,
+};
+use crate::mongodb::options::MongoOptions;
+
+/// A migrated event's position is its sequence number within its key, times this factor, plus a running number that
+/// distinguishes events of different keys in listings. The result is below every position that is derived from the
+/// clock, so the keys' counters need not be migrated.
+const SPREAD: i64 = 1 << 22;
+
+/// Converts one event, and returns its id and the documents to insert. `number` is its running number in the migration.
+pub(crate) fn documents(
+    event: &RawDocument,
+    number: i64,
+    options: &MongoOptions,
+) -> Result<(EventId, Vec<Document>)> {
+    convert(Old(event), number, options).map_err(|name| {
+        Error::configuration(format!(
+            "the field `{name}` of the event `{}` in `{}events`, or of one of its deliveries, is missing or not in the format that the TypeScript package writes: fix or delete the document, and start again",
+            event.get_str("_id").unwrap_or("(id is not a string)"),
+            options.prefix
+        ))
+    })
+}
+
+/// The parsed value, or the name of the field that is missing or invalid.
+type Read<T> = std::result::Result<T, &'static str>;
+
+fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, Vec<Document>)> {
+    let id = EventId::stored(old.needs("_id", text)?);
+    let key = old.has("key", text)?.map(OrderingKey::stored);
+    let mut event = envelope(old)?;
+    let mut shared = doc! { "n": number % SPREAD, "t": old.needs("type", text)? };
+    if let Some(key) = &key {
+        let position = old.needs("sequence", count)? * SPREAD + number % SPREAD;
+        shared.extend(doc! { "k": key.as_str(), "n": position });
+    }
+    let bytes = ["p", "hd"]
+        .map(|name| event.get_str(name).map_or(0, str::len))
+        .iter()
+        .sum();
+    if bytes > LARGE {
+        shared.insert("b", long(bytes));
+    }
+
+    // TypeScript releases after 0.1.0 delete completed deliveries, and store `handlers`, `createdAt` and `completedAt`
+    // in the event instead.
+    let mut handlers = field(old.0, "handlers")
+        .map(handlers_in)
+        .unwrap_or_default();
+    let (mut stored_at, mut completed_at) =
+        (old.has("createdAt", time)?, old.has("completedAt", time)?);
+    let mut documents = Vec::new();
+    for delivery in elements(old.needs("deliveries", Some)?) {
+        let delivery = Old(delivery.as_document().ok_or("deliveries")?);
+        let handler = HandlerId::stored(delivery.needs("handler", text)?);
+        let mut document = doc! { "_id": apart_id(&id, &handler), "h": handler.as_str() };
+        document.extend(shared.clone());
+        document.extend(state(delivery, &id, key.as_ref())?);
+        if document.contains_key("x") {
+            let kind = ErrorId::of(&handler, document.get_str("err").unwrap_or_default());
+            document.insert("e", kind.0);
+        }
+        stored_at = stored_at.or(delivery.has("createdAt", time)?);
+        completed_at = completed_at.max(document.get_i64("z").ok());
+        if options.history || !document.contains_key("z") {
+            documents.push(document);
+        }
+        if !handlers.contains(&handler) {
+            handlers.push(handler);
+        }
+    }
+    event.extend(shared);
+    event.extend(doc! {
+        "_id": event_id(&id), "at": stored_at.unwrap_or(old.needs("occurredAt", time)?),
+        "hs": handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
+    });
+    if let Some(completed_at) = completed_at {
+        event.insert("z", completed_at);
+    }
+    documents.push(event);
+    Ok((id, documents))
+}
+
+fn envelope(old: Old<'_>) -> Read<Document> {
+    // `needs` would treat null as missing, but null is a valid payload.
+    let payload = field(old.0, "payload").and_then(text_of).ok_or("payload")?;
+    let mut event = doc! { "p": payload, "s": old.needs("source", text)?, "oc": old.needs("occurredAt", time)? };
+    for (name, value) in [
+        ("hd", old.has("headers", text_of)?),
+        ("co", old.has("correlationId", text)?),
+        ("ca", old.has("causationId", text)?),
+    ] {
+        if let Some(value) = value {
+            event.insert(name, value);
+        }
+    }
+    Ok(event)
+}
+
+fn state(old: Old<'_>, event: &EventId, key: Option<&OrderingKey>) -> Read<Document> {
+    let (created_at, attempts) = (old.needs("createdAt", time)?, old.needs("attempts", count)?);
+    let changed_at = old.has("updatedAt", time)?.unwrap_or(created_at);
+    let bucket = i32::from(bucket_of(lane(event, key)));
+    let mut state = match old.needs("status", text)?.as_str() {
+        "pending" => match old.needs("dueAt", time)? {
+            due if due > created_at => doc! { "l": bucket, due_field(key): due, "y": true },
+            due => doc! { "l": bucket, due_field(key): due },
+        },
+        // The delivery becomes pending, because its TypeScript worker has stopped. That worker's claim has already
+        // counted the attempt.
+        "processing" => doc! { "l": bucket, due_field(key): created_at },
+        "dead" => doc! { "v": created_at, "x": changed_at },
+        "completed" => {
+            doc! { "v": created_at, "z": old.has("completedAt", time)?.unwrap_or(changed_at) }
+        }
+        _ => return Err("status"),
+    };
+    if attempts > 0 {
+        state.extend(doc! { "a": attempts, "c": attempts });
+    }
+    if let Some(error) = old.has("lastError", text_of)? {
+        state.insert("err", error);
+    }
+    Ok(state)
+}
+
+#[derive(Clone, Copy)]
+struct Old<'d>(&'d RawDocument);
+
+impl<'d> Old<'d> {
+    fn has<T>(self, name: &'static str, read: fn(RawBsonRef<'d>) -> Option<T>) -> Read<Option<T>> {
+        let value = field(self.0, name).filter(|value| *value != RawBsonRef::Null);
+        value.map(|value| read(value).ok_or(name)).transpose()
+    }
+
+    fn needs<T>(self, name: &'static str, read: fn(RawBsonRef<'d>) -> Option<T>) -> Read<T> {
+        self.has(name, read)?.ok_or(name)
+    }
+}
+
+fn text(value: RawBsonRef<'_>) -> Option<String> {
+    value.as_str().map(str::to_owned)
+}
+
+fn time(value: RawBsonRef<'_>) -> Option<i64> {
+    value.as_datetime()?.timestamp_millis().checked_mul(1_000)
+}
+
+/// Reads an unsigned integer of at most 32 bits, whichever numeric BSON type the JavaScript driver chose for it.
+fn count(value: RawBsonRef<'_>) -> Option<i64> {
+    text_of(value)?.parse::<u32>().ok().map(i64::from)
+}

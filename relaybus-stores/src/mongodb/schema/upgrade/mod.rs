@@ -1,0 +1,164 @@
+//! Migrates the data that the TypeScript package stored in `<prefix>events` and `<prefix>deliveries` into the outbox.
+//! Those two collections are only read.
+//!
+//! Each event is copied once, with its deliveries. No bus starts before all events are copied, because a new event
+//! could overtake an older one with the same key that has not been copied yet.
+//!
+//! - *The process dies midway, or several processes start together.* Each batch commits together with a marker document
+//!   that records the progress. Two transactions that write the marker conflict, and the loser reads it again. A slow
+//!   process therefore cannot restore a delivery that a faster one has already copied and completed.
+//! - *A document has an unexpected format.* The migration stops with an error that names it. No document is skipped.
+
+mod convert;
+mod first_layout;
+mod json;
+
+use std::time::Duration;
+
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use relaybus::__private::Escaped;
+use relaybus::store::StoreTransaction;
+use relaybus::{Error, Result};
+
+use crate::mongodb::connection::commands::{Commands, Query};
+use crate::mongodb::connection::transaction::Tries;
+use crate::mongodb::error::{code_in, malformed, may_run_again};
+use crate::mongodb::inner::Inner;
+
+const UPGRADING: &str = "copy the events of the TypeScript package";
+const UNAUTHORIZED: i32 = 13;
+/// `BATCH` is the maximum number of events that one transaction copies. It stops earlier once it exceeds `BATCH_BYTES`.
+const BATCH: usize = 200;
+const BATCH_BYTES: usize = 4 << 20;
+/// How long a process keeps retrying a batch that conflicts with another process's migration.
+const PATIENCE: Duration = Duration::from_secs(3_600);
+
+/// Returns the `_id` of the document that records the migration's progress. It is stored in the collection `keys`,
+/// where it cannot collide with an ordering key, whose `_id` is a string. It lacks the TTL field, so it never expires.
+fn marker_id() -> Bson {
+    doc! { "upgrade": "typescript" }.into()
+}
+
+impl Inner {
+    pub(crate) async fn upgrade(&self) -> Result<()> {
+        let mut tries = Tries::within(PATIENCE);
+        while self.must_upgrade().await? {
+            match self.copy_batch().await {
+                Ok(()) => tries = Tries::within(PATIENCE),
+                Err(error) if may_run_again(&error) && tries.again().await => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn require_upgraded(&self) -> Result<()> {
+        if self.must_upgrade().await? {
+            return Err(Error::configuration(format!(
+                "`{}` has events from the TypeScript package that have not been migrated yet: stop the TypeScript processes and call `setup`",
+                self.old("events")
+            )));
+        }
+        Ok(())
+    }
+
+    fn old(&self, name: &str) -> String {
+        format!("{}{name}", self.options.prefix)
+    }
+
+    async fn must_upgrade(&self) -> Result<bool> {
+        let indexes = match self.indexes(&self.old("deliveries")).await {
+            // A database user with privileges only on this store's collections cannot read the old ones. Skip the
+            // migration.
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(false),
+            indexes => indexes?,
+        };
+        // The application may have its own collection with this name, so recognize the TypeScript package by its index.
+        let has_index = indexes
+            .iter()
+            .filter_map(|index| index.as_document()?.get_document("key").ok())
+            .any(|key| key.keys().eq(["eventId", "handler"]));
+        let mut commands = self.server.to(UPGRADING);
+        if indexes.is_empty() || self.marker(&mut commands).await?.contains_key("done") {
+            return Ok(false);
+        }
+        if !has_index {
+            self.warn_about_missing_index(&mut commands).await;
+        }
+        Ok(has_index)
+    }
+
+    /// Warns if the old collection seems to hold TypeScript deliveries but lacks the index by which the store
+    /// recognizes them. A restore from a backup can omit that index.
+    async fn warn_about_missing_index(&self, commands: &mut Commands<'_>) {
+        let (name, exists) = (self.old("deliveries"), doc! { "$exists": true });
+        let sample = Query::on(&name, doc! {})
+            .then(doc! { "$limit": 1 })
+            .then(doc! { "$match": { "eventId": &exists, "handler": &exists } });
+        // A check that fails must not prevent the start.
+        let found = commands.ask(vec![sample]).await.unwrap_or_default();
+        if !found.is_empty() {
+            tracing::warn!(
+                "`{name}` has deliveries from the TypeScript package but not its index, so they are not migrated and newer events overtake them: \
+                 run `db.getCollection('{name}').createIndex({{ eventId: 1, handler: 1 }})` and restart",
+                name = Escaped(&name)
+            );
+        }
+    }
+
+    async fn marker(&self, commands: &mut Commands<'_>) -> Result<Document> {
+        let mut found = commands
+            .by_ids(&self.server.keys, vec![marker_id()], doc! {})
+            .await?;
+        found
+            .pop()
+            .unwrap_or_default()
+            .try_into()
+            .map_err(malformed)
+    }
+
+    async fn copy_batch(&self) -> Result<()> {
+        let mut transaction = self.begin_own(None).await?;
+        let mut commands = self.server.to(UPGRADING).inside(&mut transaction);
+        let mut marker = self.marker(&mut commands).await?;
+        let events = commands
+            .ask(vec![self.next_events(&self.old("events"), &marker)])
+            .await?;
+        if events.is_empty() {
+            marker.insert("done", true);
+        }
+        let (mut documents, mut bytes) = (Vec::new(), 0);
+        for (event, number) in events
+            .iter()
+            .zip(marker.get_i64("copied").unwrap_or(0) + 1..)
+        {
+            let (id, converted) = convert::documents(event, number, &self.options)?;
+            for document in &converted {
+                documents.push(RawDocumentBuf::try_from(document).map_err(malformed)?);
+            }
+            marker.extend(doc! { "after": id.as_str(), "copied": number });
+            bytes += event.as_bytes().len();
+            if bytes > BATCH_BYTES {
+                break;
+            }
+        }
+        let advance = doc! { "q": { "_id": marker_id() }, "u": marker, "upsert": true };
+        commands
+            .each("update", &self.server.keys, vec![advance])
+            .await?;
+        commands.insert(&documents).await?;
+        Ok(transaction.commit().await?)
+    }
+
+    fn next_events<'a>(&self, collection: &'a str, marker: &Document) -> Query<'a> {
+        let after = marker.get("after").cloned().unwrap_or(Bson::MinKey);
+        let stages = vec![doc! { "$match": { "_id": { "$gt": after } } }];
+        let deliveries = doc! {
+            "from": self.old("deliveries"), "localField": "_id", "foreignField": "eventId",
+            "as": "deliveries",
+        };
+        Query { collection, stages }
+            .first(BATCH, doc! { "_id": 1 })
+            .then(doc! { "$lookup": deliveries })
+    }
+}

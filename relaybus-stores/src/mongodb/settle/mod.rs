@@ -1,0 +1,331 @@
+//! Records the outcome of a claimed delivery: completed, rescheduled, dead-lettered or released. Every write checks the
+//! fencing token.
+//!
+//! The server reports only how many documents a command matched, not which. If it matched fewer than expected, the
+//! store reads the deliveries to find out. It also rewrites the session's document, which reveals whether the session
+//! was taken over.
+//!
+//! - *A command is interrupted*, or a failover keeps only some of its writes. Several completions of one key are
+//!   therefore written in a transaction: if only a later one survived, the earlier delivery would run again, out of
+//!   order.
+//! - *A chunk moves between shards.* Outside a transaction, a statement for several ids can then miss a document or
+//!   count it twice. On a sharded cluster, several completions are therefore always written in a transaction.
+//! - *The outcome of a handler's commit is unknown.* A read would return the state from before a transaction that is
+//!   still open. `inspect` therefore writes the delivery, which waits until that transaction has ended.
+//! - *Another session claims a run that was released.* A delivery that was claimed before normally runs alone, but
+//!   these did not crash their worker, so the field `rj` lets them form a run again. A takeover or an admin action,
+//!   from any relaybus release, increments the claim counter, after which `rj` no longer matches it.
+
+pub(super) mod rate_limits;
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use mongodb::bson::{Bson, Document, doc};
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::{ErrorId, FAILURES_KEPT, Failure};
+use relaybus::store::{
+    Completed, DeliveryId, Lease, LeaseState, RunPart, Settled, Settlement, StoreTransaction,
+    Verdict,
+};
+use relaybus::{Result, clock::Timestamp};
+
+use super::connection::commands::{Commands, id_parts};
+use super::connection::transaction::{MongoTransaction, Tries};
+
+use super::error::is_conflict;
+use super::inner::Inner;
+use super::lease::reservation::without_delay;
+use super::lease::session::{Along, MongoSession};
+use crate::mongodb::encoding::documents::{
+    PARKED, Row, due_field, fence, id_of, is_apart, is_stored_before, long,
+};
+
+/// A separate delivery document that completes within this time after its event was stored is deleted, unless the
+/// completion history is kept. Its completion time is then unknown, so the retention period starts no earlier than this
+/// long after the event was stored.
+pub(super) const SOON: Duration = Duration::from_secs(3_600);
+
+const COMPLETING: &str = "complete deliveries";
+
+impl Inner {
+    pub(super) async fn complete(
+        &self,
+        session: &mut MongoSession,
+        completed: &[Completed],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
+        let mut commands = self.server.to(COMPLETING).within(session.limit());
+        let mut tries = Tries::within(session.limit());
+        let needs_transaction =
+            share_a_key(&leases) || self.server.is_sharded() && leases.len() > 1;
+        let mut matched = loop {
+            if !needs_transaction {
+                break self.write_completions(&mut commands, &leases, now).await?;
+            }
+            match self.complete_together(session.limit(), &leases, now).await {
+                Err(error) if is_conflict(&error) && tries.again().await => {}
+                matched => break matched?,
+            }
+        };
+        if matched < leases.len() {
+            session.must_record = true;
+            let changes = leases
+                .iter()
+                .map(|lease| (*lease, self.completion(due_field(lease.key.as_ref()), now)));
+            matched += self.write_reserved(session, changes.collect()).await?;
+        }
+        let mut answers = vec![Settled::Applied; leases.len()];
+        if matched < leases.len() {
+            let left = unfinished(&mut commands, &leases).await?;
+            for (answer, lease) in answers.iter_mut().zip(leases) {
+                if left.contains(&lease.delivery_id()) {
+                    *answer = Settled::Lost;
+                } else if matched == 0 || !session.holds(lease) {
+                    *answer = Settled::Gone;
+                }
+            }
+        }
+        for one in completed {
+            let along = if one.part == RunPart::Last {
+                Along::RestOfRun
+            } else {
+                Along::Nothing
+            };
+            session.forget(&one.lease, along);
+        }
+        Ok(answers)
+    }
+
+    async fn complete_together(
+        &self,
+        limit: Duration,
+        leases: &[&Lease],
+        now: Timestamp,
+    ) -> Result<usize> {
+        let mut transaction = self.begin_own(Some(limit)).await?;
+        let mut commands = self
+            .server
+            .to(COMPLETING)
+            .within(limit)
+            .inside(&mut transaction);
+        let matched = self.write_completions(&mut commands, leases, now).await?;
+        transaction.commit().await?;
+        Ok(matched)
+    }
+
+    async fn write_completions(
+        &self,
+        commands: &mut Commands<'_>,
+        leases: &[&Lease],
+        now: Timestamp,
+    ) -> Result<usize> {
+        let mut groups = BTreeMap::<_, Vec<Bson>>::new();
+        for lease in leases {
+            let stays = self.options.history
+                || !is_apart(lease)
+                || is_stored_before(lease, now.before(SOON));
+            let due = stays.then(|| due_field(lease.key.as_ref()));
+            groups
+                .entry((lease.token.claims, due))
+                .or_default()
+                .push(id_of(lease));
+        }
+        let (mut changes, mut deletes) = (Vec::new(), Vec::new());
+        for ((claims, due), ids) in groups {
+            for ids in id_parts(ids) {
+                match due {
+                    Some(due) => changes.push((fence(ids, claims), self.completion(due, now))),
+                    None => deletes.push(fence(ids, claims)),
+                }
+            }
+        }
+        Ok(commands.update(changes).await? + commands.delete(deletes).await?)
+    }
+
+    fn completion(&self, due: &str, now: Timestamp) -> Document {
+        let time = doc! { "z": now.as_micros() };
+        if self.options.history {
+            doc! { "$set": time, "$unset": { "l": 1, "err": 1, "ff": 1, "fl": 1 }, "$rename": { due: "v" } }
+        } else {
+            doc! { "$set": time, "$unset": { "l": 1, "err": 1, "ff": 1, "fl": 1, "h": 1, due: 1 } }
+        }
+    }
+
+    pub(super) async fn complete_in(
+        &self,
+        transaction: &mut MongoTransaction,
+        lease: &Lease,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        if self.complete_all_in(transaction, &[lease], now).await? {
+            return Ok(Settled::Applied);
+        }
+        let mut commands = self.server.to(COMPLETING).inside(transaction);
+        Ok(if unfinished(&mut commands, &[lease]).await?.is_empty() {
+            Settled::Gone
+        } else {
+            Settled::Lost
+        })
+    }
+
+    pub(super) async fn complete_all_in(
+        &self,
+        transaction: &mut MongoTransaction,
+        leases: &[&Lease],
+        now: Timestamp,
+    ) -> Result<bool> {
+        // If the handler has ended the transaction, the completion would be committed independently of the handler's
+        // writes.
+        relaybus::store::StoreTransaction::check_open(transaction).await?;
+        let mut commands = self.server.to(COMPLETING).inside(transaction);
+        Ok(self.write_completions(&mut commands, leases, now).await? == leases.len())
+    }
+
+    pub(super) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
+        let mut commands = self.server.to("check whether a transaction committed");
+        let touch = (fence_of(lease), doc! { "$inc": { "i": 1 } });
+        Ok(if commands.update(vec![touch]).await? == 1 {
+            LeaseState::Held
+        } else if unfinished(&mut commands, &[lease]).await?.is_empty() {
+            LeaseState::Gone
+        } else {
+            LeaseState::Lost
+        })
+    }
+
+    pub(super) async fn settle(
+        &self,
+        session: &mut MongoSession,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        let mut verdicts = Vec::new();
+        for one in settlements {
+            let rest = one.rest.iter().map(|behind| (behind, &Verdict::Release));
+            for (lease, verdict) in std::iter::once((&one.lease, &one.verdict)).chain(rest) {
+                let mut change = change(session, verdict, lease, now);
+                if !one.rest.is_empty() {
+                    change.insert("$max", doc! { "rj": lease.token.claims + 1 });
+                }
+                verdicts.push((lease, verdict, change));
+            }
+        }
+        let changes: Vec<_> = verdicts
+            .iter()
+            .map(|(lease, _, change)| (fence_of(lease), change.clone()))
+            .collect();
+        let mut commands = self
+            .server
+            .to("record the outcome of deliveries")
+            .within(session.limit());
+        self.add_rate_limits(&mut commands, settlements, now)
+            .await?;
+        let (asked, mut matched) = (changes.len(), commands.update(changes).await?);
+        if matched < asked {
+            session.must_record = true;
+            let changes = verdicts
+                .into_iter()
+                .map(|(lease, verdict, change)| (lease, without_delay(change, lease, verdict)))
+                .collect();
+            matched += self.write_reserved(session, changes).await?;
+        }
+        let mut answers = vec![Settled::Applied; settlements.len()];
+        if matched < asked {
+            let leases: Vec<&Lease> = settlements.iter().map(|one| &one.lease).collect();
+            let left = unfinished(&mut commands, &leases).await?;
+            for (answer, lease) in answers.iter_mut().zip(leases) {
+                if !left.contains(&lease.delivery_id()) {
+                    *answer = Settled::Gone;
+                } else if matched == 0 || !session.holds(lease) {
+                    *answer = Settled::Lost;
+                }
+            }
+        }
+        for Settlement {
+            lease,
+            verdict,
+            rest,
+            ..
+        } in settlements
+        {
+            let due_at = match verdict {
+                Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => *due_at,
+                Verdict::Bury { .. } => now,
+                Verdict::Release => lease.due_at,
+            };
+            for lease in std::iter::once(lease).chain(rest) {
+                session.give_back(lease, due_at);
+            }
+        }
+        Ok(answers)
+    }
+}
+
+/// Returns the update that applies a verdict (retry, postpone, dead-letter or release) to the lease's delivery.
+fn change(session: &MongoSession, verdict: &Verdict, lease: &Lease, now: Timestamp) -> Document {
+    let due = due_field(lease.key.as_ref());
+    let is_charged = matches!(
+        verdict,
+        Verdict::Reschedule { .. } | Verdict::Bury { charge: true, .. }
+    );
+    let counts = doc! { "c": 1_i64, "a": i64::from(is_charged) };
+    let (mut change, error) = match verdict {
+        Verdict::Reschedule { due_at, error } | Verdict::Postpone { due_at, error } => (
+            doc! { "$set": { due: due_at.as_micros(), "y": true, "err": error } },
+            error,
+        ),
+        Verdict::Bury { error, .. } if session.parks(&lease.handler, lease.key.as_ref()) => (
+            parking(&lease.handler, lease.due_at.as_micros(), error, now),
+            error,
+        ),
+        Verdict::Bury { error, .. } => (burial(&lease.handler, due, error, now), error),
+        Verdict::Release => return doc! { "$inc": counts, "$unset": { "y": 1 } },
+    };
+    // BSON documents compare by their first field, here the claim counter, so `$min` keeps the earliest failure in
+    // `ff`.
+    let failure = doc! { "c": lease.token.claims, "m": Failure::line(now, error) };
+    let last = doc! { "$each": [&failure], "$slice": 1 - long(FAILURES_KEPT) };
+    change.extend(doc! { "$inc": counts, "$min": { "ff": failure }, "$push": { "fl": last } });
+    change
+}
+
+/// Returns the update that dead-letters a delivery without counting an attempt. `due` is the name of the field that
+/// holds the delivery's due time.
+pub(super) fn burial(handler: &HandlerId, due: &str, error: &str, now: Timestamp) -> Document {
+    doc! {
+        "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0 },
+        "$inc": { "c": 1_i64 }, "$unset": { "l": 1, "y": 1 }, "$rename": { due: "v" },
+    }
+}
+
+/// Like [`burial`], but the dead letter stays the head of its key and blocks the later deliveries. `due` is the due
+/// time that it had.
+pub(super) fn parking(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
+    doc! {
+        "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0, "d": PARKED, "pv": due, "y": true },
+        "$inc": { "c": 1_i64 },
+    }
+}
+
+fn fence_of(lease: &Lease) -> Document {
+    fence(vec![id_of(lease)], lease.token.claims)
+}
+
+fn share_a_key(leases: &[&Lease]) -> bool {
+    let mut seen = HashSet::new();
+    leases
+        .iter()
+        .any(|lease| lease.key.is_some() && !seen.insert((&lease.handler, &lease.key)))
+}
+
+async fn unfinished(commands: &mut Commands<'_>, leases: &[&Lease]) -> Result<HashSet<DeliveryId>> {
+    let ids = leases.iter().map(|lease| id_of(lease)).collect();
+    let rows = commands
+        .states(ids)
+        .await?
+        .into_iter()
+        .filter(Row::is_unfinished);
+    Ok(rows.filter_map(|row| row.delivery_id()).collect())
+}

@@ -1,0 +1,246 @@
+//! The parsed result of a dispatch cycle's statement.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use relaybus::registry::HandlerId;
+use relaybus::store::{Claimed, Lease, LeaseToken};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use crate::postgres::encoding::args::{Tid, Time};
+use crate::postgres::encoding::event_columns::envelope;
+use crate::postgres::lease::session::Held;
+use crate::postgres::scan::plan::{Asks, Cursor, Found, Keyed, Read, Scan};
+
+/// The completions that a dispatch cycle sends, and the runs that end with them. `tids`, `ids` and `claims` are
+/// parallel arrays with one element per completed delivery.
+#[derive(Default)]
+pub(crate) struct Ended {
+    pub(crate) tids: Vec<Tid>,
+    pub(crate) ids: Vec<i64>,
+    pub(crate) claims: Vec<i32>,
+    /// The ids of the deliveries that completed so long after their event was stored that purges need a record of it.
+    pub(crate) late: Vec<i64>,
+    /// The keys whose run ends in this cycle, as handler number, key and last completed sequence number.
+    pub(crate) keys: Vec<(i16, i64, i64)>,
+    /// The ids of the remaining deliveries of runs that ended early. The cycle removes them from the in-flight list.
+    pub(crate) dropped: Vec<i64>,
+    /// The indexes, in the request, of the completions whose lease the session does not hold.
+    pub(crate) unheld: Vec<usize>,
+}
+
+/// The parsed result of a dispatch cycle's statement.
+#[derive(Default)]
+pub(crate) struct Answer {
+    pub(crate) summary: Summary,
+    pub(crate) picked: Vec<Picked>,
+    /// The `ctid` and id of each claimed delivery whose event cannot be decoded.
+    pub(crate) broken: Vec<(Tid, i64)>,
+    /// The scan results, in the form that `Search::learn` takes.
+    pub(crate) read: Read,
+    /// The directly claimed keys from which the claim took everything it could, as handler index and key.
+    pub(crate) exhausted: Vec<(usize, i64)>,
+}
+
+impl Ended {
+    /// Whether the completions only need their rows deleted: no key's run ends, and no completion time is recorded.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.keys.is_empty() && self.late.is_empty()
+    }
+}
+
+/// The first row of a dispatch cycle's result, which has everything except the claimed deliveries.
+#[derive(Debug, Default)]
+pub(crate) struct Summary {
+    /// The ids of the completed deliveries that the statement deleted.
+    pub(crate) done: Vec<i64>,
+    /// The statement number in the session's row before this statement. `None` if the row no longer exists.
+    pub(crate) turn: Option<i64>,
+    /// The new `ctid` of the session's row, if the statement updated it.
+    pub(crate) recorded: Option<Tid>,
+    /// The number of deliveries that the statement selected, including any for which it returned no row.
+    pub(crate) picks: usize,
+    /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
+    pub(crate) unkeyed: usize,
+    /// Whether deliveries were left unclaimed because the claim reached its byte limit.
+    pub(crate) heavy: bool,
+    /// The results of the scans of keyed deliveries, by handler number.
+    scans: Vec<(i16, Scan)>,
+    keyed: Keyed,
+}
+
+/// A delivery that a dispatch cycle claimed.
+#[derive(Debug)]
+pub(crate) struct Picked {
+    pub(crate) run: i64,
+    pub(crate) id: i64,
+    pub(crate) held: Held,
+    pub(crate) claimed: Claimed,
+}
+
+/// The number of columns in the result of a dispatch cycle that claims nothing.
+const SETTLED: usize = 3;
+
+fn count(number: i64) -> usize {
+    usize::try_from(number).unwrap_or(0)
+}
+
+impl Summary {
+    /// Parses the first row of a dispatch cycle's result. If the cycle claims nothing, the row has only the first
+    /// `SETTLED` columns.
+    pub(crate) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
+        let mut summary = Self {
+            done: row
+                .try_get_unchecked::<Option<Vec<i64>>, _>(0)?
+                .unwrap_or_default(),
+            turn: row.try_get_unchecked(1)?,
+            recorded: row.try_get_unchecked(2)?,
+            ..Self::default()
+        };
+        if row.len() == SETTLED {
+            return Ok(summary);
+        }
+        summary.picks = count(row.try_get_unchecked(3)?);
+        summary.unkeyed = count(row.try_get_unchecked(4)?);
+        summary.heavy = row.try_get_unchecked(5)?;
+        summary.scans = read_scans(row)?;
+        if let Some(is_due) = row.try_get_unchecked(13)? {
+            summary.keyed = Keyed::Asked { is_due };
+        }
+        Ok(summary)
+    }
+}
+
+/// Parses the results of the keyed scans, which arrive as parallel arrays with one element per handler.
+fn read_scans(row: &PgRow) -> Result<Vec<(i16, Scan)>, sqlx::Error> {
+    let Some(handlers) = row.try_get_unchecked::<Option<Vec<i16>>, _>(6)? else {
+        return Ok(Vec::new());
+    };
+    let (rows, ours): (Vec<i64>, Vec<i64>) = (row.try_get_unchecked(7)?, row.try_get_unchecked(8)?);
+    let (ats, ids): (Vec<Time>, Vec<i64>) = (row.try_get_unchecked(9)?, row.try_get_unchecked(10)?);
+    let heads: Vec<i64> = row.try_get_unchecked(11)?;
+    let strangers: Vec<Option<i64>> = row.try_get_unchecked(12)?;
+    let counts = rows.into_iter().zip(ours).zip(heads).zip(strangers);
+    let scans = counts.zip(ats.into_iter().zip(ids));
+    let scans = scans.map(|((((rows, ours), heads), strangers), (at, id))| Scan {
+        rows: count(rows),
+        ours: count(ours),
+        last: Cursor { at: at.into(), id },
+        heads: count(heads),
+        strangers: strangers.map_or(0, count),
+    });
+    Ok(handlers.into_iter().zip(scans).collect())
+}
+
+impl Summary {
+    /// Converts the cycle's result into the form that `Search::learn` takes. `handlers` has the numbers of the scanned
+    /// handlers, in the order of `asks.handlers`.
+    pub(crate) fn learn(&self, picked: &[Picked], asks: &Asks, handlers: &[i16]) -> Read {
+        let place = |handler: i16| handlers.iter().position(|&number| number == handler);
+        let went_on = asks.goes_on.iter().map(|key| (key.handler, key.key));
+        let went_on: HashSet<(usize, i64)> = went_on.collect();
+        let mut found = vec![Found::default(); handlers.len()];
+        let mut last_run = None;
+        for one in picked {
+            let Some(place) = place(one.held.handler) else {
+                continue;
+            };
+            let found = &mut found[place];
+            if let Some(key) = one.held.key {
+                found.keys += usize::from(last_run != Some(one.run));
+                found.has_new_key |= !went_on.contains(&(asks.handlers[place].handler, key));
+            } else {
+                found.unkeyed += 1;
+                found.last = found.last.max(Some(Cursor {
+                    at: one.held.due_at.into(),
+                    id: one.id,
+                }));
+            }
+            last_run = Some(one.run);
+        }
+        for (handler, scan) in &self.scans {
+            if let Some(place) = place(*handler) {
+                found[place].scan = Some(*scan);
+            }
+        }
+        Read {
+            found,
+            unkeyed: self.unkeyed,
+            keyed: self.keyed,
+            is_heavy: self.heavy,
+        }
+    }
+}
+
+/// The index of the first column that describes a delivery in a dispatch cycle's result.
+const DELIVERY: usize = 14;
+
+/// Returns the `ctid` and id of the delivery in `row` if `error` is a decoding error, which means that another program
+/// wrote an unreadable event. Any other error is passed on.
+pub(crate) fn broken(row: &PgRow, error: sqlx::Error) -> Result<(Tid, i64), sqlx::Error> {
+    if !matches!(error, sqlx::Error::ColumnDecode { .. }) {
+        return Err(error);
+    }
+    Ok((
+        row.try_get_unchecked(DELIVERY + 2)?,
+        row.try_get_unchecked(DELIVERY + 1)?,
+    ))
+}
+
+impl Picked {
+    /// Parses a delivery row, which is any row of the result but the first. `name` maps a handler's number to its id.
+    /// Returns `None` if the handler does not belong to the session.
+    pub(crate) fn read(
+        row: &PgRow,
+        epoch: i64,
+        name: impl Fn(i16) -> Option<HandlerId>,
+    ) -> Result<Option<Self>, sqlx::Error> {
+        let at = |column: usize| DELIVERY + column;
+        let (run, id): (i64, i64) = (row.try_get_unchecked(at(0))?, row.try_get_unchecked(at(1))?);
+        let tid: Tid = row.try_get_unchecked(at(2))?;
+        let number: i16 = row.try_get_unchecked(at(3))?;
+        let key: Option<i64> = row.try_get_unchecked(at(4))?;
+        let sequence: Option<i64> = row.try_get_unchecked(at(5))?;
+        let lane = u8::try_from(row.try_get_unchecked::<i16, _>(at(6))?).unwrap_or(0);
+        let attempts = u32::try_from(row.try_get_unchecked::<i32, _>(at(7))?).unwrap_or(0);
+        let claims = i64::from(row.try_get_unchecked::<i32, _>(at(8))?);
+        let available_at: Time = row.try_get_unchecked(at(9))?;
+        let Some(handler) = name(number) else {
+            return Ok(None);
+        };
+        let (event, stored_at) = envelope(row, at(10))?;
+        let event = Arc::new(event);
+        let token = LeaseToken {
+            lane,
+            epoch,
+            claims,
+        };
+        // An event can have a key without being ordered by it. Its deliveries then have no key, and nor has the lease.
+        let order_key = event.key.clone().filter(|_| key.is_some());
+        let lease = Lease::new(
+            event.id.clone(),
+            handler,
+            order_key,
+            id,
+            available_at.into(),
+            token,
+        );
+        let held = Held {
+            tid,
+            handler: number,
+            key,
+            sequence: sequence.unwrap_or(0),
+            claims,
+            lane,
+            due_at: available_at,
+            stored_at,
+        };
+        Ok(Some(Self {
+            run,
+            id,
+            held,
+            claimed: Claimed::new(lease, event, attempts, stored_at),
+        }))
+    }
+}

@@ -1,0 +1,94 @@
+//! Closes the store's connections: when its last bus stops, or when the application closes the pool that it has supplied.
+//!
+//! In the second case the bus may still be running, as at the end of a `#[sqlx::test]`. Its sessions stop claiming, and each
+//! one closes as soon as its calls have ended and their results are stored. The other connections close with the last
+//! session, because they hold the liveness lock. `publish_detached` and admin queries still work afterwards, on new connections.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use relaybus::store::{Turn, TurnRequest};
+use relaybus::{Error, Result};
+
+use crate::postgres::background::{SERVER_TIMEOUT, spawn, within};
+use crate::postgres::inner::Inner;
+use crate::postgres::lease::session::PostgresSession;
+use crate::waking::Targets;
+
+impl Inner {
+    pub(crate) async fn close(&self) {
+        self.optional_steps.cancel();
+        self.wakeups.close();
+        self.publishing.close().await;
+        if self.owns_pool {
+            self.pool.close().await;
+        }
+        if let Some(spare) = self.spare.take() {
+            spare.close().await;
+        }
+        self.work_pool.close().await;
+    }
+
+    /// Starts the task that waits for the application to close its pool.
+    pub(crate) fn watch_supplied_pool(self: &Arc<Self>) {
+        if self.owns_pool {
+            return;
+        }
+        let closed = self.pool.close_event();
+        let inner: Weak<Self> = Arc::downgrade(self);
+        let watch = async move {
+            closed.await;
+            if let Some(inner) = inner.upgrade() {
+                inner.way.keeps_none.store(true, Ordering::SeqCst);
+                inner.wakeups.listeners.wake(&Targets::everything());
+                inner.close_if_unused().await;
+            }
+        };
+        self.pool_watch.get_or_init(|| spawn(watch));
+    }
+
+    pub(crate) fn is_supplied_pool_closed(&self) -> bool {
+        !self.owns_pool && self.pool.is_closed()
+    }
+
+    /// Runs a dispatch cycle after the application has closed its pool. It claims nothing, and ends the session once no
+    /// delivery is in flight.
+    pub(crate) async fn turn_while_closing(
+        &self,
+        session: &mut PostgresSession,
+        request: &TurnRequest<'_>,
+    ) -> Result<Turn> {
+        if session.held.is_empty() && request.completed.is_empty() {
+            self.end_session(session, request.now).await?;
+            self.close_if_unused().await;
+            return Err(Error::SessionLost);
+        }
+        let mut request: TurnRequest<'_> = request.clone();
+        request.claim = None;
+        let mut turn: Turn = self
+            .turn(session, &request)
+            .await
+            .inspect_err(|error| self.note_end(error))?;
+        if session.held.is_empty() {
+            turn.look_again = Some(Duration::ZERO);
+        }
+        Ok(turn)
+    }
+
+    pub(crate) async fn close_if_unused(&self) {
+        if self.wakeups.signs.are_needed() {
+            return;
+        }
+        self.optional_steps.cancel();
+        self.wakeups.close();
+        self.publishing.close_free().await;
+        if let Some(spare) = self.spare.take() {
+            spare.close().await;
+        }
+        while let Some(connection) = self.work_pool.try_acquire() {
+            // A failure drops the connection, which closes it too.
+            drop(within(SERVER_TIMEOUT, connection.close()).await);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Keeps the connection of a committed transaction for a few milliseconds, in case another transaction follows.
+//!
+//! sqlx tests each connection that returns to its pool, which costs a round trip per transaction. A kept connection
+//! skips that. It holds the empty transaction that followed its commit, which has no locks and no snapshot. The next
+//! user ends that transaction in the message that begins its own.
+//!
+//! Only connections of the store's own pool are kept, and none behind a pooler. Nothing is kept while the pool is
+//! exhausted, so the application's own queries get their turn.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use sqlx::PgPool;
+
+use super::checkout::Checkout;
+use super::pooled_transaction::Taken;
+use crate::postgres::background::{detach, instant, passed_since, pause};
+
+/// A connection that is unused for this long returns to the pool, at the latest after twice this time.
+const MAX_IDLE: Duration = Duration::from_millis(5);
+/// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
+const MAX_CHECKOUT: Duration = Duration::from_secs(1);
+
+/// The kept connections, each with the time at which it became idle, oldest first.
+type Idle = Vec<(Checkout<Taken>, Instant)>;
+
+#[derive(Debug)]
+pub(crate) struct Kept {
+    pool: PgPool,
+    /// The kept connections, or `None` while the task that returns them to the pool is not running.
+    idle: Mutex<Option<Idle>>,
+}
+
+impl Kept {
+    pub(crate) fn new(pool: PgPool) -> Arc<Self> {
+        let idle = Mutex::default();
+        Arc::new(Self { pool, idle })
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Option<Idle>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the most recently used connection.
+    pub(crate) fn take(&self) -> Option<Checkout<Taken>> {
+        let (taken, since) = self.idle().as_mut()?.pop()?;
+        // Check the idle time here too, because the task that returns idle connections cannot run while the application
+        // blocks the runtime.
+        (passed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(taken)
+    }
+
+    /// Keeps a connection whose transaction is empty, or returns it to the pool.
+    pub(crate) fn put(self: &Arc<Self>, taken: Checkout<Taken>) {
+        let pool = &self.pool;
+        let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
+        if !has_spare || passed_since(taken.since) >= MAX_CHECKOUT {
+            return;
+        }
+        let mut idle = self.idle();
+        let needs_task = idle.is_none();
+        idle.get_or_insert_default().push((taken, instant()));
+        drop(idle);
+        if needs_task {
+            detach(Returning(Arc::clone(self)).run());
+        }
+    }
+}
+
+/// The task that returns idle connections. Dropping it returns all of them, because sqlx can only do that while the
+/// runtime exists.
+struct Returning(Arc<Kept>);
+
+impl Returning {
+    async fn run(self) {
+        loop {
+            pause(MAX_IDLE).await;
+            let mut idle = self.0.idle();
+            let all = idle.get_or_insert_default();
+            all.retain(|(_, since)| passed_since(*since) < MAX_IDLE);
+            if all.is_empty() {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Returning {
+    fn drop(&mut self) {
+        *self.0.idle() = None;
+    }
+}

@@ -1,0 +1,293 @@
+//! Conversions to and from PostgreSQL values: timestamps, physical row locations and key hashes.
+
+use std::fmt;
+
+use relaybus::clock::Timestamp;
+use sqlx::encode::IsNull;
+use sqlx::error::BoxDynError;
+use sqlx::postgres::types::Oid;
+use sqlx::postgres::{
+    PgArgumentBuffer, PgArguments, PgConnection, PgHasArrayType, PgTypeInfo, PgValueRef,
+};
+use sqlx::query::Query;
+use sqlx::{Arguments, AssertSqlSafe, Decode, Encode, Postgres, Type};
+
+pub(crate) use crate::ids::{decode_id, encode_id};
+use crate::machine::clock_name_or_own;
+use crate::statements::{Given, Statement};
+
+/// The parameter values of one statement, in the order `$1`, `$2` and so on, with their names for debug checks.
+#[derive(Debug, Default)]
+pub(crate) struct Binds(pub(crate) PgArguments, pub(crate) Given);
+
+impl Binds {
+    /// Adds the value of a parameter.
+    pub(crate) fn bind<'t, T: Encode<'t, Postgres> + Type<Postgres>>(
+        mut self,
+        name: &'static str,
+        value: T,
+    ) -> Self {
+        self.1.push(name);
+        self.push(value);
+        self
+    }
+
+    /// Adds a value without recording a name. The types used here cannot fail to encode, except for an array of more
+    /// than two billion elements.
+    pub(crate) fn push<'t, T: Encode<'t, Postgres> + Type<Postgres>>(&mut self, value: T) {
+        let added = self.0.add(value);
+        debug_assert!(
+            added.is_ok(),
+            "integers, text, bytes and their arrays always encode"
+        );
+    }
+
+    fn with<'t, T: Encode<'t, Postgres> + Type<Postgres>>(mut self, value: T) -> Self {
+        self.push(value);
+        self
+    }
+}
+
+/// Creates a sqlx query from a statement and its parameter values.
+pub(crate) fn query(statement: &Statement, binds: Binds) -> Query<'static, Postgres, PgArguments> {
+    sqlx::query_with(AssertSqlSafe(statement.sent_with(&binds.1)), binds.0)
+}
+
+/// Microseconds from the Unix epoch to PostgreSQL's, 2000-01-01.
+const EPOCH_OFFSET: i64 = 946_684_800_000_000;
+/// The range of `timestamptz`, in microseconds since PostgreSQL's epoch.
+const FIRST: i64 = -211_813_488_000_000_000;
+const LAST: i64 = 9_223_371_331_199_999_999;
+
+/// A `timestamptz` in its binary format: microseconds since 2000-01-01 UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Time(pub(crate) i64);
+
+impl Time {
+    /// PostgreSQL's `infinity`, which is later than every other time.
+    pub(crate) const MAX: Self = Self(i64::MAX);
+
+    pub(crate) fn all(times: &[Option<Timestamp>]) -> Vec<Option<Self>> {
+        times.iter().map(|at| at.map(Self::from)).collect()
+    }
+}
+
+/// Writes a literal with a Julian day, which covers the server's whole range and does not depend on `DateStyle`.
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const DAY: i64 = 86_400_000_000;
+        const JULIAN_EPOCH: i64 = 2_451_545;
+        if *self == Self::MAX {
+            return f.write_str("infinity");
+        }
+        let (day, micros) = (
+            self.0.div_euclid(DAY) + JULIAN_EPOCH,
+            self.0.rem_euclid(DAY),
+        );
+        let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);
+        let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+        write!(
+            f,
+            "J{day} {hour:02}:{minute:02}:{second:02}.{fraction:06}+00"
+        )
+    }
+}
+
+impl From<Timestamp> for Time {
+    fn from(at: Timestamp) -> Self {
+        if at == Timestamp::MAX {
+            return Self(i64::MAX);
+        }
+        Self(
+            at.as_micros()
+                .saturating_sub(EPOCH_OFFSET)
+                .clamp(FIRST, LAST),
+        )
+    }
+}
+
+impl From<Time> for Timestamp {
+    fn from(time: Time) -> Self {
+        match time.0 {
+            i64::MAX => Self::MAX,
+            micros => Self::from_micros(micros.saturating_add(EPOCH_OFFSET)),
+        }
+    }
+}
+
+impl Type<Postgres> for Time {
+    fn type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(1184))
+    }
+}
+
+impl PgHasArrayType for Time {
+    fn array_type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(1185))
+    }
+}
+
+impl Encode<'_, Postgres> for Time {
+    fn encode_by_ref(&self, buf: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
+        buf.extend_from_slice(&self.0.to_be_bytes());
+        Ok(IsNull::No)
+    }
+}
+
+impl Decode<'_, Postgres> for Time {
+    fn decode(value: PgValueRef<'_>) -> Result<Self, BoxDynError> {
+        Ok(Self(i64::from_be_bytes(value.as_bytes()?.try_into()?)))
+    }
+}
+
+/// JSON text that is bound with the type `json`. The server then reads it once, whereas binding it as `text` would cost
+/// two more copies.
+pub(crate) struct JsonText<'t>(pub(crate) &'t str);
+
+impl Type<Postgres> for JsonText<'_> {
+    fn type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(114))
+    }
+}
+
+impl PgHasArrayType for JsonText<'_> {
+    fn array_type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(199))
+    }
+}
+
+impl Encode<'_, Postgres> for JsonText<'_> {
+    fn encode_by_ref(&self, buf: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
+        buf.extend_from_slice(self.0.as_bytes());
+        Ok(IsNull::No)
+    }
+}
+
+/// A row's physical location (`ctid`): its block, and its offset in that block. A row can move, so this is only a hint,
+/// and every use also compares the row's id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tid {
+    pub(crate) block: u32,
+    pub(crate) place: u16,
+}
+
+impl Type<Postgres> for Tid {
+    fn type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(27))
+    }
+}
+
+impl PgHasArrayType for Tid {
+    fn array_type_info() -> PgTypeInfo {
+        PgTypeInfo::with_oid(Oid(1010))
+    }
+}
+
+impl Encode<'_, Postgres> for Tid {
+    fn encode_by_ref(&self, buf: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
+        buf.extend_from_slice(&self.block.to_be_bytes());
+        buf.extend_from_slice(&self.place.to_be_bytes());
+        Ok(IsNull::No)
+    }
+}
+
+impl Decode<'_, Postgres> for Tid {
+    fn decode(value: PgValueRef<'_>) -> Result<Self, BoxDynError> {
+        let bytes: [u8; 6] = value.as_bytes()?.try_into()?;
+        let [a, b, c, d, e, f] = bytes;
+        Ok(Self {
+            block: u32::from_be_bytes([a, b, c, d]),
+            place: u16::from_be_bytes([e, f]),
+        })
+    }
+}
+
+/// A null parameter of the named type, `tid` or `tid[]`. sqlx does not know these types, so binding one by name makes
+/// it look the type up on the server.
+struct NoTid(&'static str);
+
+impl Type<Postgres> for NoTid {
+    fn type_info() -> PgTypeInfo {
+        PgTypeInfo::with_name("tid")
+    }
+}
+
+impl Encode<'_, Postgres> for NoTid {
+    fn encode_by_ref(&self, _: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
+        Ok(IsNull::Yes)
+    }
+
+    fn produces(&self) -> Option<PgTypeInfo> {
+        Some(PgTypeInfo::with_name(self.0))
+    }
+}
+
+/// Makes sqlx cache the types `tid` and `tid[]` on this connection. Otherwise it would look them up between parsing and
+/// running an unnamed statement, and that lookup would make the server discard the statement.
+pub(crate) async fn learn_types(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+    sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
+    let binds = Binds::default().with(NoTid("tid")).with(NoTid("tid[]"));
+    let learn =
+        sqlx::query_with("SELECT $1::tid IS NULL AND $2::tid[] IS NULL", binds.0).persistent(false);
+    learn.fetch_one(&mut *connection).await?;
+    sqlx::raw_sql("COMMIT")
+        .execute(connection)
+        .await
+        .map(|_| ())
+}
+
+/// The 64-bit hash that stands for an ordering key in delivery rows.
+///
+/// Two keys with the same hash are ordered as one key: their deliveries wait for each other, but nothing else is
+/// affected.
+pub(crate) fn key_number(key: &str) -> i64 {
+    relaybus::store::stable_hash(key).cast_signed()
+}
+
+/// Folds a key's hash into the number of the advisory lock under which that key's events get their sequence numbers.
+/// The result is never negative.
+pub(crate) fn key_slot(key: i64) -> i32 {
+    let bits = key.cast_unsigned();
+    let folded = (bits ^ (bits >> 32)) & 0x7fff_ffff;
+    i32::try_from(folded).unwrap_or(0)
+}
+
+/// Identifies the monotonic clock with which this process measures leases, as a hash of the clock's name.
+pub(crate) fn clock_number() -> i32 {
+    key_slot(key_number(clock_name_or_own()))
+}
+
+/// Converts a fencing token's counter to the type of the `claims` column. A value out of range becomes -1, which
+/// matches no row.
+pub(crate) fn claims_column(claims: i64) -> i32 {
+    i32::try_from(claims).unwrap_or(-1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_numbers_never_change() {
+        // Deliveries store these hashes, so a different hash function would break the order between a key's old and new
+        // events.
+        assert_eq!(key_number(""), -3_750_763_034_362_895_579);
+        assert_eq!(key_number("a"), -5_808_556_873_153_909_620);
+        assert!((0..10_000).all(|n| key_slot(key_number(&format!("k{n}"))) >= 0));
+    }
+
+    #[test]
+    fn times_come_back() {
+        for micros in [
+            -62_000_000_000_000_000,
+            -1,
+            0,
+            1,
+            253_402_300_799_999_999,
+            i64::MAX,
+        ] {
+            let at = Timestamp::from_micros(micros);
+            assert_eq!(Timestamp::from(Time::from(at)), at);
+        }
+    }
+}

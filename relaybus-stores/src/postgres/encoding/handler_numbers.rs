@@ -1,0 +1,344 @@
+//! Maps handler names to the small integers by which delivery and event rows refer to handlers.
+//!
+//! Invariant: a number is assigned once and is never revoked or reused, because events record which handlers they
+//! have had. Names are registered on an internal connection, outside any application transaction, so a number that
+//! this process has cached cannot be rolled back. The registration holds no lock except its own advisory lock.
+//!
+//! # The cache
+//!
+//! A publish looks up handler numbers in an in-process cache. The cache becomes stale if the tables are restored
+//! while the process runs: by a failover to a replica that lacks the newest names, by a restore from backup, or by
+//! dropping and recreating the tables. A delivery could then be stored for the wrong handler. Two safeguards
+//! prevent this, and neither adds any cost to a publish:
+//!
+//! - *Numbers are derived from names.* A number is the hash of the name, or the next free number after it. A name
+//!   that is lost and registered again therefore gets the same number. The cached number is correct again as soon
+//!   as any process registers the name, and refers to no handler until then. This does not cover names whose hashes
+//!   collide (one pair in 32767), or numbers that were assigned differently.
+//! - *New connections clear the cache.* A restore or failover closes the server's connections. So the store clears
+//!   the cache whenever it opens a connection for writing, and reads the numbers again. A connection to the
+//!   restored server is never used with numbers from before the restore.
+//!
+//! A publish inside a transaction reads the numbers through that transaction. Waiting for a second connection could deadlock
+//! behind a pooler, so only an unregistered name, or a role that may not read the table, needs one (`second_connection`).
+//!
+//! # Races
+//!
+//! - *The restore happens between the lookup and the statement.* The connection is acquired before the lookup, so
+//!   the statement fails on it. A retry on another connection repeats the lookup.
+//! - *The restore happens while the numbers are being read.* The store notes how many connections it has opened
+//!   before the query, and uses the result only while that count is unchanged.
+//! - *The connection used for reading predates the restore.* That connection is dead, so the next one is used.
+//! - *The restore closes no connections*, because someone edits the rows of `handlers` manually, or the old server
+//!   keeps responding after a failover. Dispatchers detect this when they check their lanes, and their sessions
+//!   end. Each new session reads the numbers again.
+//! - *The connection comes from the application's own pool, or goes through a pooler* in transaction mode and
+//!   outlives the server. The store then cannot learn anything from new connections, and relies only on numbers
+//!   being derived from names.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, PoisonError};
+
+use relaybus::{Error, Result, registry::HandlerId};
+use sqlx::Row;
+
+use super::args::{Binds, key_number, query};
+use super::decode::each_row;
+use crate::postgres::background::to_its_end;
+use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
+use crate::postgres::connection::second_connection::unavailable;
+use crate::postgres::connection::values::{PgValue, Values};
+use crate::postgres::error::{STORING, store_error};
+use crate::postgres::inner::Inner;
+
+/// The second key of the advisory lock that serializes the registration of handler names.
+const REGISTRATION: i32 = -2;
+/// How many handler numbers exist. They run from 1 to this value.
+const NUMBERS: u64 = i16::MAX as u64;
+
+/// The in-process cache of handler numbers.
+#[derive(Debug, Default)]
+pub(crate) struct Remembered {
+    numbers: HashMap<HandlerId, i16>,
+    /// The value of `Way::opened` when the numbers were read. The cache is stale once another connection has been
+    /// opened. `None` if it is empty or has been invalidated explicitly.
+    opened: Option<u64>,
+}
+
+impl Inner {
+    /// Returns the numbers of the handlers in `names`, and registers those that have none yet.
+    ///
+    /// A caller that writes these numbers must acquire its connection before this call, because a new connection
+    /// invalidates the cache.
+    pub(crate) async fn handler_numbers<'n>(
+        &self,
+        names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
+    ) -> Result<HashMap<HandlerId, i16>> {
+        if let Ok(known) = self.remembered(|numbers| pick(numbers, names.clone())) {
+            return Ok(known);
+        }
+        if let Ok(known) = pick(&self.read_handlers().await?, names.clone()) {
+            return Ok(known);
+        }
+        let wanted = names.clone().map(|name| name.as_str().to_owned()).collect();
+        self.register(wanted).await?;
+        pick(&self.read_handlers().await?, names).map_err(|name| {
+            Error::store(
+                format!(
+                    "could not register the handler `{name}`: a store supports at most {NUMBERS} handler names"
+                ),
+                None,
+            )
+        })
+    }
+
+    /// Like [`Self::handler_numbers`], for a caller that has a transaction open on `handle`.
+    pub(crate) async fn handler_numbers_in<'n>(
+        self: &Arc<Self>,
+        handle: &mut PgHandle<'_>,
+        names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
+    ) -> Result<HashMap<HandlerId, i16>> {
+        if let Ok(known) = self.remembered(|numbers| pick(numbers, names.clone())) {
+            return Ok(known);
+        }
+        let read = Box::pin(self.read_handlers_in(handle)).await;
+        match pick(
+            &read.map_err(|error| error.into_error(STORING))?,
+            names.clone(),
+        ) {
+            Ok(known) => Ok(known),
+            Err(_) => {
+                let (inner, names) = (Arc::clone(self), Vec::from_iter(names.cloned()));
+                let read = Box::pin(async move { inner.handler_numbers(names.iter()).await });
+                self.on_second_connection(read)
+                    .await
+                    .ok_or_else(unavailable)?
+            }
+        }
+    }
+
+    /// Returns the number of a handler whose delivery this process has claimed. A stale cache entry is acceptable,
+    /// because a completion with a wrong number merely fails.
+    pub(crate) async fn claimed_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
+        let last = {
+            let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+            remembered.numbers.get(name).copied()
+        };
+        match last {
+            Some(number) => Ok(Some(number)),
+            None => self.known_handler(name).await,
+        }
+    }
+
+    /// Returns a handler's number, or `None` if the handler is not registered. This does not register it.
+    pub(crate) async fn known_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
+        let known = self.remembered(|numbers| numbers.get(name).copied());
+        match known {
+            Some(number) => Ok(Some(number)),
+            None => Ok(self.read_handlers().await?.get(name).copied()),
+        }
+    }
+
+    /// Calls `look` with the cached numbers, or with an empty map if the cache is stale.
+    fn remembered<T>(&self, look: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
+        let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+        if remembered.opened == Some(self.way.opened()) {
+            look(&remembered.numbers)
+        } else {
+            look(&HashMap::new())
+        }
+    }
+
+    /// Invalidates the cache, so that the next lookup reads the numbers again.
+    pub(crate) fn forget_handlers(&self) {
+        self.handlers
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .opened = None;
+    }
+
+    async fn register(&self, mut wanted: Vec<String>) -> Result<()> {
+        // Sort the names, so that a hash collision between two of them is always resolved in the same way.
+        wanted.sort_unstable();
+        wanted.dedup();
+        let (pool, names) = (self.work().await?.clone(), self.sql.known_handlers.clone());
+        let text = self.sql.add_handler_names.clone();
+        let class =
+            self.names.lock_class() ^ super::args::key_slot(key_number("relaybus handlers"));
+        let prepared = self.prepared();
+        let added = to_its_end(async move {
+            let mut tx = pool.begin_with(crate::postgres::sql::BEGIN).await?;
+            sqlx::query("SELECT pg_advisory_xact_lock($1, $2)")
+                .persistent(prepared)
+                .bind(class)
+                .bind(REGISTRATION)
+                .execute(&mut *tx)
+                .await?;
+            let rows = query(&names, Binds::default())
+                .persistent(prepared)
+                .fetch_all(&mut *tx)
+                .await?;
+            let taken = rows
+                .iter()
+                .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+            let taken =
+                taken.collect::<std::result::Result<HashMap<i16, String>, sqlx::Error>>()?;
+            let (numbers, names) = numbered(taken, wanted);
+            let add = Binds::default().bind("ids", numbers).bind("names", names);
+            let add = query(&text, add).persistent(prepared);
+            add.execute(&mut *tx).await?;
+            tx.commit().await
+        });
+        match added.await {
+            Some(added) => added.map_err(|error| store_error("register handlers", error)),
+            None => Err(Error::store(
+                "the Tokio runtime shut down while handlers were being registered",
+                None,
+            )),
+        }
+    }
+
+    pub(crate) async fn read_handlers(&self) -> Result<HashMap<HandlerId, i16>> {
+        const READING: &str = "read the handlers";
+        // Read the count before the query. A connection that is opened during the query may lead to a restored
+        // database, and must invalidate this result.
+        let opened = self.way.opened();
+        let rows = self.read(READING, &self.sql.known_handlers).await?;
+        let numbers: HashMap<HandlerId, i16> = each_row(READING, &rows, |row| {
+            Ok((HandlerId::stored(row.try_get(1)?), row.try_get(0)?))
+        })?;
+        self.remember(&numbers, opened);
+        Ok(numbers)
+    }
+
+    /// Reads the handler numbers in the caller's transaction. It first checks that the role may read the table, and
+    /// returns an empty map if not, because a permission error would abort the transaction.
+    async fn read_handlers_in(
+        &self,
+        handle: &mut PgHandle<'_>,
+    ) -> Result<HashMap<HandlerId, i16>, RunError> {
+        let (opened, values, prepared) = (self.way.opened(), Values::default(), self.prepared());
+        let allowed = handle.run(
+            &self.sql.may_read_handlers,
+            &values,
+            &[PgColumn::Int8],
+            prepared,
+        );
+        if allowed.await?.rows.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let columns = [PgColumn::Int8, PgColumn::Text];
+        let answer = handle
+            .run(&self.sql.handlers_for_client, &values, &columns, prepared)
+            .await?;
+        let numbers = answer.rows.iter().filter_map(|row| match row.as_slice() {
+            [PgValue::Int8(Some(number)), PgValue::Text(Some(name))] => Some((
+                HandlerId::stored(name.to_string()),
+                i16::try_from(*number).ok()?,
+            )),
+            _ => None,
+        });
+        let numbers = numbers.collect();
+        self.remember(&numbers, opened);
+        Ok(numbers)
+    }
+
+    /// Caches handler numbers. `opened` is the value of `Way::opened` from before they were read.
+    pub(crate) fn remember(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
+        let mut remembered = self
+            .handlers
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        if remembered.opened < Some(opened) {
+            remembered.numbers.clear();
+            remembered.opened = Some(opened);
+        }
+        if remembered.opened == Some(opened) {
+            // Merge instead of replacing, because a transaction's snapshot may lack the newest names.
+            remembered.numbers.extend(numbers.clone());
+        }
+    }
+}
+
+/// Looks up `names` in `numbers`. The error is the first name that is missing.
+fn pick<'n>(
+    numbers: &HashMap<HandlerId, i16>,
+    names: impl Iterator<Item = &'n HandlerId>,
+) -> std::result::Result<HashMap<HandlerId, i16>, HandlerId> {
+    names
+        .map(|name| {
+            numbers
+                .get(name)
+                .map(|number| (name.clone(), *number))
+                .ok_or_else(|| name.clone())
+        })
+        .collect()
+}
+
+/// Assigns a number to each wanted name that has none yet: the name's hash, or the next free number after it. A name is
+/// left out if all numbers are taken.
+fn numbered(mut taken: HashMap<i16, String>, wanted: Vec<String>) -> (Vec<i16>, Vec<String>) {
+    let there: std::collections::HashSet<String> = taken.values().cloned().collect();
+    let mut added = (Vec::new(), Vec::new());
+    for name in wanted.into_iter().filter(|name| !there.contains(name)) {
+        let hash = key_number(&name).cast_unsigned();
+        for step in 0..NUMBERS {
+            // The number is at most `NUMBERS`, so it fits an `i16`.
+            let number = i16::try_from((hash.wrapping_add(step)) % NUMBERS + 1).unwrap_or(i16::MAX);
+            if let Entry::Vacant(free) = taken.entry(number) {
+                free.insert(name.clone());
+                added.0.push(number);
+                added.1.push(name);
+                break;
+            }
+        }
+    }
+    added
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(taken: &[(i16, &str)], wanted: &[&str]) -> Vec<(i16, String)> {
+        let taken = taken
+            .iter()
+            .map(|(number, name)| (*number, (*name).to_owned()))
+            .collect();
+        let (numbers, names) = numbered(
+            taken,
+            wanted.iter().map(|name| (*name).to_owned()).collect(),
+        );
+        numbers.into_iter().zip(names).collect()
+    }
+
+    #[test]
+    fn a_number_follows_from_its_name() {
+        // Deliveries store these numbers. With a different hash function, a name that is registered again after a
+        // restore would get a different number than running processes have cached.
+        assert_eq!(of(&[], &["a", "b"]), of(&[(7, "c")], &["a", "b"]));
+        let alone = of(&[], &["orders.ship"]);
+        assert_eq!(of(&[], &["orders.bill", "orders.ship"])[1], alone[0]);
+        assert_eq!(alone[0].0, ORDERS_SHIP);
+    }
+
+    const ORDERS_SHIP: i16 = 14_360;
+
+    #[test]
+    fn a_name_that_meets_another_takes_the_next_number() {
+        let (first, _) = of(&[], &["a"])[0].clone();
+        assert_eq!(
+            of(&[(first, "other")], &["a"]),
+            [(first + 1, "a".to_owned())]
+        );
+        assert_eq!(of(&[(first, "a")], &["a"]), []);
+        let all: Vec<String> = (1..=i16::MAX).map(|number| format!("h{number}")).collect();
+        let all: Vec<(i16, &str)> = (1..=i16::MAX).zip(all.iter().map(String::as_str)).collect();
+        assert_eq!(of(&all, &["one more"]), []);
+        assert_eq!(
+            of(&all[..all.len() - 1], &["one more"]),
+            [(i16::MAX, "one more".to_owned())]
+        );
+    }
+}

@@ -1,0 +1,151 @@
+//! Lists deliveries and events.
+//!
+//! Lists are ordered by delivery number, which increases as deliveries are stored. Paging therefore never skips or
+//! repeats a delivery that exists for the whole time.
+
+use relaybus::store::{
+    DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
+    EventPage, EventQuery, MAX_PAGE,
+};
+use relaybus::{
+    Result,
+    clock::Timestamp,
+    event::{EventId, EventType, OrderingKey},
+    registry::HandlerId,
+};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_number};
+use crate::postgres::encoding::decode::each_row;
+use crate::postgres::encoding::event_columns::envelope;
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+
+const LISTING: &str = "list deliveries";
+const LISTING_EVENTS: &str = "list events";
+
+impl Inner {
+    pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
+        let failed = |error| store_error(LISTING, error);
+        let handler = match &query.handler {
+            Some(name) => match self.known_handler(name).await? {
+                Some(number) => Some(number),
+                None => return Ok(DeliveryPage::default()),
+            },
+            None => None,
+        };
+        let wants = |status: DeliveryStatus| query.status.is_none_or(|wanted| wanted == status);
+        let dead_only = query.status == Some(DeliveryStatus::Dead);
+        let text = if dead_only {
+            &self.sql.list_dead
+        } else {
+            &self.sql.list
+        };
+        let key = query.key.as_ref().map(|key| key.as_str());
+        let limit = query.limit.max(1);
+        let mut binds = Binds::default()
+            .bind(
+                "after",
+                query
+                    .after
+                    .as_ref()
+                    .map_or(i64::MIN, |cursor| cursor.position),
+            )
+            .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
+            .bind("handler", handler)
+            .bind("type", query.event_type.as_ref().map(|name| name.as_str()))
+            .bind("key_number", key.map(key_number))
+            .bind("key", key);
+        if !dead_only {
+            let statuses = [
+                ("pending", DeliveryStatus::Pending),
+                ("processing", DeliveryStatus::Processing),
+                ("completed", DeliveryStatus::Completed),
+                ("dead", DeliveryStatus::Dead),
+            ];
+            for (name, status) in statuses {
+                binds = binds.bind(name, wants(status));
+            }
+        }
+        let rows = self.ask(LISTING, text, binds).await?;
+        let mut page = DeliveryPage::default();
+        let mut last = None;
+        for row in rows.iter().take(limit) {
+            let (position, record) = record(row).map_err(failed)?;
+            last = Some(DeliveryCursor {
+                position,
+                handler: record.id.handler().clone(),
+            });
+            page.deliveries.push(record);
+        }
+        page.next = last.filter(|_| rows.len() > limit);
+        Ok(page)
+    }
+
+    pub(crate) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
+        let limit = query.limit.clamp(1, MAX_PAGE);
+        let binds = Binds::default()
+            .bind(
+                "after",
+                query
+                    .after
+                    .as_ref()
+                    .map_or_else(Vec::new, |after| encode_id(after.as_str())),
+            )
+            .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
+            .bind("type", query.event_type.as_ref().map(|name| name.as_str()));
+        let rows = self
+            .ask(LISTING_EVENTS, &self.sql.events_listed, binds)
+            .await?;
+        let events = each_row(LISTING_EVENTS, &rows, |row| Ok(envelope(row, 0)?.0))?;
+        Ok(EventPage::of(events, limit))
+    }
+}
+
+/// Decodes a row of the statement `list` or `list_dead` into the delivery's id, for the page's cursor, and its record.
+fn record(row: &PgRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::Error> {
+    let id: i64 = row.try_get("id")?;
+    let event: &[u8] = row.try_get_unchecked("event_id")?;
+    // An id that another program wrote may not be decodable. Show its raw bytes in that case.
+    let event = decode_id(event).unwrap_or_else(|| format!("{event:02x?}"));
+    let handler: String = row.try_get_unchecked("name")?;
+    let event_type: String = row.try_get_unchecked("type")?;
+    let key: Option<String> = row.try_get_unchecked("key")?;
+    let due_at: Time = row.try_get_unchecked("available_at")?;
+    let created_at: Time = row.try_get_unchecked("created_at")?;
+    let (dead, completed): (bool, bool) = (
+        row.try_get_unchecked("dead")?,
+        row.try_get_unchecked("completed")?,
+    );
+    let epoch: Option<i64> = row.try_get_unchecked("epoch")?;
+    let ended: Option<Time> = row.try_get_unchecked("ended")?;
+    let (lane, claims): (i16, i32) = (
+        row.try_get_unchecked("lane")?,
+        row.try_get_unchecked("claims")?,
+    );
+    let name = DeliveryId::new(HandlerId::stored(handler), EventId::stored(event));
+    let mut record = DeliveryRecord::new(
+        name,
+        EventType::stored(event_type),
+        due_at.into(),
+        created_at.into(),
+    );
+    record.key = key.map(OrderingKey::stored);
+    record.attempts = u32::try_from(row.try_get_unchecked::<i32, _>("attempts")?).unwrap_or(0);
+    record.is_parked = row.try_get_unchecked("is_parked")?;
+    record.last_error = row.try_get_unchecked("last_error")?;
+    record.status = match (completed, dead, epoch) {
+        (true, _, _) => DeliveryStatus::Completed,
+        (false, true, _) => DeliveryStatus::Dead,
+        (false, false, Some(_)) => DeliveryStatus::Processing,
+        (false, false, None) => DeliveryStatus::Pending,
+    };
+    if completed || dead {
+        record.ended_at = ended.map(Timestamp::from);
+    }
+    if let (DeliveryStatus::Processing, Some(epoch)) = (record.status, epoch) {
+        record.token = Some(format!("{lane}:{epoch}:{claims}"));
+    }
+    Ok((id, record))
+}

@@ -1,0 +1,141 @@
+//! Erases the payloads of finished events.
+//!
+//! Invariant: an event with a pending or processing delivery keeps its payload.
+//!
+//! - *A publish or an operator adds a delivery meanwhile.* Both lock the event's row, as the first statement here does.
+//!   The second statement sees a delivery that was added before the lock. After the lock, the event is erased and gets none.
+//! - *A hand-over or a requeue runs meanwhile.* It changes the delivery's row in place, so every snapshot has the row.
+//! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
+//!   unfinished, neither erases the event, and the next purge does.
+//!
+//! To find the events that still need their payloads, the store scans the deliveries table if it is small. Otherwise it
+//! looks up each event's deliveries through indexes, as `operate/locate` does. A lookup misses a delivery that release
+//! 0.1.0 or a manual `UPDATE` has delayed. The store therefore checks for those once per pass over all events, and
+//! falls back to scanning if it finds one.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use relaybus::event::EventId;
+use relaybus::store::operate::Page;
+use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
+use relaybus::{Error, Result};
+use sqlx::Row;
+
+use crate::postgres::background::to_its_end;
+use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_number, query};
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+use crate::postgres::sql::{BEGIN, BY_INDEXES};
+use crate::statements::Statement;
+
+const ERASING: &str = "erase payloads";
+/// The number of events that `unerased_events` reads per page, including those that are already erased.
+const PAGE: usize = 2_000;
+
+impl Inner {
+    pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        let ids: Vec<Vec<u8>> = request
+            .events
+            .iter()
+            .map(|id| encode_id(id.as_str()))
+            .collect();
+        let (pool, prepared) = (self.work().await?.clone(), self.prepared());
+        let by_lookup: bool = self.erases_by_lookup().await?;
+        let lock: Statement = self.sql.lock_unerased.clone();
+        let erase: Statement = match by_lookup {
+            true => self.sql.erase_by_lookup.clone(),
+            false => self.sql.erase.clone(),
+        };
+        let keeps_dead = request.keeps_dead;
+        let ended = to_its_end(async move {
+            let mut tx = pool.begin_with(BEGIN).await?;
+            if by_lookup {
+                sqlx::Executor::execute(&mut *tx, BY_INDEXES).await?;
+            }
+            let binds = Binds::default()
+                .bind("ids", ids)
+                .bind("headers", ERASED_HEADERS);
+            let locked = query(&lock, binds)
+                .persistent(prepared)
+                .fetch_all(&mut *tx)
+                .await?;
+            let (mut ids, mut keys): (Vec<Vec<u8>>, Vec<Option<i64>>) = (Vec::new(), Vec::new());
+            for row in &locked {
+                ids.push(row.try_get(0)?);
+                keys.push(row.try_get::<Option<&str>, _>(1)?.map(key_number));
+            }
+            let mut binds = Binds::default()
+                .bind("ids", ids)
+                .bind("payload", ERASED_PAYLOAD)
+                .bind("headers", ERASED_HEADERS)
+                .bind("keeps_dead", keeps_dead);
+            if by_lookup {
+                binds = binds.bind("keys", keys);
+            }
+            // The statement is not prepared, because only a custom plan for these ids matches the deliveries against a
+            // hash table of them.
+            let erased = query(&erase, binds)
+                .persistent(false)
+                .execute(&mut *tx)
+                .await?;
+            tx.commit().await.map(|()| erased.rows_affected())
+        });
+        let ended = ended.await.ok_or_else(|| {
+            Error::store(
+                "the Tokio runtime shut down while payloads were erased",
+                None,
+            )
+        })?;
+        ended.map_err(|error| store_error(ERASING, error))
+    }
+
+    async fn erases_by_lookup(&self) -> Result<bool> {
+        if !self.is_true(&self.sql.prefers_lookup).await? {
+            return Ok(false);
+        }
+        if let Some(finds_all) = *self.lookup_finds_all() {
+            return Ok(finds_all);
+        }
+        let finds_all: bool = self.is_true(&self.sql.lookup_finds_all).await?;
+        *self.lookup_finds_all() = Some(finds_all);
+        Ok(finds_all)
+    }
+
+    async fn is_true(&self, statement: &Statement) -> Result<bool> {
+        let rows = self.read(ERASING, statement).await?;
+        let answer: sqlx::Result<bool> = rows.first().map_or(Ok(false), |row| row.try_get(0));
+        answer.map_err(|error| store_error(ERASING, error))
+    }
+
+    fn lookup_finds_all(&self) -> MutexGuard<'_, Option<bool>> {
+        self.lookup_finds_all
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        if after.is_none() {
+            *self.lookup_finds_all() = None;
+        }
+        let binds = Binds::default()
+            .bind("after", after.map(encode_id).unwrap_or_default())
+            .bind("headers", ERASED_HEADERS)
+            .bind("limit", PAGE as i64);
+        let rows = self.ask(ERASING, &self.sql.unerased_events, binds).await?;
+        let mut page = Page {
+            items: Vec::new(),
+            next: None,
+        };
+        for row in &rows {
+            let read = row.try_get(0).and_then(|id| Ok((id, row.try_get(1)?)));
+            let (id, is_erased): (&[u8], bool) =
+                read.map_err(|error| store_error(ERASING, error))?;
+            if let Some(id) = decode_id(id) {
+                page.items
+                    .extend((!is_erased).then(|| EventId::stored(id.clone())));
+                page.next = Some(id).filter(|_| rows.len() == PAGE);
+            }
+        }
+        Ok(page)
+    }
+}

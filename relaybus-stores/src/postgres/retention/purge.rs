@@ -1,0 +1,202 @@
+//! Deletes rows whose retention period has ended, in transactions of bounded size.
+//!
+//! An event is deleted when it has no deliveries left and its last completion is older than the cutoff. To save a
+//! write, a completion that happens soon after the event was stored is not recorded. Such an event counts as completed
+//! at its `created_at` plus the *slack*, a duration that is stored in the `meta` table. Workers omit the record only
+//! for completions within the slack, so no event is deleted too early.
+//!
+//! The deliveries have no complete index by event, so a search for expired events has to scan the whole deliveries
+//! table if it finds any. One search therefore collects the events for many batches, and the store keeps the remainder
+//! for the next call with the same cutoff.
+//!
+//! Invariant: an event is deleted only if its row is unchanged since a snapshot in which it had no deliveries.
+//!
+//! - *A publish or an operator adds a delivery after the search.* Both update the event's row, so the delete skips it:
+//!   the row is either locked or has another version (`xmin`).
+//! - *Another purge is faster.* The row is locked or deleted. If an event with the same id is stored again, its row has
+//!   another version.
+
+use std::sync::PoisonError;
+
+use relaybus::store::{PurgeRequest, Purged};
+use relaybus::{Error, Result, clock::Timestamp};
+use sqlx::postgres::PgRow;
+use sqlx::{Executor, PgPool};
+
+use super::candidates::{Candidates, MAX_CANDIDATES};
+use crate::postgres::background::to_its_end;
+use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::encoding::args::{Binds, Time, query};
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+use crate::revision::setting;
+
+const PURGING: &str = "purge";
+/// The planner settings for the search for expired events. Whatever the statistics say, the search must use the B-tree
+/// index on `created_at` if it exists, not the BRIN index, and must scan the deliveries only once.
+const SEARCHING: &str = "SET LOCAL enable_sort = off; SET LOCAL enable_nestloop = off; SET LOCAL enable_mergejoin = off; \
+    SET LOCAL jit = off; SET LOCAL plan_cache_mode = force_custom_plan";
+
+impl Inner {
+    pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+        // If row-level security hid an event's deliveries, the event would look completed and be deleted.
+        self.check_row_security().await?;
+        let mut purged = Purged::default();
+        let limit = request.limit.max(1);
+        self.purge_keys().await?;
+        if let Some(before) = request.dead_before {
+            self.purge_dead(before, limit, &mut purged).await?;
+        }
+        if let Some(before) = request.completed_before {
+            self.purge_events(before, limit, &mut purged).await?;
+        }
+        self.name_errors().await?;
+        Ok(purged)
+    }
+
+    /// Deletes one batch of dead letters and one batch of events in the open transaction of `connection`. Returns the
+    /// total number deleted, and whether more may remain.
+    pub(crate) async fn purge_in(
+        &self,
+        connection: &mut SessionConnection,
+        request: &PurgeRequest,
+        slack: f64,
+    ) -> sqlx::Result<(usize, bool)> {
+        let rows = request.limit.max(1).min(self.builder.purge_batch);
+        let limit = i64::try_from(rows).unwrap_or(i64::MAX);
+        let mut dead = 0;
+        if let Some(before) = request.dead_before.map(Time::from) {
+            let binds = Binds::default().bind("before", before).bind("limit", limit);
+            dead = connection.rows(&self.sql.purge_dead, binds).await?.len();
+        }
+        let Some(before) = request.completed_before else {
+            return Ok((dead, dead == rows));
+        };
+        let mut found: Candidates = match self.resume_purge(before) {
+            Some(found) => found,
+            None => {
+                connection.set(SEARCHING).await?;
+                let search =
+                    connection.rows(&self.sql.purge_candidates, search_binds(before, slack));
+                Candidates::read(before, &search.await?)?
+            }
+        };
+        let deleted: Vec<PgRow> = connection
+            .rows(&self.sql.purge_delete, found.next_batch(rows))
+            .await?;
+        let (events, _) = found.deleted(&deleted)?;
+        Ok((dead + events, self.suspend_purge(found) || dead == rows))
+    }
+
+    /// Deletes the rows of `busy_keys` that no transaction has locked. Those rows serve only as locks on ordering keys:
+    /// see `append/key_locks`.
+    async fn purge_keys(&self) -> Result<()> {
+        let rows = self.builder.purge_batch;
+        let binds = || Binds::default().bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
+        while self
+            .ask(PURGING, &self.sql.purge_keys, binds())
+            .await?
+            .len()
+            == rows
+        {}
+        Ok(())
+    }
+
+    async fn purge_dead(&self, before: Timestamp, limit: usize, purged: &mut Purged) -> Result<()> {
+        let mut left = limit;
+        while left > 0 {
+            let rows = left.min(self.builder.purge_batch);
+            let binds = Binds::default()
+                .bind("before", Time::from(before))
+                .bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
+            let deleted = self.ask(PURGING, &self.sql.purge_dead, binds).await?.len();
+            purged.dead += deleted as u64;
+            if deleted < rows {
+                return Ok(());
+            }
+            left = left.saturating_sub(deleted);
+        }
+        purged.more = true;
+        Ok(())
+    }
+
+    async fn purge_events(
+        &self,
+        before: Timestamp,
+        limit: usize,
+        purged: &mut Purged,
+    ) -> Result<()> {
+        let mut found: Candidates = match self.resume_purge(before) {
+            Some(found) => found,
+            None => self.search_expired(before).await?,
+        };
+        let mut left: usize = limit;
+        while left > 0 && !found.is_empty() {
+            let batch: Binds = found.next_batch(left.min(self.builder.purge_batch));
+            let deleted: Vec<PgRow> = self.ask(PURGING, &self.sql.purge_delete, batch).await?;
+            let (events, records) = found
+                .deleted(&deleted)
+                .map_err(|error| store_error(PURGING, error))?;
+            purged.events += events as u64;
+            purged.records += records as u64;
+            left = left.saturating_sub(events);
+        }
+        purged.more |= self.suspend_purge(found);
+        Ok(())
+    }
+
+    async fn search_expired(&self, before: Timestamp) -> Result<Candidates> {
+        let binds: Binds = search_binds(before, self.slack_seconds().await?);
+        let pool: PgPool = self.work().await?.clone();
+        let search = query(&self.sql.purge_candidates, binds).persistent(self.prepared());
+        let ended = to_its_end(async move {
+            let mut tx = pool.begin_with(crate::postgres::sql::BEGIN).await?;
+            tx.execute(SEARCHING).await?;
+            let rows: Vec<PgRow> = search.fetch_all(&mut *tx).await?;
+            tx.commit().await?;
+            Candidates::read(before, &rows)
+        });
+        let found: sqlx::Result<Candidates> =
+            ended.await.ok_or_else(|| self.failed(PURGING, None))?;
+        found.map_err(|error| store_error(PURGING, error))
+    }
+
+    /// Takes the expired events that an earlier call found but did not delete, if that call had the same cutoff.
+    fn resume_purge(&self, before: Timestamp) -> Option<Candidates> {
+        let mut kept = self
+            .purge_candidates
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        kept.take().filter(|found| found.before == before)
+    }
+
+    /// Keeps the expired events that are not deleted yet for the next call. Returns whether another call is needed.
+    fn suspend_purge(&self, mut found: Candidates) -> bool {
+        let has_more: bool = found.has_more();
+        if !found.is_empty() {
+            found.is_partial = true;
+            *self
+                .purge_candidates
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(found);
+        }
+        has_more
+    }
+
+    pub(crate) async fn slack_seconds(&self) -> Result<f64> {
+        if let Some(value) = setting(&self.settings_to(PURGING).await?, "slack_seconds") {
+            return Ok(f64::from(i32::try_from(value).unwrap_or(i32::MAX)));
+        }
+        Err(Error::store(
+            "the store's settings are missing from the database: call `setup`",
+            None,
+        ))
+    }
+}
+
+fn search_binds(before: Timestamp, slack: f64) -> Binds {
+    Binds::default()
+        .bind("before", Time::from(before))
+        .bind("slack", slack)
+        .bind("limit", MAX_CANDIDATES as i64)
+}

@@ -1,0 +1,221 @@
+//! The scan positions in one handler's deliveries. This is pure state without I/O; `search` documents the rules.
+
+use relaybus::clock::Timestamp;
+use relaybus::store::LANES;
+
+use super::low_water_marks::{Mark, NO_MARK};
+use super::plan::{Ask, Cursor, Found, Free, KEYED_ROWS, KeyLook, Look, MAX_KEYS, NextKeys, Pass};
+
+/// The number of rows that the keyed scan reads while keys are looked up one by one instead.
+const ROWS_BESIDE_KEYS: usize = 1;
+/// A key lookup also visits every key in other sessions' lanes. It therefore replaces the scan only if the scan read
+/// more than this many rows for each such key.
+const FOLLOWERS_OF_OTHERS: usize = 8;
+/// How many more keys than free slots a key lookup reads, because some keys are in flight or not yet due.
+const SPARE_KEYS: usize = 2;
+
+/// How a claim discovers the claimable ordering keys of a handler.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum FindKeys {
+    #[default]
+    ByDueTime,
+    /// Look up the head of each key, because followers of blocked keys fill the scans. This lasts until the next sweep.
+    OneByOne,
+}
+
+/// The scan positions in one handler's deliveries. Normal cycles continue from the cursors `unkeyed` and `keyed`.
+#[derive(Debug)]
+pub(crate) struct Cursors {
+    pub(crate) unkeyed: Cursor,
+    /// Whether the handler's unkeyed deliveries are claimed through scheduling queues, so that no scan reads them.
+    pub(crate) is_scheduled: bool,
+    pub(crate) keyed: Cursor,
+    /// The sweep's cursors in the unkeyed and the keyed deliveries. Each is `None` once the sweep has reached its end.
+    swept_unkeyed: Option<Cursor>,
+    pub(crate) swept_keyed: Option<Cursor>,
+    /// Whether the handler has an unkeyed backlog: its last scan claimed deliveries and hit a limit. Initially true.
+    pub(crate) is_at_work: bool,
+    /// Whether the last scan may have left due deliveries unclaimed.
+    pub(crate) has_more: bool,
+    /// The size of the next keyed scan, before it is scaled up for other sessions' lanes. It doubles while full scans
+    /// find no claimable key.
+    keyed_rows: usize,
+    pub(crate) find_keys: FindKeys,
+    pub(crate) next_keys: NextKeys,
+    pub(crate) mark: Option<Mark>,
+    /// Keyed scans skip everything up to this position, because a sweep found each delivery there claimed or blocked.
+    /// It stays at the start while the handler has no low-water mark.
+    passed: Cursor,
+    /// The furthest position to which the current sweep may advance `passed`.
+    may_pass: Cursor,
+}
+
+impl Cursors {
+    pub(crate) const NEW: Self = Self {
+        unkeyed: Cursor::START,
+        is_scheduled: false,
+        keyed: Cursor::START,
+        swept_unkeyed: None,
+        swept_keyed: None,
+        is_at_work: true,
+        has_more: false,
+        keyed_rows: 0,
+        find_keys: FindKeys::ByDueTime,
+        next_keys: NextKeys {
+            behind: None,
+            keys: 0,
+        },
+        mark: None,
+        passed: Cursor::START,
+        may_pass: Cursor::START,
+    };
+
+    pub(crate) fn set_mark(&mut self, mark: Option<Mark>) {
+        self.mark = mark;
+        self.rewind(mark.map_or(NO_MARK, |mark| mark.changed));
+    }
+
+    /// Makes the next sweep read the keyed deliveries from this due time on again.
+    pub(crate) fn rewind(&mut self, to: Timestamp) {
+        self.passed = self.passed.min(Cursor::before(to));
+        self.may_pass = self.may_pass.min(Cursor::before(to));
+    }
+
+    pub(crate) fn is_being_swept(&self) -> bool {
+        self.swept_unkeyed.is_some() || self.swept_keyed.is_some()
+    }
+
+    pub(crate) fn begin_sweep(&mut self, may_pass: Timestamp) {
+        self.may_pass = Cursor::before(self.mark.map_or(NO_MARK, |_| may_pass));
+        self.swept_unkeyed = (!self.is_scheduled).then_some(Cursor::START);
+        self.swept_keyed = Some(Cursor::START);
+        self.find_keys = FindKeys::ByDueTime;
+    }
+
+    pub(crate) fn ask(&mut self, free: Free, pass: Pass, (share, limit): (usize, usize)) -> Ask {
+        let least = limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1 / 2);
+        self.keyed_rows = self.keyed_rows.max(least);
+        // A keyed scan also reads rows in other sessions' lanes, so it grows as this session's share shrinks.
+        let others = LANES.div_ceil(free.lanes.max(1));
+        let (keyed_rows, behind) = match self.find_keys {
+            FindKeys::ByDueTime => (
+                (self.keyed_rows * others).min(KEYED_ROWS.1),
+                self.next_keys.behind,
+            ),
+            // After the last key, the lookup starts again from the first.
+            FindKeys::OneByOne => (
+                ROWS_BESIDE_KEYS,
+                Some(self.next_keys.behind.unwrap_or(i64::MIN)),
+            ),
+        };
+        let (unkeyed, keyed) = match pass {
+            Pass::Normal => (
+                (!self.is_scheduled).then_some(self.unkeyed),
+                Some(self.keyed),
+            ),
+            Pass::Sweep => (self.swept_unkeyed, self.swept_keyed),
+        };
+        let mark = |of: fn(Mark) -> Timestamp| Cursor::before(self.mark.map_or(NO_MARK, of));
+        let unkeyed: Option<Cursor> = unkeyed.map(|from| from.max(mark(|mark| mark.unkeyed)));
+        let keyed: Option<Cursor> =
+            keyed.map(|from| from.max(mark(|mark| mark.keyed)).max(self.passed));
+        let look = |rows: usize| move |from: Cursor| Look { rows, from };
+        let keys = (free.slots + SPARE_KEYS).max(self.next_keys.keys);
+        Ask {
+            handler: free.handler,
+            slots: free.slots,
+            unkeyed: unkeyed.map(look(free.slots.min(share))),
+            keyed: keyed.map(look(keyed_rows)),
+            keys: behind.map(|behind| KeyLook {
+                behind,
+                keys: keys.min(MAX_KEYS),
+                next: None,
+            }),
+        }
+    }
+
+    /// Advances the cursors according to the handler's result. Returns whether more deliveries may be due.
+    pub(crate) fn learn(&mut self, ask: &Ask, found: &Found, turn: &Learned) -> bool {
+        if let Some(next) = ask.keys.and_then(|look| look.next) {
+            self.next_keys = next;
+        }
+        let unkeyed = ask
+            .unkeyed
+            .is_some_and(|look| self.learn_unkeyed(look, found, turn));
+        let keyed = ask
+            .keyed
+            .is_some_and(|look| self.learn_keyed(look, found, turn));
+        let is_sweep = turn.pass == Pass::Sweep;
+        self.has_more = unkeyed || keyed || (is_sweep && self.has_more);
+        self.has_more
+    }
+
+    fn learn_unkeyed(&mut self, look: Look, found: &Found, turn: &Learned) -> bool {
+        let is_full = found.unkeyed >= look.rows || turn.is_unkeyed_cut;
+        self.is_at_work = found.unkeyed > 0 && is_full;
+        let next = is_full.then_some(found.last.unwrap_or(look.from));
+        match turn.pass {
+            Pass::Normal => self.unkeyed = next.unwrap_or(turn.recent),
+            Pass::Sweep => self.swept_unkeyed = next,
+        }
+        self.is_at_work
+    }
+
+    fn learn_keyed(&mut self, look: Look, found: &Found, turn: &Learned) -> bool {
+        if look.rows == 0 || turn.passed_keyed {
+            // The keyed deliveries were not scanned, so report that more may be due and leave them to a later cycle.
+            return true;
+        }
+        let (rows, heads) = found.scan.map_or((0, 0), |scan| (scan.rows, scan.heads));
+        let is_full = rows >= look.rows || turn.is_keyed_cut;
+        // If a claimable key got no slot, the cursor stays in place so that the next scan finds the key again.
+        let is_cut = heads > found.keys;
+        if self.find_keys == FindKeys::OneByOne {
+            // The key lookup reports whether more is due, and the scan's cursor does not move.
+            return is_cut;
+        }
+        if rows >= look.rows && heads == 0 {
+            self.keyed_rows = (self.keyed_rows * 2).min(KEYED_ROWS.1);
+            let strangers = found.scan.map_or(0, |scan| scan.strangers);
+            // No key lookups while vacuum is held back: visiting every key would read all dead index entries.
+            if self.mark.is_none()
+                && look.rows >= KEYED_ROWS.1
+                && strangers * FOLLOWERS_OF_OTHERS < look.rows
+            {
+                self.find_keys = FindKeys::OneByOne;
+                // Resume after the last key that was looked up. Restarting could starve the keys that sort last.
+                self.next_keys.behind.get_or_insert(i64::MIN);
+                self.swept_keyed = None;
+                return true;
+            }
+        } else if found.keys > 0 {
+            self.keyed_rows = 0;
+        }
+        let end = found.scan.map_or(look.from, |scan| scan.last);
+        let next = if is_cut {
+            Some(look.from)
+        } else {
+            is_full.then_some(end)
+        };
+        match turn.pass {
+            Pass::Normal => self.keyed = next.unwrap_or(turn.recent),
+            Pass::Sweep => {
+                self.swept_keyed = next;
+                self.passed = next.unwrap_or(Cursor::END).min(self.may_pass);
+            }
+        }
+        is_full || is_cut
+    }
+}
+
+/// The parts of a dispatch cycle's result that apply to all of its handlers.
+pub(crate) struct Learned {
+    pub(crate) pass: Pass,
+    /// The cursor from which a handler is scanned once it has caught up. See `Search::recent`.
+    pub(crate) recent: Cursor,
+    /// Whether a limit of the claim cut the unkeyed scan short. `is_keyed_cut` is the same for the keyed scan.
+    pub(crate) is_unkeyed_cut: bool,
+    pub(crate) is_keyed_cut: bool,
+    /// Whether the cycle detected that keyed deliveries may be due, but did not scan them.
+    pub(crate) passed_keyed: bool,
+}

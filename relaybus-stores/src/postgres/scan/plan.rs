@@ -1,0 +1,261 @@
+//! The types that `search` uses to describe which deliveries a dispatch cycle should scan, and what the scan found.
+
+use relaybus::clock::Timestamp;
+
+/// The lower and upper bound on the rows that one scan of a handler's keyed deliveries reads. Scans grow toward the
+/// upper bound while they find no claimable key.
+pub(crate) const KEYED_ROWS: (usize, usize) = (32, 1_024);
+/// The most keys that one key lookup (`KeyLook`) reads.
+pub(crate) const MAX_KEYS: usize = 256;
+
+/// A position in the due order of deliveries (due time, then id). A scan reads the rows after this position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Cursor {
+    pub(crate) at: Timestamp,
+    pub(crate) id: i64,
+}
+
+impl Cursor {
+    pub(crate) const START: Self = Self {
+        at: Timestamp::from_micros(i64::MIN),
+        id: 0,
+    };
+    /// The position after every delivery.
+    pub(crate) const END: Self = Self {
+        at: Timestamp::MAX,
+        id: i64::MAX,
+    };
+
+    /// The position just before all deliveries that are due at `at`.
+    pub(crate) const fn before(at: Timestamp) -> Self {
+        Self { at, id: 0 }
+    }
+}
+
+/// Whether a dispatch cycle continues the normal scan or is part of a sweep.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Pass {
+    /// The cycle scans from where the previous normal cycle stopped.
+    #[default]
+    Normal,
+    /// The cycle is one step of a sweep, which scans each handler's due deliveries from beginning to end.
+    Sweep,
+}
+
+/// The capacity that one handler has for a claim.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Free {
+    /// The handler's index in the session's list of handlers.
+    pub(crate) handler: usize,
+    pub(crate) slots: usize,
+    /// The number of the handler's lanes that the session claims from.
+    pub(crate) lanes: usize,
+}
+
+/// The time, the limit and the options of one claim.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Claim {
+    pub(crate) limit: usize,
+    pub(crate) now: Timestamp,
+    /// Starts a sweep, unless one is running or sweeps are backing off after a failure.
+    pub(crate) sweep: bool,
+    /// Whether the dispatcher has left out the handlers that no wake-up has named.
+    pub(crate) is_partial: bool,
+}
+
+/// The range of one scan: up to `rows` rows after the cursor `from`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Look {
+    pub(crate) rows: usize,
+    pub(crate) from: Cursor,
+}
+
+/// A key lookup: reads the first delivery of up to `keys` ordering keys, in key order after the key `behind`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyLook {
+    pub(crate) behind: i64,
+    pub(crate) keys: usize,
+    /// Where the next lookup continues. Set once this lookup has returned.
+    pub(crate) next: Option<NextKeys>,
+}
+
+/// Where a handler's next key lookup starts, and how many keys it reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NextKeys {
+    /// The lookup starts after this key. `None` if the previous lookup reached the last key.
+    pub(crate) behind: Option<i64>,
+    /// The minimum number of keys to read: twice as many as last time if no key was due, and otherwise 0.
+    pub(crate) keys: usize,
+}
+
+/// The part of a scan plan for one handler: the ranges of unkeyed and keyed deliveries to read, and a key lookup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ask {
+    pub(crate) handler: usize,
+    pub(crate) slots: usize,
+    pub(crate) unkeyed: Option<Look>,
+    pub(crate) keyed: Option<Look>,
+    pub(crate) keys: Option<KeyLook>,
+}
+
+impl Ask {
+    pub(crate) fn looks_at_keyed(&self) -> bool {
+        self.keyed.is_some_and(|look| look.rows > 0)
+    }
+
+    /// Skips the scan of keyed deliveries in this cycle, which leaves their cursor unchanged.
+    pub(crate) fn pass_keyed(&mut self) {
+        if let Some(look) = &mut self.keyed {
+            look.rows = 0;
+        }
+    }
+
+    /// Records the result of the key lookup: it read `keys` keys, ending with `last`, and `due` of them can be claimed.
+    pub(crate) fn answer_keys(&mut self, keys: usize, last: Option<i64>, due: usize) {
+        if let Some(look) = &mut self.keys {
+            look.next = Some(NextKeys {
+                behind: last.filter(|_| keys == look.keys),
+                keys: if due > 0 { 0 } else { look.keys * 2 },
+            });
+        }
+    }
+}
+
+/// A continued key: an ordering key that the claim takes directly, without finding it in a scan. Its run starts after
+/// the sequence number `after`, which is -1 to start at the key's first delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct GoesOn {
+    pub(crate) handler: usize,
+    pub(crate) key: i64,
+    pub(crate) after: i64,
+}
+
+/// The scan plan of one dispatch cycle: which handlers it scans, from where, and which keys it claims directly.
+#[derive(Debug, Default)]
+pub(crate) struct Asks {
+    pub(crate) handlers: Vec<Ask>,
+    pub(crate) pass: Pass,
+    pub(crate) goes_on: Vec<GoesOn>,
+    pub(crate) limit: usize,
+    pub(crate) now: Timestamp,
+    /// Whether recent cycles found no keyed deliveries, so that the cheaper unkeyed statement may be enough.
+    pub(crate) only_unkeyed: bool,
+    /// Whether the keys whose runs have just ended are likely to have enough further events to fill a claim.
+    pub(crate) keys_run_deep: bool,
+    /// How many handlers further along the rotation the next cycle starts, unless this cycle hits the claim limit.
+    pub(crate) step: usize,
+    /// Whether a handler that did not fit into this cycle may have more due deliveries.
+    pub(crate) leaves_more: bool,
+    /// How many handlers the current rotation of normal cycles still has to scan after this cycle.
+    pub(crate) unseen: usize,
+}
+
+impl Asks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.handlers.is_empty()
+    }
+
+    /// The most keyed rows that the cycle scans, across all handlers.
+    pub(crate) fn keyed_limit(&self) -> usize {
+        let looks = self.handlers.iter().filter_map(|ask| ask.keyed);
+        let longest = looks.map(|look| look.rows).max().unwrap_or(0);
+        self.limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1).max(longest)
+    }
+
+    /// Adds keys that the claim takes directly. If they are likely to fill a handler's slots or the whole claim, the
+    /// scan for further keys is skipped.
+    pub(crate) fn go_on_with(&mut self, keys: Vec<GoesOn>) {
+        let may_fill = self.keys_run_deep && !keys.is_empty();
+        for ask in self.handlers.iter_mut().filter(|_| may_fill) {
+            let taken = keys.iter().filter(|key| key.handler == ask.handler).count();
+            if keys.len() >= self.limit || taken >= ask.slots {
+                ask.pass_keyed();
+            }
+        }
+        self.goes_on = keys;
+    }
+
+    /// Whether the cycle can claim only unkeyed deliveries, and merely check whether a keyed delivery is due.
+    pub(crate) fn want_only_unkeyed(&self) -> bool {
+        self.only_unkeyed && self.goes_on.is_empty()
+    }
+
+    /// Returns the continued keys (`goes_on`) from which the claim took everything it could. Keys that may have been
+    /// left out for lack of a slot are excluded. Continued keys rank before a handler's other keys, so if one of the
+    /// others got a slot, all continued keys were served.
+    pub(crate) fn exhausted(&self, read: &Read) -> Vec<(usize, i64)> {
+        let is_cut = read.is_heavy || read.runs() >= self.limit;
+        let had_its_turn = |key: &&GoesOn| {
+            let mut all = self.handlers.iter().zip(&read.found);
+            all.any(|(ask, found)| {
+                let has_room = !is_cut && found.runs() < ask.slots;
+                ask.handler == key.handler && (found.has_new_key || has_room)
+            })
+        };
+        let keys = self.goes_on.iter().filter(had_its_turn);
+        keys.map(|key| (key.handler, key.key)).collect()
+    }
+}
+
+/// The result of scanning one handler's keyed deliveries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Scan {
+    pub(crate) rows: usize,
+    /// How many of the rows are in this session's lanes.
+    pub(crate) ours: usize,
+    pub(crate) last: Cursor,
+    /// The number of keys whose head could be claimed, whether or not it got a slot.
+    pub(crate) heads: usize,
+    /// The number of distinct keys in other sessions' lanes. Counted only for a scan of the maximum size.
+    pub(crate) strangers: usize,
+}
+
+/// What a dispatch cycle found and claimed for one handler.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Found {
+    /// The number of unkeyed deliveries that were claimed. `last` is the position of the last one.
+    pub(crate) unkeyed: usize,
+    pub(crate) last: Option<Cursor>,
+    /// The number of keys of which a run was claimed.
+    pub(crate) keys: usize,
+    /// Whether one of those keys came from the scan, rather than from the continued keys (`Asks::goes_on`).
+    pub(crate) has_new_key: bool,
+    pub(crate) scan: Option<Scan>,
+}
+
+impl Found {
+    pub(crate) fn runs(&self) -> usize {
+        self.unkeyed + self.keys
+    }
+}
+
+/// Whether a dispatch cycle scanned the keyed deliveries or only checked for them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Keyed {
+    #[default]
+    Scanned,
+    /// The cycle claimed only unkeyed deliveries, and checked whether a keyed one may be due.
+    Asked { is_due: bool },
+}
+
+/// The result of a dispatch cycle's scan plan, across all handlers.
+#[derive(Debug, Default)]
+pub(crate) struct Read {
+    /// One entry for each handler in `Asks::handlers`, in the same order.
+    pub(crate) found: Vec<Found>,
+    /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
+    pub(crate) unkeyed: usize,
+    pub(crate) keyed: Keyed,
+    /// Whether deliveries were left unclaimed because the claim reached its byte limit.
+    pub(crate) is_heavy: bool,
+}
+
+impl Read {
+    pub(crate) fn runs(&self) -> usize {
+        self.found.iter().map(Found::runs).sum()
+    }
+
+    pub(crate) fn scans(&self) -> impl Iterator<Item = &Scan> {
+        self.found.iter().filter_map(|found| found.scan.as_ref())
+    }
+}

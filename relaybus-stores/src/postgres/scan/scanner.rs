@@ -1,0 +1,671 @@
+//! Plans the scan of the next dispatch cycle (turn): which handlers, from which position, and how many rows.
+//!
+//! This is pure state without I/O. A turn gets its plan from [`Search::ask`], the server runs the scan, and
+//! [`Search::learn`] records the result. If a turn fails, the same scan is planned again.
+//!
+//! # Rules
+//!
+//! 1. *Continue from the cursor.* If a scan returned as many rows as it requested, the next scan starts after its
+//!    last row. Otherwise the next scan starts slightly before the current time.
+//! 2. *Sweep regularly.* Deliveries that commit late or are released end up before the cursor. So a sweep starts at
+//!    least once per second, and scans each handler from beginning to end in separate turns. While claims are full,
+//!    every second turn is a normal one. If a turn of a sweep fails, the sweep ends and the interval before the
+//!    next sweep doubles. Completions and lease renewals must not be blocked by a scan that exceeds the statement
+//!    timeout. A sweep that a partial claim begins covers only its handlers, so it does not postpone the sweep of all.
+//! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
+//!    deliveries, from each. The next turn starts after the handlers that were served.
+//! 4. *Keep full claims cheap.* While claims are full, a few handlers are enough to fill the next one. If no
+//!    deliveries with a key were found, only every eighth claim checks for them.
+//! 5. *Skip blocked keys.* Scanning deliveries with a key discovers keys. If a scan finds no claimable key, the
+//!    next scan reads twice as many rows. If even the largest scan finds none, deliveries queued behind blocked
+//!    keys are hiding the rest. The search then looks up the first delivery of each key, one key at a time, until
+//!    the next sweep tries a scan again.
+//! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor. While such keys fill the
+//!    claims, the scan for other keys is skipped.
+//! 7. *Start at the low-water marks*, while there are any. A blocked key would hold its handler's mark back, so a sweep
+//!    then also skips the keyed deliveries that earlier sweeps have passed. Rule 6 finds those when their key's run
+//!    ends. They are swept again after a late commit, an admin action or a change of lanes, and if a freed key is not
+//!    claimed between two sweeps.
+//!
+//! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
+//! randomized tests in `histories` check this.
+//!
+//! A scan of deliveries with a key also reads other workers' lanes, and its cursor advances past every row that was
+//! *read*. Otherwise a worker could read a million deliveries of another worker's key and find nothing.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use relaybus::clock::Timestamp;
+
+use super::cursors::{Cursors, FindKeys, Learned};
+use super::low_water_marks::{Mark, NO_MARK};
+use super::plan::{
+    Ask, Asks, Claim, Cursor, Free, GoesOn, KEYED_ROWS, Keyed, MAX_KEYS, Pass, Read, Scan,
+};
+
+/// The longest time between the starts of two sweeps, unless a sweep has failed.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// The upper limit of the interval between sweeps, which doubles after each failed sweep.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// How far back a scan starts after the previous one has caught up, if the age of the oldest open transaction is
+/// unknown.
+const LOOK_BACK: Duration = Duration::from_secs(30);
+/// How much earlier than the start of its transaction an event's timestamp may be. This allows for clock skew and for
+/// time that the publisher spent waiting.
+const LOOK_BACK_MARGIN: Duration = Duration::from_secs(1);
+/// The most handlers that one claim scans.
+const WINDOW: usize = 64;
+/// While claims are full, a claim scans only the handlers that are expected to fill it, plus this many.
+const SPARE_HANDLERS: usize = 4;
+/// The smallest share of a claim that a handler gets when several handlers have a backlog. Deliveries that were
+/// published together are then read together, and no handler waits for the whole backlog of another.
+const FAIR_ROWS: usize = 20;
+/// While claims are filled by unkeyed deliveries alone, only one claim in this many checks for due keyed deliveries.
+const KEYED_LOOK_EVERY: u8 = 8;
+/// The most freed keys (keys whose run has ended) that a session remembers in order to claim them directly.
+const MAX_FREED: usize = 1_024;
+
+/// A session's scan state: how far each handler's deliveries have been scanned, and what to scan next.
+#[derive(Debug)]
+pub(crate) struct Search {
+    handlers: Vec<Cursors>,
+    /// The position in the handler rotation at which the next cycle starts: one for normal cycles, one for sweeps.
+    first: [usize; 2],
+    /// How many handlers the current rotation of normal cycles has not scanned yet.
+    unseen: usize,
+    /// When the last sweep began. `all_swept_at` is the same, but ignores sweeps begun by a claim for only some
+    /// handlers.
+    swept_at: Option<Timestamp>,
+    all_swept_at: Option<Timestamp>,
+    /// The current interval between the starts of two sweeps.
+    pause: Duration,
+    is_sweeping: bool,
+    /// The kind of the last cycle.
+    last: Pass,
+    /// Whether the last normal cycle, or a sweep cycle since then, may have left due deliveries unclaimed.
+    was_full: bool,
+    /// Whether the last cycle was part of a sweep and has not returned a result. The next cycle treats that as a
+    /// failure.
+    is_unanswered: bool,
+    /// Whether the last claim was full: it claimed as many runs as its limit allowed.
+    is_deep: bool,
+    /// Whether the last claim found no keyed deliveries.
+    only_unkeyed: bool,
+    /// See `Asks::keys_run_deep`.
+    keys_run_deep: bool,
+    /// The number of claims that have skipped the check for keyed deliveries since the last one that made it.
+    passed: u8,
+    /// The start of the oldest transaction that was open at the last sweep, minus a safety margin. `None` if unknown.
+    open_since: Option<Timestamp>,
+    /// The keys, by handler index and key, whose run has ended and that no claim has continued since. Their next
+    /// deliveries may lie before the scan cursor, so they are claimed directly. The value is the key's lane, and
+    /// whether a sweep has begun since the key was freed.
+    freed: HashMap<(usize, i64), (u8, bool)>,
+}
+
+impl Search {
+    pub(crate) fn new(handlers: usize) -> Self {
+        Self {
+            handlers: (0..handlers).map(|_| Cursors::NEW).collect(),
+            first: [0; 2],
+            unseen: 0,
+            swept_at: None,
+            all_swept_at: None,
+            pause: SWEEP_EVERY,
+            is_sweeping: false,
+            last: Pass::Normal,
+            was_full: false,
+            is_unanswered: false,
+            is_deep: false,
+            only_unkeyed: false,
+            keys_run_deep: true,
+            passed: 0,
+            open_since: None,
+            freed: HashMap::new(),
+        }
+    }
+
+    /// Plans the scan of the next dispatch cycle: which handlers it reads, from which cursors, and how many rows.
+    pub(crate) fn ask(&mut self, mut free: Vec<Free>, claim: Claim) -> Asks {
+        free.retain(|one| one.slots > 0 && one.lanes > 0);
+        if free.is_empty() {
+            (self.unseen, self.last) = (0, Pass::Normal);
+            return Asks::default();
+        }
+        let pass = self.choose_pass(&mut free, claim);
+        // Normal cycles and sweep cycles each have their own position in the rotation. With a shared one, each kind
+        // would get the same handlers every time while the two alternate.
+        let first = self.first[pass as usize] % free.len();
+        free.rotate_left(first);
+        let is_at_work = |one: &&Free| self.handlers[one.handler].is_at_work;
+        let at_work = free.iter().filter(is_at_work).count();
+        let share = FAIR_ROWS.max(claim.limit / at_work.max(1));
+        let window = if self.is_deep {
+            SPARE_HANDLERS + claim.limit.div_ceil(share)
+        } else {
+            WINDOW
+        };
+        let has_more = |one: &Free| pass == Pass::Sweep || self.handlers[one.handler].has_more;
+        let leaves_more = free.iter().skip(window).any(has_more);
+        let step = if free.len() > window { window } else { 1 };
+        let unseen = match (pass, self.unseen) {
+            (Pass::Sweep, unseen) => unseen,
+            (Pass::Normal, 0) => free.len().saturating_sub(window),
+            (Pass::Normal, unseen) => unseen.saturating_sub(window),
+        };
+        free.truncate(window);
+        let asks = free.into_iter().map(|one| {
+            let handler = &mut self.handlers[one.handler];
+            handler.ask(one, pass, (share, claim.limit))
+        });
+        let mut asks: Vec<Ask> = asks.collect();
+        if pass == Pass::Normal && self.only_unkeyed && self.is_deep {
+            self.passed = (self.passed + 1) % KEYED_LOOK_EVERY;
+            if self.passed != 0 {
+                asks.iter_mut().for_each(Ask::pass_keyed);
+            }
+        }
+        let one_by_one = |ask: &Ask| self.handlers[ask.handler].find_keys == FindKeys::OneByOne;
+        Asks {
+            only_unkeyed: self.only_unkeyed && !asks.iter().any(one_by_one),
+            handlers: asks,
+            keys_run_deep: self.keys_run_deep,
+            pass,
+            goes_on: Vec::new(),
+            limit: claim.limit,
+            now: claim.now,
+            step,
+            leaves_more,
+            unseen,
+        }
+    }
+
+    /// Decides whether the next cycle is normal or part of a sweep, and starts a sweep if one is due. For a sweep
+    /// cycle, removes from `free` the handlers that the sweep has finished.
+    fn choose_pass(&mut self, free: &mut Vec<Free>, claim: Claim) -> Pass {
+        if std::mem::take(&mut self.is_unanswered) {
+            (self.is_sweeping, self.swept_at) = (false, Some(claim.now));
+            self.all_swept_at = self.swept_at;
+            self.pause = (self.pause * 2).min(MAX_PAUSE);
+        }
+        let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= self.pause;
+        let is_time = match claim.is_partial {
+            // No partial sweep during a backoff: its success would end a backoff that another handler caused.
+            true => self.pause == SWEEP_EVERY && self.swept_at.is_none_or(is_over),
+            false => self.all_swept_at.is_none_or(is_over),
+        };
+        let is_wanted = claim.sweep && self.pause == SWEEP_EVERY;
+        if !self.is_sweeping && (is_wanted || is_time) {
+            self.is_sweeping = true;
+            self.swept_at = Some(claim.now);
+            if !claim.is_partial {
+                self.all_swept_at = self.swept_at;
+            }
+            for (&(handler, _), (_, has_waited)) in &mut self.freed {
+                if std::mem::replace(has_waited, true) {
+                    self.handlers[handler].rewind(NO_MARK);
+                }
+            }
+            for handler in &mut self.handlers {
+                handler.begin_sweep(claim.now.before(LOOK_BACK_MARGIN));
+            }
+        }
+        // While claims are full, a normal cycle follows each sweep cycle, so that new deliveries need not wait until
+        // the sweep ends.
+        let is_normals_turn = self.last == Pass::Sweep && self.was_full;
+        if !self.is_sweeping || is_normals_turn {
+            return Pass::Normal;
+        }
+        let is_open = |one: &Free| self.handlers[one.handler].is_being_swept();
+        if !free.iter().any(is_open) {
+            self.is_sweeping = false;
+            return Pass::Normal;
+        }
+        free.retain(is_open);
+        self.is_unanswered = true;
+        Pass::Sweep
+    }
+
+    /// Advances the cursors according to a cycle's result. Returns whether more deliveries may be due.
+    pub(crate) fn learn(&mut self, asks: &Asks, read: &Read) -> bool {
+        if asks.is_empty() {
+            return false;
+        }
+        self.is_unanswered = false;
+        self.only_unkeyed = self.is_only_unkeyed(asks, read);
+        if !asks.goes_on.is_empty() {
+            let has_new_key = read.found.iter().any(|found| found.has_new_key);
+            self.keys_run_deep = !has_new_key && read.runs() >= asks.goes_on.len().min(asks.limit);
+        }
+        let handed_out: usize = read.found.iter().map(|found| found.unkeyed).sum();
+        let scanned: usize = read.scans().map(|scan| scan.rows).sum();
+        let turn = Learned {
+            pass: asks.pass,
+            recent: self.recent(asks.now),
+            is_unkeyed_cut: read.unkeyed >= asks.limit || read.unkeyed > handed_out,
+            is_keyed_cut: scanned >= asks.keyed_limit(),
+            passed_keyed: read.keyed == Keyed::Asked { is_due: true },
+        };
+        let mut is_full = false;
+        for (ask, found) in asks.handlers.iter().zip(&read.found) {
+            is_full |= self.handlers[ask.handler].learn(ask, found, &turn);
+        }
+        let looked = self.move_on(asks, read, &turn);
+        self.is_deep = read.runs() >= asks.limit;
+        self.last = asks.pass;
+        let mut all = asks.handlers.iter().map(|ask| &self.handlers[ask.handler]);
+        match asks.pass {
+            Pass::Normal => {
+                self.unseen = asks.unseen + asks.handlers.len() - looked;
+                self.was_full = is_full;
+            }
+            Pass::Sweep => {
+                self.is_sweeping = asks.leaves_more || all.clone().any(Cursors::is_being_swept);
+                if !self.is_sweeping {
+                    self.pause = SWEEP_EVERY;
+                }
+                self.was_full |= is_full;
+            }
+        }
+        is_full
+            || read.is_heavy
+            || asks.leaves_more
+            || self.is_deep
+            || self.unseen > 0
+            || self.is_sweeping
+            || all.any(|handler| handler.next_keys.behind.is_some())
+    }
+
+    /// Advances the handler rotation past the handlers that this cycle served, and returns their number. The rotation
+    /// stays in place if the cycle detected due keyed deliveries without scanning them.
+    fn move_on(&mut self, asks: &Asks, read: &Read, turn: &Learned) -> usize {
+        let served = read.found.iter().rposition(|found| found.unkeyed > 0);
+        let (step, looked) = match served {
+            _ if turn.passed_keyed => (0, 0),
+            Some(last) if turn.is_unkeyed_cut => (last + 1, last + 1),
+            _ => (asks.step, asks.handlers.len()),
+        };
+        let first = &mut self.first[asks.pass as usize];
+        *first = first.wrapping_add(step);
+        looked
+    }
+
+    fn is_only_unkeyed(&self, asks: &Asks, read: &Read) -> bool {
+        let looked = match read.keyed {
+            Keyed::Asked { is_due } => !is_due,
+            Keyed::Scanned => asks.handlers.iter().all(Ask::looks_at_keyed),
+        };
+        // A scan that is full of other sessions' rows may hide rows in this session's lanes.
+        let may_be_ours = |scan: &Scan| scan.ours > 0 || scan.rows >= KEYED_ROWS.0;
+        // If the next cycle continues a sweep of keyed deliveries, it needs the statement that can claim them.
+        let awaits_sweep = |ask: &Ask| self.handlers[ask.handler].swept_keyed.is_some();
+        let is_swept_next = self.is_sweeping && asks.pass == Pass::Normal;
+        looked
+            && asks.goes_on.is_empty()
+            && !read.scans().any(may_be_ours)
+            && !(is_swept_next && asks.handlers.iter().any(awaits_sweep))
+    }
+
+    /// Returns the cursor from which a handler is scanned once it has caught up: just before the start of the oldest
+    /// open transaction. A delivery that commits later either lies after this cursor or is found by the next sweep.
+    fn recent(&self, now: Timestamp) -> Cursor {
+        let from = self.open_since.unwrap_or_else(|| now.before(LOOK_BACK));
+        Cursor {
+            at: from.min(now),
+            id: 0,
+        }
+    }
+
+    /// Records the age of the oldest open transaction, or `None` if it is unknown. It determines how far back scans
+    /// start.
+    pub(crate) fn look_back_to(&mut self, now: Timestamp, open_for: Option<Duration>) {
+        self.open_since = open_for.map(|age| now.before(age.saturating_add(LOOK_BACK_MARGIN)));
+    }
+
+    /// Stops scanning a handler's unkeyed deliveries, because they are claimed through scheduling queues instead.
+    pub(crate) fn leave_to_queues(&mut self, handler: usize) {
+        let handler = &mut self.handlers[handler];
+        (handler.is_scheduled, handler.is_at_work) = (true, false);
+    }
+
+    /// Restarts a handler's scans from the beginning, because the session has acquired lanes that it has not scanned.
+    pub(crate) fn begin_anew(&mut self, handler: usize) {
+        let handler = &mut self.handlers[handler];
+        (handler.unkeyed, handler.keyed) = (Cursor::START, Cursor::START);
+        handler.rewind(NO_MARK);
+    }
+
+    pub(crate) fn set_mark(&mut self, handler: usize, mark: Option<Mark>) {
+        self.handlers[handler].set_mark(mark);
+    }
+
+    /// Whether the last cycle was a sweep that started at a low-water mark, and so may have skipped the deliveries of a
+    /// freed key.
+    pub(crate) fn has_skipped_keys(&self) -> bool {
+        let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
+        self.last == Pass::Sweep && self.freed.keys().any(is_marked)
+    }
+
+    /// Moves the cursor back before an unkeyed delivery that was released with its due time unchanged, so that the next
+    /// scan finds it again.
+    pub(crate) fn given_back(&mut self, handler: usize, at: Timestamp, id: i64) {
+        let before = Cursor { at, id: id - 1 };
+        let handler = &mut self.handlers[handler];
+        handler.unkeyed = handler.unkeyed.min(before);
+    }
+
+    /// Records that a key's run has ended, so that a later claim can take the key's next deliveries directly.
+    pub(crate) fn key_freed(&mut self, handler: usize, key: i64, lane: u8) {
+        self.freed.insert((handler, key), (lane, false));
+        if self.freed.len() > MAX_FREED {
+            // There are too many keys to remember. Restart the keyed scans from the beginning, which finds them all.
+            self.freed.clear();
+            for handler in &mut self.handlers {
+                handler.keyed = Cursor::START;
+                handler.rewind(NO_MARK);
+            }
+        }
+    }
+
+    /// Forgets a freed key, because a claim has taken its next run or found nothing to take.
+    pub(crate) fn key_claimed(&mut self, handler: usize, key: i64) {
+        self.freed.remove(&(handler, key));
+    }
+
+    /// Returns up to `most` freed keys for this cycle to claim directly, and forgets those in lanes that the session
+    /// has lost. Returns none for a sweep cycle, which finds keys by scanning.
+    pub(crate) fn freed_keys(
+        &mut self,
+        asks: &Asks,
+        most: usize,
+        is_owned: impl Fn(usize, u8) -> bool,
+    ) -> Vec<GoesOn> {
+        if most == 0 || self.freed.is_empty() || asks.pass == Pass::Sweep {
+            return Vec::new();
+        }
+        self.freed
+            .retain(|&(handler, _), (lane, _)| is_owned(handler, *lane));
+        let is_asked = |wanted: usize| asks.handlers.iter().any(|ask| ask.handler == wanted);
+        let keys = self.freed.keys().filter(|(handler, _)| is_asked(*handler));
+        keys.take(most.min(MAX_KEYS))
+            .map(|&(handler, key)| GoesOn {
+                handler,
+                key,
+                after: -1,
+            })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::postgres::scan::plan::{Found, Look};
+    use relaybus::store::LANES;
+
+    const LIMIT: usize = 100;
+
+    fn at(millis: i64) -> Timestamp {
+        Timestamp::from_micros((3_600_000 + millis) * 1_000)
+    }
+
+    fn cursor(millis: i64) -> Cursor {
+        Cursor {
+            at: at(millis),
+            id: 7,
+        }
+    }
+
+    /// A result in which `count` unkeyed deliveries were claimed, the last of them due at `last`.
+    fn unkeyed(count: usize, last: i64) -> Found {
+        Found {
+            unkeyed: count,
+            last: Some(cursor(last)),
+            ..Found::default()
+        }
+    }
+
+    /// A result in which the keyed scan read only followers of a blocked key.
+    fn followers(ask: &Ask) -> Found {
+        let rows = ask.keyed.map_or(0, |look| look.rows);
+        let scan = Scan {
+            rows,
+            ours: rows,
+            last: cursor(0),
+            heads: 0,
+            strangers: 0,
+        };
+        Found {
+            scan: Some(scan),
+            ..Found::default()
+        }
+    }
+
+    struct Turns(Search);
+
+    impl Turns {
+        /// A search whose first sweep has finished without finding anything.
+        fn begun(handlers: usize) -> Self {
+            let mut turns = Self(Search::new(handlers));
+            while turns.take(0, |_| Found::default()).1 {}
+            turns
+        }
+
+        fn ask(&mut self, now: i64) -> Asks {
+            let free = (0..self.0.handlers.len()).map(|handler| Free {
+                handler,
+                slots: LIMIT,
+                lanes: LANES,
+            });
+            let claim = Claim {
+                limit: LIMIT,
+                now: at(now),
+                sweep: false,
+                is_partial: false,
+            };
+            self.0.ask(free.collect(), claim)
+        }
+
+        /// Runs one cycle in which `found` gives each handler's result. Returns the plan, and whether more may be due.
+        fn take(&mut self, now: i64, found: impl Fn(&Ask) -> Found) -> (Asks, bool) {
+            let asks = self.ask(now);
+            let found: Vec<Found> = asks.handlers.iter().map(found).collect();
+            let read = Read {
+                unkeyed: found.iter().map(|found| found.unkeyed).sum(),
+                found,
+                ..Read::default()
+            };
+            let more = self.0.learn(&asks, &read);
+            (asks, more)
+        }
+
+        /// Plans the next cycle, and returns its kind and the first handler's range of unkeyed deliveries.
+        fn next(&mut self, now: i64) -> (Pass, Option<Look>) {
+            let asks = self.ask(now);
+            (asks.pass, asks.handlers[0].unkeyed)
+        }
+    }
+
+    #[test]
+    fn a_full_look_is_followed_by_one_behind_its_last_row() {
+        let mut turns = Turns::begun(1);
+        assert!(turns.take(1, |_| unkeyed(LIMIT, -50)).1, "more may be due");
+        let (pass, look) = turns.next(2);
+        let from = cursor(-50);
+        assert_eq!(
+            (pass, look),
+            (Pass::Normal, Some(Look { rows: LIMIT, from }))
+        );
+    }
+
+    #[test]
+    fn another_one_begins_before_every_open_transaction() {
+        let mut turns = Turns::begun(1);
+        turns
+            .0
+            .look_back_to(at(1), Some(Duration::from_millis(500)));
+        assert!(!turns.take(1, |_| unkeyed(3, -50)).1, "that was all");
+        let from = turns.next(2).1.map(|look| look.from.at);
+        assert_eq!(from, Some(at(1 - 1_500)));
+    }
+
+    #[test]
+    fn what_a_failed_turn_did_not_learn_is_asked_again() {
+        let mut turns = Turns::begun(1);
+        turns.take(1, |_| unkeyed(LIMIT, -50));
+        assert_eq!(turns.next(2), turns.next(3));
+    }
+
+    #[test]
+    fn a_sweep_begins_each_second_and_takes_turns_with_full_claims() {
+        let mut turns = Turns::begun(1);
+        let mut passes = String::new();
+        for turn in 1..=8 {
+            let asks = turns.take(turn * 250, |_| unkeyed(LIMIT, turn)).0;
+            passes.push(if asks.pass == Pass::Sweep { 's' } else { 'n' });
+        }
+        assert_eq!(passes, "nnnsnsns");
+        // The sweep continues from its own cursor, not from that of the normal cycles.
+        assert_eq!(turns.next(2_001).1.map(|look| look.from), Some(cursor(7)));
+    }
+
+    #[test]
+    fn after_a_sweep_that_failed_the_next_one_waits_twice_as_long() {
+        let mut turns = Turns::begun(1);
+        let passes = [1_001, 1_002, 2_900, 3_002, 3_003, 7_000, 7_003].map(|now| turns.next(now).0);
+        let (normal, sweep) = (Pass::Normal, Pass::Sweep);
+        assert_eq!(
+            passes,
+            [sweep, normal, normal, sweep, normal, normal, sweep]
+        );
+        for now in [20_000, 30_000] {
+            while turns.take(now, |_| Found::default()).1 {}
+        }
+        assert_eq!(turns.next(31_001).0, sweep, "one has come to its end");
+    }
+
+    #[test]
+    fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
+        let mut turns = Turns::begun(2);
+        let free = Free {
+            handler: 0,
+            slots: LIMIT,
+            lanes: LANES,
+        };
+        let claim = Claim {
+            limit: LIMIT,
+            now: at(1_001),
+            sweep: false,
+            is_partial: true,
+        };
+        let asks = turns.0.ask(vec![free], claim);
+        let read = Read {
+            found: vec![Found::default()],
+            ..Read::default()
+        };
+        assert_eq!(
+            (asks.pass, turns.0.learn(&asks, &read)),
+            (Pass::Sweep, false)
+        );
+        let asks = turns.ask(1_002);
+        assert_eq!((asks.pass, asks.handlers.len()), (Pass::Sweep, 2));
+    }
+
+    #[test]
+    fn handlers_take_turns() {
+        let mut turns = Turns::begun(100);
+        let first = turns.take(1, |_| Found::default()).0.handlers;
+        let second = turns.take(2, |_| Found::default()).0.handlers;
+        assert_eq!((first.len(), second.len()), (WINDOW, WINDOW));
+        assert_eq!(second[0].handler, (first[0].handler + WINDOW) % 100);
+    }
+
+    #[test]
+    fn a_full_claim_is_followed_by_one_of_few_handlers() {
+        let mut turns = Turns::begun(100);
+        let serves_five = |first: usize| {
+            move |ask: &Ask| match (ask.handler + 100 - first) % 100 {
+                0..5 => unkeyed(20, 0),
+                _ => Found::default(),
+            }
+        };
+        let first = turns.ask(1).handlers[0].handler;
+        turns.take(1, serves_five(first));
+        let next = turns.ask(2).handlers;
+        assert_eq!(next[0].handler, (first + 5) % 100, "behind those it served");
+        assert!(next.len() < 10, "{}", next.len());
+    }
+
+    #[test]
+    fn every_eighth_full_claim_looks_for_something_keyed() {
+        let mut turns = Turns::begun(1);
+        turns.take(1, |_| unkeyed(LIMIT, 0));
+        let looks =
+            |turns: &mut Turns| turns.take(2, |_| unkeyed(LIMIT, 0)).0.handlers[0].looks_at_keyed();
+        // Force the state in which cycles only check whether a keyed delivery is due.
+        turns.0.only_unkeyed = true;
+        let mut seen = Vec::new();
+        for _ in 0..16 {
+            seen.push(looks(&mut turns));
+            turns.0.only_unkeyed = true;
+        }
+        assert_eq!(seen.iter().filter(|&&looks| looks).count(), 2, "{seen:?}");
+    }
+
+    #[test]
+    fn behind_followers_keys_are_looked_up_until_the_next_sweep() {
+        let mut turns = Turns::begun(1);
+        let mut rows = Vec::new();
+        while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
+            let asks = turns.take(1, followers).0;
+            rows.push(asks.handlers[0].keyed.map_or(0, |look| look.rows));
+        }
+        assert_eq!(
+            rows,
+            [100, 200, 400, 800, KEYED_ROWS.1],
+            "twice as many each time"
+        );
+        let asks = turns.ask(2);
+        assert_eq!(
+            asks.handlers[0].keys.map(|look| look.behind),
+            Some(i64::MIN)
+        );
+        let asks = turns.ask(1_001);
+        assert_eq!(asks.pass, Pass::Sweep);
+        let rows = asks.handlers[0].keyed.map_or(0, |look| look.rows);
+        assert!(rows > 1, "the scan is tried again");
+        // After a sweep, the key lookup resumes where it stopped instead of returning to the first key.
+        let cursors = &mut turns.0.handlers[0];
+        cursors.next_keys.behind = Some(5);
+        while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
+            turns.take(1_001, followers);
+        }
+        let look = turns.ask(1_002).handlers[0].keys;
+        assert_eq!(look.map(|look| look.behind), Some(5));
+    }
+
+    #[test]
+    fn a_key_that_became_free_is_claimed_wherever_the_cursor_is() {
+        let mut turns = Turns::begun(1);
+        turns.0.key_freed(0, 5, 9);
+        let asks = turns.ask(1);
+        let keys = turns.0.freed_keys(&asks, 10, |_, _| true);
+        assert_eq!(keys.iter().map(|key| key.key).collect::<Vec<_>>(), [5]);
+        assert!(
+            turns
+                .0
+                .freed_keys(&asks, 10, |_, lane| lane != 9)
+                .is_empty()
+        );
+        for key in 0..=1_024 {
+            turns.0.key_freed(0, key, 1);
+        }
+        let from = turns.ask(2).handlers[0].keyed.map(|look| look.from);
+        assert_eq!(
+            from,
+            Some(Cursor::START),
+            "too many to remember: the scan finds them"
+        );
+    }
+}

@@ -1,0 +1,423 @@
+//! The schema as a list of revisions, and the SQL that applies them.
+//!
+//! `sql/schema.sql` creates revision 1, and each entry of [`REVISIONS`] leads to the next revision. Every
+//! step only adds to the schema and may run again, so workers of the previous release keep running and an
+//! interrupted upgrade can resume.
+//!
+//! Each step has two forms. [`schema_sql`] applies all steps in one transaction, which suits empty tables.
+//! [`Step::online`] is for tables in use.
+
+mod indexes;
+pub(super) mod name;
+mod row_security;
+mod sequences;
+mod setup;
+mod upgrade;
+
+use super::sql::Names;
+use crate::revision::MINIMUM_READER;
+
+/// The schema that holds the tables unless you choose another.
+pub const DEFAULT_SCHEMA: &str = "public";
+const TABLES: &str = include_str!("../sql/schema.sql");
+pub(super) const HISTORY: &str = include_str!("../sql/history.sql");
+/// The revision that `sql/schema.sql` creates.
+const FIRST_REVISION: i64 = 1;
+/// Limits how long an upgrade step waits for a table lock, because publishers and workers queue behind it meanwhile.
+const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
+
+/// The steps from one revision to the next.
+pub(super) type Revision = Vec<Step>;
+
+/// One change to the schema.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// A catalog change that locks at most one existing table, briefly. The code does not run without it.
+    Alter(&'static str),
+    /// Like `Alter`, but only optional features need it: see [`Statements`](super::sql::Statements).
+    Addition(&'static str),
+    /// The primary key of the deliveries. Only logical replication needs it: PostgreSQL rejects updates and deletes on
+    /// a published table without one.
+    PrimaryKey,
+    /// An index. The code runs without it, but its queries are slower.
+    Index {
+        /// The placeholder for its name, such as `{moved}`.
+        name: &'static str,
+        /// What follows `ON` in `CREATE INDEX`.
+        on: &'static str,
+        /// `INDEX` or `UNIQUE INDEX`.
+        kind: &'static str,
+        /// Fills the indexed column before the build, so a valid index proves that the backfill is complete.
+        backfill: Option<Backfill>,
+    },
+    /// Records in `meta` that this revision is applied. The first such record also raises the minimum reader to a value
+    /// at which release 0.1.0 can no longer start.
+    Record(i64),
+}
+
+/// An update of existing rows that must precede an index build, in two equivalent forms.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Backfill {
+    /// The update as a single statement, for a setup that runs in one transaction.
+    at_once: &'static str,
+    /// The update as a `DO` block for tables in use. It commits after each batch, and skips rows that are locked or
+    /// already updated.
+    in_batches: &'static str,
+}
+
+/// Sets `updated_at` on delayed deliveries without a key, so that admin lookups by event find them: see
+/// `operate/locate`.
+const MOVED: Backfill = Backfill {
+    at_once: "UPDATE {deliveries} d SET updated_at = e.created_at FROM {events} e \
+        WHERE e.id = d.event_id AND d.updated_at IS NULL AND d.key IS NULL AND d.available_at <> e.created_at",
+    in_batches: include_str!("../sql/backfill_moved.sql").trim_ascii_end(),
+};
+
+const PRIMARY_INDEX: &str = "{deliveries_key}";
+const HAS_PRIMARY_KEY: &str =
+    "EXISTS (SELECT FROM pg_index WHERE indrelid = '{deliveries}'::regclass AND indisprimary)";
+
+const fn index(name: &'static str, on: &'static str) -> Step {
+    Step::Index {
+        name,
+        on,
+        kind: "INDEX",
+        backfill: None,
+    }
+}
+
+/// The indexes that are created together with their tables. They are parsed from the unindented, one-line
+/// `CREATE INDEX` statements of the schema files.
+pub(super) fn initial_indexes(history: bool) -> impl Iterator<Item = Step> {
+    let history = if history { HISTORY } else { "" };
+    TABLES.lines().chain(history.lines()).filter_map(|line| {
+        let statement = line.strip_prefix("CREATE ")?.strip_suffix(';')?;
+        let (kind, rest) = statement.split_once(" IF NOT EXISTS ")?;
+        let (name, on) = rest.split_once(" ON ")?;
+        kind.ends_with("INDEX").then_some(Step::Index {
+            name,
+            on,
+            kind,
+            backfill: None,
+        })
+    })
+}
+
+/// Revisions 2 and later.
+pub(super) const REVISIONS: &[&[Step]] = &[
+    &[
+        // The size of a large event in memory, in bytes, or null for a small event: see `sql/append.sql`.
+        Step::Alter("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS size integer"),
+        // `life` is the key of the session's liveness lock, `clock` identifies the monotonic clock that measures its
+        // lease, `ahead` is how far `lease_expires_at` is ahead of that clock in microseconds, and `lease` is the lease
+        // duration in milliseconds. Every dispatch cycle rewrites the row, so the columns are narrow.
+        Step::Alter(
+            "ALTER TABLE {sessions} ADD COLUMN IF NOT EXISTS life bigint, ADD COLUMN IF NOT EXISTS clock integer, \
+             ADD COLUMN IF NOT EXISTS ahead bigint NOT NULL DEFAULT 0, ADD COLUMN IF NOT EXISTS lease integer",
+        ),
+        // The rows serve as locks on ordering keys: see `append/key_locks`. The table is unlogged, because locks mean
+        // nothing after a server crash.
+        Step::Alter(
+            "CREATE UNLOGGED TABLE IF NOT EXISTS {busy_keys} (slot integer PRIMARY KEY, owner xid8 NOT NULL)",
+        ),
+    ],
+    &[
+        Step::Alter(
+            "ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS error_id integer, ADD COLUMN IF NOT EXISTS failures text[]",
+        ),
+        Step::Alter(include_str!("../sql/version_3.sql").trim_ascii_end()),
+    ],
+    &[
+        // The due time of a delayed event, for deliveries that are added later.
+        Step::Addition("ALTER TABLE {events} ADD COLUMN IF NOT EXISTS due_at timestamptz"),
+        Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
+        Step::Addition(include_str!("../sql/publish_function.sql").trim_ascii_end()),
+        Step::Addition(include_str!("../sql/complete_function.sql").trim_ascii_end()),
+        // This must be the last addition, because the store takes the existence of its sequence as proof that all
+        // additions are applied.
+        Step::Addition(include_str!("../sql/subscriptions_schema.sql").trim_ascii_end()),
+        // This must precede the backfill, because PostgreSQL rejects updates of a table that is published for logical
+        // replication and has no primary key.
+        Step::PrimaryKey,
+        // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.
+        // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
+        // so a statement that uses them gets this index whatever the table's statistics say.
+        Step::Index {
+            name: "{moved}",
+            on: "{deliveries} (event_id) WHERE updated_at IS NOT NULL",
+            kind: "INDEX",
+            backfill: Some(MOVED),
+        },
+        index(
+            "{failing}",
+            "{deliveries} (handler, available_at, id) WHERE attempts > 0 AND dead < true AND key IS NOT NULL",
+        ),
+        index(
+            "{dead_kinds}",
+            "{deliveries} (handler, coalesce(error_id, 0), updated_at, id) INCLUDE (error_id) WHERE dead > false",
+        ),
+        index(
+            "{dead_order}",
+            "{deliveries} (handler, coalesce(sequence, id), id) WHERE dead > false",
+        ),
+        index(
+            "{parked}",
+            "{deliveries} (handler, key, sequence) WHERE parked",
+        ),
+    ],
+    &[
+        // Replaces the BRIN index on `created_at`. Once new events reuse the pages of purged ones, every block range of
+        // that index matches a purge's cutoff.
+        index("{events_age}", "{events} (created_at)"),
+        index("{sessions_expiry}", "{sessions} (lease_expires_at)"),
+        // Indexes the keyed deliveries that were retried, released, requeued or added later, and so may precede a
+        // completed delivery of their key: see `claim/key_marks`.
+        index(
+            "{returned}",
+            "{deliveries} (handler, key, sequence) WHERE dead < true AND key IS NOT NULL AND (claims > 0 OR updated_at IS NOT NULL)",
+        ),
+    ],
+];
+
+/// Drops the BRIN index that revision 5 has replaced. Only `finalize_upgrade` runs it.
+pub(super) const DROP_REPLACED: &str =
+    "DROP INDEX CONCURRENTLY IF EXISTS {schema}.{events_created}";
+
+/// The objects for priorities, tenants and rate limits, which only `scheduling(true)` creates. They do not change the
+/// revision. Older publishers omit the columns, which puts their deliveries into the default queue.
+pub(super) const SCHEDULING: [Step; 3] = [
+    Step::Alter(
+        "ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS queue text COLLATE \"C\" NOT NULL DEFAULT '1', \
+         ADD COLUMN IF NOT EXISTS tenant text",
+    ),
+    index(
+        "{queued}",
+        "{deliveries} (handler, queue, available_at, id) WHERE dead < true AND key IS NULL",
+    ),
+    // This must be the last step, because the store takes the existence of its table as proof that the columns exist.
+    Step::Alter(include_str!("../sql/rate_limits_schema.sql").trim_ascii_end()),
+];
+
+/// One step of an online schema upgrade, for your own migration tool.
+///
+/// [`PostgresStoreBuilder::upgrade_steps`](super::PostgresStoreBuilder::upgrade_steps) lists them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UpgradeStep {
+    /// The schema revision that this step belongs to.
+    pub revision: i64,
+    /// The SQL to run.
+    pub sql: String,
+    /// `true` if the SQL must run in a transaction of its own, `false` if it must run outside any transaction.
+    pub in_transaction: bool,
+    /// The qualified names of the tables that this step creates. The service's role needs `SELECT`, `INSERT`,
+    /// `UPDATE` and `DELETE` on them.
+    pub new_tables: Vec<String>,
+}
+
+impl UpgradeStep {
+    fn transactional(revision: i64, sql: &str) -> Self {
+        let new_tables = sql.split("TABLE IF NOT EXISTS ").skip(1);
+        Self {
+            revision,
+            sql: format!("{LOCK_TIMEOUT};\n{sql}"),
+            in_transaction: true,
+            new_tables: new_tables
+                .filter_map(|rest| rest.split(' ').next().map(str::to_owned))
+                .collect(),
+        }
+    }
+
+    fn standalone(revision: i64, sql: String) -> Self {
+        Self {
+            revision,
+            sql,
+            in_transaction: false,
+            new_tables: Vec::new(),
+        }
+    }
+}
+
+impl Step {
+    fn at_once(self) -> String {
+        match self {
+            Self::Alter(sql) | Self::Addition(sql) => format!("{sql};\n"),
+            Self::Record(revision) => record_sql(revision) + ";\n",
+            Self::PrimaryKey => {
+                let [drop_invalid, build, attach] = primary_key("");
+                format!("{drop_invalid};\n{build};\n{attach};\n")
+            }
+            Self::Index {
+                name,
+                on,
+                kind,
+                backfill,
+            } => {
+                let backfill = backfill.map(|backfill| format!("{};\n", backfill.at_once));
+                let backfill = backfill.unwrap_or_default();
+                let drop_invalid = drop_invalid_index(name);
+                format!("{backfill}{drop_invalid};\nCREATE {kind} IF NOT EXISTS {name} ON {on};\n")
+            }
+        }
+    }
+
+    /// The statements that apply this step while the tables are in use.
+    pub(super) fn online(self, names: &Names, revision: i64) -> Vec<UpgradeStep> {
+        let transactional = |sql: &str| UpgradeStep::transactional(revision, &names.fill(sql));
+        let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
+        match self {
+            Self::Alter(sql) | Self::Addition(sql) => vec![transactional(sql)],
+            Self::Record(..MINIMUM_READER) => Vec::new(),
+            Self::Record(revision) => vec![transactional(&record_sql(revision))],
+            Self::PrimaryKey => {
+                let [drop_invalid, build, attach] = primary_key("CONCURRENTLY ");
+                vec![
+                    transactional(&drop_invalid),
+                    standalone(&build),
+                    transactional(&attach),
+                ]
+            }
+            Self::Index {
+                name,
+                on,
+                kind,
+                backfill,
+            } => {
+                let drop_invalid = transactional(&drop_invalid_index(name));
+                let build = format!("CREATE {kind} CONCURRENTLY IF NOT EXISTS {name} ON {on}");
+                let backfill = backfill.map(|backfill| standalone(backfill.in_batches));
+                let rest = [drop_invalid, standalone(&build)];
+                backfill.into_iter().chain(rest).collect()
+            }
+        }
+    }
+
+    /// The placeholder for the name of the index that this step builds.
+    pub(super) fn index(self) -> Option<&'static str> {
+        match self {
+            Self::PrimaryKey => Some(PRIMARY_INDEX),
+            Self::Index { name, .. } => Some(name),
+            _ => None,
+        }
+    }
+
+    /// An SQL condition that holds if this step builds an index which is missing or invalid.
+    pub(super) fn lacks_index_sql(self) -> String {
+        match self {
+            Self::PrimaryKey => format!("NOT {HAS_PRIMARY_KEY}"),
+            Self::Index { name, .. } => format!("NOT {}", index_exists(name, "indisvalid")),
+            _ => "false".to_owned(),
+        }
+    }
+}
+
+/// The statements that build a unique index and make it the primary key.
+fn primary_key(manner: &str) -> [String; 3] {
+    [
+        drop_invalid_index(PRIMARY_INDEX),
+        format!("CREATE UNIQUE INDEX {manner}IF NOT EXISTS {PRIMARY_INDEX} ON {{deliveries}} (id)"),
+        format!(
+            "DO $$ BEGIN IF NOT {HAS_PRIMARY_KEY} THEN ALTER TABLE {{deliveries}} ADD PRIMARY KEY USING INDEX {PRIMARY_INDEX}; END IF; END $$"
+        ),
+    ]
+}
+
+/// Returns SQL that drops the index `name` if it is invalid. An interrupted concurrent build leaves an invalid index,
+/// which `CREATE INDEX IF NOT EXISTS` would accept.
+fn drop_invalid_index(name: &str) -> String {
+    let is_invalid = index_exists(name, "NOT indisvalid");
+    format!("DO $$ BEGIN IF {is_invalid} THEN DROP INDEX {{schema}}.{name}; END IF; END $$")
+}
+
+pub(super) fn index_exists(name: &str, condition: &str) -> String {
+    format!(
+        "EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{{schema}}.{name}') AND {condition})"
+    )
+}
+
+fn record_sql(revision: i64) -> String {
+    format!(
+        "INSERT INTO {{meta}} AS m (name, value) VALUES ('version', {MINIMUM_READER}), ('revision', {revision}) \
+         ON CONFLICT (name) DO UPDATE SET value = EXCLUDED.value WHERE m.value < EXCLUDED.value"
+    )
+}
+
+/// Pairs each entry of `revisions` with its revision number, starting at 2.
+pub(super) fn numbered(revisions: &[Revision]) -> impl Iterator<Item = (i64, &Revision)> {
+    (FIRST_REVISION + 1..).zip(revisions)
+}
+
+/// The number of the last revision in `revisions`.
+pub(super) fn latest(revisions: &[Revision]) -> i64 {
+    let last = numbered(revisions).last();
+    last.map_or(FIRST_REVISION, |(number, _)| number)
+}
+
+/// The oldest schema revision that the code can run on: the last one in `revisions` that has a mandatory
+/// [`Step::Alter`].
+pub(super) fn required(revisions: &[Revision]) -> i64 {
+    let alters = |steps: &Revision| steps.iter().any(|step| matches!(step, Step::Alter(_)));
+    let last = numbered(revisions)
+        .filter(|(_, steps)| alters(steps))
+        .last();
+    last.map_or(FIRST_REVISION, |(number, _)| number)
+}
+
+/// All steps that upgrade tables of revision 1 while they are in use, followed by the `optional` ones.
+pub(super) fn upgrade_steps(
+    names: &Names,
+    revisions: &[Revision],
+    optional: &[Step],
+) -> Vec<UpgradeStep> {
+    let mut all: Vec<UpgradeStep> = Vec::new();
+    for (number, steps) in numbered(revisions) {
+        all.extend(steps.iter().flat_map(|step| step.online(names, number)));
+        all.extend(Step::Record(number).online(names, number));
+    }
+    all.extend(
+        optional
+            .iter()
+            .flat_map(|step| step.online(names, latest(revisions))),
+    );
+    all
+}
+
+/// The statements that create the tables, or upgrade older ones, in one transaction.
+pub(super) fn schema_sql(
+    names: &Names,
+    history: bool,
+    revisions: &[Revision],
+    optional: &[Step],
+) -> String {
+    let mut text = String::new();
+    if names.schema != DEFAULT_SCHEMA {
+        // `IF NOT EXISTS` would need the privilege to create schemas even if this one exists.
+        text.push_str("DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA IF NOT EXISTS {schema}; END IF; END $$;\n");
+    }
+    text.push_str(TABLES);
+    if history {
+        text.push_str(HISTORY);
+    }
+    text.extend(
+        revisions
+            .iter()
+            .flatten()
+            .chain(optional)
+            .map(|step| step.at_once()),
+    );
+    text.push_str(&Step::Record(latest(revisions)).at_once());
+    names.fill(&text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{REVISIONS, Revision, latest, required};
+    use crate::revision::{MINIMUM_READER, REVISION};
+
+    #[test]
+    fn the_list_ends_at_the_revision_of_the_code_and_needs_no_more_than_the_previous_release() {
+        let revisions: Vec<Revision> = REVISIONS.iter().map(|steps| steps.to_vec()).collect();
+        assert_eq!(latest(&revisions), REVISION);
+        assert_eq!(required(&revisions), MINIMUM_READER);
+    }
+}

@@ -1,0 +1,102 @@
+//! Keeps a store on the tables of its own schema, and warns where that may not be the schema that the user means.
+//!
+//! The bodies of the SQL functions contain the schema's name. After the schema is renamed or copied, they would use missing
+//! tables or those of the original. `setup` replaces such functions, and until then the store does not call them.
+
+use std::sync::atomic::Ordering;
+
+use relaybus::__private::Escaped;
+use relaybus::Result;
+use sqlx::Row;
+
+use crate::postgres::encoding::args::Binds;
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+
+/// Selects the first schema of the connection's `search_path` that exists.
+pub(crate) const CURRENT_SCHEMA: &str = "SELECT current_schema()::text";
+const FUNCTIONS: [&str; 2] = [
+    include_str!("../sql/publish_function.sql"),
+    include_str!("../sql/complete_function.sql"),
+];
+
+/// The result of the statement `functions`: whether this role may call the function that completes deliveries, and
+/// whether any function uses the tables of another schema.
+type Functions = (bool, bool);
+
+impl Inner {
+    /// Decides whether the store calls the function that completes deliveries. With `repairs`, this first replaces
+    /// functions that use another schema.
+    pub(crate) async fn look_for_functions(&self, repairs: bool) -> Result<()> {
+        let (mut may_complete, mut are_outdated) = self.functions().await?;
+        if repairs && are_outdated {
+            match self.replace_functions().await {
+                Ok(()) => (may_complete, are_outdated) = self.functions().await?,
+                Err(error) => {
+                    tracing::warn!(error = %Escaped(&error), "could not replace the store's SQL functions")
+                }
+            }
+        }
+        if are_outdated {
+            tracing::warn!(
+                schema = self.names.schema,
+                "the store's SQL functions use the tables of another schema, because this schema was renamed or copied, so `{}` fails or \
+                 publishes there: run `relaybus setup` as the owner of the functions",
+                Escaped(&self.names.table("publish"))
+            );
+        }
+        self.has_complete_function
+            .store(may_complete && !are_outdated, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn functions(&self) -> Result<Functions> {
+        const LOOKING: &str = "look for the store's functions";
+        let rows = self
+            .ask(LOOKING, &self.sql.functions, Binds::default())
+            .await?;
+        let found: sqlx::Result<Functions> = rows.first().map_or(Ok((false, false)), |row| {
+            Ok((row.try_get(0)?, row.try_get(1)?))
+        });
+        found.map_err(|error| store_error(LOOKING, error))
+    }
+
+    async fn replace_functions(&self) -> Result<()> {
+        let failed = |error: sqlx::Error| store_error("set the store up", error);
+        let mut tx = self.begin_setup().await?;
+        let text = sqlx::AssertSqlSafe(self.names.fill(&FUNCTIONS.join(";\n")));
+        sqlx::raw_sql(text)
+            .execute(&mut *tx)
+            .await
+            .map_err(failed)?;
+        tx.commit().await.map_err(failed)
+    }
+
+    /// Warns if the store uses the default schema while the application's connections use another one.
+    pub(crate) async fn check_search_path(&self) -> Result<()> {
+        if self.builder.is_schema_given {
+            return Ok(());
+        }
+        let failed = |error: sqlx::Error| store_error("read the connection's `search_path`", error);
+        let row = sqlx::raw_sql(CURRENT_SCHEMA)
+            .fetch_one(self.pool_for_checks().await?)
+            .await
+            .map_err(failed)?;
+        self.warn_about_search_path(row.try_get(0).map_err(failed)?);
+        Ok(())
+    }
+
+    pub(crate) fn warn_about_search_path(&self, current: Option<&str>) {
+        let ours: &str = &self.names.schema;
+        if let Some(current) =
+            current.filter(|current| !self.builder.is_schema_given && *current != ours)
+        {
+            tracing::warn!(
+                "the connection's `search_path` selects the schema `{current}`, but relaybus ignores `search_path` and keeps its tables in `{ours}`, \
+                 where every such bus receives the events of the others: choose the schema with `.schema(..)` on the store's builder",
+                current = Escaped(&current),
+                ours = Escaped(&ours)
+            );
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Keeps row-level security from making rows look missing.
+//!
+//! A hidden delivery would never run, and retention would delete its event. The store therefore works under row-level
+//! security only if policies give its role access to the tables. While no table has it, sessions set
+//! `row_security = off`, so that enabling it later causes an error instead of empty results. While a table has it, each
+//! sweep checks the policies again.
+
+use relaybus::{Error, Result};
+use sqlx::Row;
+
+use crate::postgres::encoding::args::Binds;
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+
+const CHECKING: &str = "check the tables for row-level security";
+
+impl Inner {
+    /// Fails if row-level security hides a table's rows from this role. Returns whether row-level security applies to
+    /// this role on any of the store's tables.
+    pub(crate) async fn check_row_security(&self) -> Result<bool> {
+        let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
+        let rows = self.ask(CHECKING, &self.sql.row_security, binds).await?;
+        for row in &rows {
+            let read = || Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
+            let (table, shows_some, shows_all): (String, bool, bool) =
+                read().map_err(|error| store_error(CHECKING, error))?;
+            if !shows_some {
+                return Err(hidden(&table));
+            }
+            if !shows_all && !self.way.has_row_security() {
+                tracing::warn!(
+                    table,
+                    "a row-level security policy with a condition applies to this table, and events are lost if it ever hides a row: give the role a policy `USING (true)`, and exempt it from restrictive policies"
+                );
+            }
+        }
+        self.way.set_row_security(!rows.is_empty());
+        Ok(!rows.is_empty())
+    }
+}
+
+pub(crate) fn hidden(table: &str) -> Error {
+    Error::configuration(format!(
+        "row-level security hides the rows of `{table}` from this role: disable it on the store's tables, or give the role a policy `USING (true)` on each of them"
+    ))
+}

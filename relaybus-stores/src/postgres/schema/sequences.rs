@@ -1,0 +1,56 @@
+//! Repairs sequences that lag behind the stored rows.
+//!
+//! Logical replication copies rows but not the values of sequences. On the copy, a new event would get a lower sequence
+//! number than the waiting events of its key, and would run before them.
+
+use relaybus::{Error, Result};
+use sqlx::Row;
+
+use crate::postgres::encoding::args::Binds;
+use crate::postgres::error::{sqlstate, store_error};
+use crate::postgres::inner::Inner;
+
+const CHECKING: &str = "compare the sequences with the stored rows";
+
+impl Inner {
+    /// Advances each sequence that is behind the stored rows. If the role lacks the privilege, the error contains the
+    /// `setval` statement for an operator to run. On a read-only connection, nothing is checked.
+    pub(crate) async fn advance_sequences(&self) -> Result<()> {
+        let lagging = match self.read(CHECKING, &self.sql.lagging_sequences).await {
+            // A role that only publishes need not be able to read the tables.
+            Err(error) if lacks_a_privilege(&error) => return Ok(()),
+            lagging => lagging?,
+        };
+        for row in lagging {
+            let read = || Ok((row.try_get(0)?, row.try_get(1)?));
+            let (sequence, highest): (String, i64) =
+                read().map_err(|error| store_error(CHECKING, error))?;
+            let binds = Binds::default()
+                .bind("sequence", sequence.as_str())
+                .bind("highest", highest);
+            match self
+                .ask("advance a sequence", &self.sql.advance_sequence, binds)
+                .await
+            {
+                Ok(_) => tracing::warn!(
+                    sequence,
+                    highest,
+                    "advanced a sequence that was behind the stored rows, as after logical replication: events that were published since the move may run before older events of their keys"
+                ),
+                Err(error) if !lacks_a_privilege(&error) => return Err(error),
+                Err(_) => {
+                    return Err(Error::configuration(format!(
+                        "the sequence {sequence} is behind the stored rows, as after logical replication, so new events would overtake older ones: run `SELECT setval('{sequence}', {highest})` as its owner"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn lacks_a_privilege(error: &Error) -> bool {
+    let cause: Option<&sqlx::Error> =
+        std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
+    cause.and_then(sqlstate).is_some_and(|code| code == "42501")
+}

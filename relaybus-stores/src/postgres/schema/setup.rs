@@ -1,0 +1,277 @@
+//! Creating and checking the tables. `upgrade` brings older tables up to date.
+//!
+//! Missing tables are created in one transaction, under a transaction-scoped advisory lock that is derived
+//! from the schema's name. Any number of processes can therefore start at once, through any pooler. When
+//! the tables are current, `setup` only reads, so it never makes a running store wait for a table lock.
+
+use std::sync::Arc;
+
+use relaybus::{Error, Result};
+use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, Row};
+
+use super::{HISTORY, latest, required, schema_sql};
+use crate::background::warn_while_slow;
+use crate::optional_steps::Goal;
+use crate::postgres::background::to_its_end;
+use crate::postgres::encoding::args::{Binds, key_number};
+use crate::postgres::encoding::decode::each_row;
+use crate::postgres::error::store_error;
+use crate::postgres::inner::Inner;
+use crate::revision::{Marker, setting};
+
+/// The first of the two keys of the advisory lock under which tables are created. The second is a hash of the schema's
+/// name.
+const SETUP_LOCK: i32 = 0x7262_7573;
+/// The encodings that can store any text. `SQL_ASCII` stores the bytes unchanged.
+const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
+
+impl Inner {
+    pub(crate) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
+        let inner = Arc::clone(self);
+        let ended = to_its_end(async move {
+            let marker = inner.marker().await?;
+            if marker.is_none() || !inner.has_history().await? {
+                let warn = || async {
+                    tracing::warn!(
+                        "`setup` is still waiting to create the tables: look for another `setup` or a migration in `pg_stat_activity`"
+                    );
+                };
+                warn_while_slow(Box::pin(inner.create_missing_tables()), warn).await?;
+            }
+            let marker = match marker {
+                Some(marker) => marker,
+                None => inner.existing_marker().await?,
+            };
+            inner.upgrade(marker.revision, goal).await?;
+            inner.advance_sequences().await?;
+            inner.look_for_additions_and(true).await?;
+            inner.check_tls().await?;
+            inner.check_search_path().await
+        });
+        let ended = ended.await;
+        ended.ok_or_else(|| Error::store("the runtime shut down during `setup`", None))?
+    }
+
+    /// Begins a transaction and takes the advisory lock that excludes every other `setup` of this schema.
+    pub(crate) async fn begin_setup(&self) -> Result<sqlx::Transaction<'static, sqlx::Postgres>> {
+        let failed = |error| store_error("set the store up", error);
+        let mut tx = self.work().await?.begin().await.map_err(failed)?;
+        let lock = crate::postgres::encoding::args::key_slot(key_number(&self.names.schema));
+        sqlx::query("SELECT pg_advisory_xact_lock($1, $2)")
+            .persistent(self.prepared())
+            .bind(SETUP_LOCK)
+            .bind(lock)
+            .execute(&mut *tx)
+            .await
+            .map_err(failed)?;
+        Ok(tx)
+    }
+
+    async fn create_missing_tables(&self) -> Result<()> {
+        let failed = |error| store_error("set the store up", error);
+        let mut tx = self.begin_setup().await?;
+        // Existing tables are not created again: `IF NOT EXISTS` would lock them in an order that can
+        // deadlock with publishers.
+        let missing = if !self.has_own_tables(&mut tx).await? {
+            let builder = &self.builder;
+            schema_sql(
+                &self.names,
+                builder.history,
+                &builder.revisions,
+                builder.optional_steps(),
+            )
+        } else if self.builder.history {
+            self.names.fill(HISTORY)
+        } else {
+            String::new()
+        };
+        sqlx::raw_sql(AssertSqlSafe(missing))
+            .execute(&mut *tx)
+            .await
+            .map_err(failed)?;
+        tx.commit().await.map_err(failed)
+    }
+
+    /// Checks that the tables exist and that this code can use them.
+    pub(crate) async fn verify(&self) -> Result<()> {
+        let found = self.existing_marker().await?.revision;
+        let required = required(&self.builder.revisions);
+        if found < required {
+            return Err(Error::configuration(format!(
+                "{} have schema revision {found}, and this program needs {required}: to upgrade the tables, call `setup`, or run the SQL of `upgrade_steps` or `schema_sql`",
+                self.tables()
+            )));
+        }
+        self.look_for_additions().await?;
+        self.require_queues()?;
+        self.check_tls().await?;
+        self.check_search_path().await?;
+        self.advance_sequences().await?;
+        if self.has_history().await? {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "the completion history's table {} does not exist: call `setup`, or set `completion_history(false)`",
+            self.names.table("completed_deliveries")
+        )))
+    }
+
+    /// Checks whether the schema has the objects that optional features need (`Step::Addition`), and switches to the
+    /// matching set of statements.
+    pub(crate) async fn look_for_additions(&self) -> Result<bool> {
+        self.look_for_additions_and(false).await
+    }
+
+    async fn look_for_additions_and(&self, repairs: bool) -> Result<bool> {
+        let has_additions = self.has_table("subscriptions_version").await?;
+        if has_additions {
+            self.look_for_queues().await?;
+            self.look_for_functions(repairs).await?;
+        }
+        self.sql.set_has_additions(has_additions);
+        Ok(has_additions)
+    }
+
+    /// Checks whether the schema has the objects for scheduling. If so, the store assigns deliveries to their queues
+    /// even if it was built without `scheduling(true)`, which the CLI relies on.
+    pub(crate) async fn look_for_queues(&self) -> Result<bool> {
+        if !self.sql.has_queues() && self.has_table("rate_limits").await? {
+            self.sql.use_queues(&self.names, self.builder.history);
+        }
+        Ok(self.sql.has_queues())
+    }
+
+    pub(crate) fn require_queues(&self) -> Result<()> {
+        if !self.builder.scheduling || self.sql.has_queues() {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "{} lack the objects that `scheduling(true)` needs: call `setup` with that option as their owner, or run the SQL of `upgrade_steps`",
+            self.tables()
+        )))
+    }
+
+    pub(crate) fn tables(&self) -> String {
+        format!("the tables `{}.{}*`", self.names.schema, self.names.prefix)
+    }
+
+    pub(crate) async fn existing_marker(&self) -> Result<Marker> {
+        if let Some(marker) = self.marker().await? {
+            return Ok(marker);
+        }
+        let problem: String = match self.has_table("meta").await? {
+            true => format!(
+                "the table `{}.{}meta` is empty, as in a copy made with `pg_dump --schema-only`",
+                self.names.schema, self.names.prefix
+            ),
+            false => format!("{} do not exist", self.tables()),
+        };
+        Err(Error::configuration(format!(
+            "{problem}: call `setup`, or run the SQL of `schema_sql`, which `relaybus setup --print` prints"
+        )))
+    }
+
+    /// Reads the schema's revision and minimum reader, or returns `None` if the tables are not set up. Fails if this
+    /// code is too old for them.
+    async fn marker(&self) -> Result<Option<Marker>> {
+        // Checked first, so that a new installation leaves no error in the server's log.
+        if !self.has_table("meta").await? {
+            return Ok(None);
+        }
+        let has_row_security: bool = self.check_row_security().await?;
+        let settings = self.settings().await?;
+        let Some(version) = setting(&settings, "version") else {
+            if has_row_security {
+                return Err(super::row_security::hidden(&self.names.table("meta")));
+            }
+            return Ok(None);
+        };
+        let marker = Marker::new(version, setting(&settings, "revision"));
+        marker.require_reader(latest(&self.builder.revisions), &self.tables())?;
+        Ok(Some(marker))
+    }
+
+    /// Reads all settings from the `meta` table, as pairs of name and value.
+    pub(crate) async fn settings(&self) -> Result<Vec<(String, i64)>> {
+        self.settings_to("read the version of the tables").await
+    }
+
+    /// Like [`Self::settings`]. `what` names the operation in the error's message.
+    pub(crate) async fn settings_to(&self, what: &str) -> Result<Vec<(String, i64)>> {
+        let rows = self.ask(what, &self.sql.settings, Binds::default()).await?;
+        each_row(what, &rows, |row| Ok((row.try_get(0)?, row.try_get(1)?)))
+    }
+
+    async fn has_history(&self) -> Result<bool> {
+        Ok(!self.builder.history || self.has_table("completed_deliveries").await?)
+    }
+
+    pub(crate) async fn has_table(&self, suffix: &str) -> Result<bool> {
+        const LOOKING: &str = "look for the tables";
+        let binds = Binds::default().bind("table", self.names.table(suffix));
+        let rows = self.ask(LOOKING, &self.sql.table_there, binds).await?;
+        let Some(row) = rows.first() else {
+            return Ok(false);
+        };
+        let failed = |error| store_error(LOOKING, error);
+        let encoding: String = row.try_get(1).map_err(failed)?;
+        if !ENCODINGS.contains(&&*encoding) {
+            return Err(Error::configuration(format!(
+                "the database has the encoding {encoding}, which cannot store all Unicode text: create a database with the encoding UTF8"
+            )));
+        }
+        row.try_get(0).map_err(failed)
+    }
+
+    /// Whether the store's tables exist. Rejects tables with another layout under the same names, before
+    /// anything is changed.
+    async fn has_own_tables(&self, connection: &mut PgConnection) -> Result<bool> {
+        let names = &self.names;
+        let failed = |error| store_error("inspect the existing tables", error);
+        let rows = sqlx::query(
+            "SELECT c.relname::text, array_to_string(ARRAY(SELECT a.attname FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum), ', ') \
+             FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relkind IN ('r', 'p', 'v', 'f') AND starts_with(c.relname::text, $2)",
+        )
+        .persistent(self.prepared())
+        .bind(&names.schema)
+        .bind(&names.prefix)
+        .fetch_all(&mut *connection)
+        .await
+        .map_err(failed)?;
+        let mut found = Vec::new();
+        for row in &rows {
+            let (table, columns): (String, String) = (
+                row.try_get(0).map_err(failed)?,
+                row.try_get(1).map_err(failed)?,
+            );
+            found.push((table.replacen(&names.prefix, "", 1), columns));
+        }
+        let has = |suffix: &str| found.iter().any(|(table, _)| table == suffix);
+        if has("meta") {
+            let row = sqlx::query(AssertSqlSafe(
+                names.fill("SELECT value FROM {meta} WHERE name = 'version'"),
+            ))
+            .persistent(self.prepared());
+            let row = row.fetch_optional(connection).await.map_err(failed)?;
+            return Ok(row.is_some());
+        }
+        let Some((table, columns)) = found.iter().find(|(table, _)| {
+            matches!(
+                &**table,
+                "events" | "deliveries" | "lanes" | "handlers" | "sessions"
+            )
+        }) else {
+            return Ok(false);
+        };
+        let whose = if has("lanes") || has("key_sequences") {
+            "the layout of the TypeScript edition"
+        } else {
+            "another layout"
+        };
+        Err(Error::configuration(format!(
+            "the store cannot create its tables and nothing was changed, because the table `{}.{}{table}` already exists with {whose} (columns {columns}): choose another `schema` or `table_prefix`",
+            names.schema, names.prefix
+        )))
+    }
+}

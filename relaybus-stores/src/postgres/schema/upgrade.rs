@@ -1,0 +1,363 @@
+//! Upgrading tables that are in use.
+//!
+//! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a starting
+//! process waits only for the steps that its code cannot run without. Which other steps are missing is read from
+//! PostgreSQL's system catalog.
+//!
+//! Interleavings:
+//! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind
+//!   it, and is retried with backoff.
+//! - *Several processes start at once.* One takes the upgrade lock. The others poll for it: a blocked lock
+//!   statement would hold a snapshot, and a concurrent index build waits for older snapshots. They start
+//!   as soon as the tables are usable, without waiting for indexes.
+//! - *The upgrading process stops or dies.* Its lock ends with its connection, and a polling process or the next `setup`
+//!   continues. It drops an invalid index concurrently, because a plain `DROP INDEX` would stall writers behind a dump.
+//! - *An index is being built without the upgrade lock*, by a migration tool or by the backend of a dead process. That
+//!   index is invalid until it is finished, so the upgrade polls until the build has ended.
+//! - *The backfill updates a delivery that a worker has claimed.* The row moves, and the worker finds it
+//!   again by its index entry, as after a table rewrite (see `settle`). The backfill skips locked rows.
+//!
+//! The upgrade lock is transaction-scoped and held by an idle transaction on a connection of its own,
+//! so it also works through a pooler in transaction mode.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use relaybus::__private::Escaped;
+use relaybus::{Error, Result};
+use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Transaction};
+
+use super::{DROP_REPLACED, SCHEDULING, Step, index_exists, latest, numbered, required};
+use crate::background::{instant, passed_since, pause, warn_while_slow};
+use crate::optional_steps::{Goal, require_indexes};
+use crate::postgres::encoding::args::{Binds, key_number, key_slot};
+use crate::postgres::error::{sqlstate, store_error};
+use crate::postgres::inner::Inner;
+use crate::postgres::lease::rename::session_name;
+use crate::postgres::lease::session::PostgresSession;
+use crate::postgres::sql::BEGIN;
+use crate::revision::{REVISION, of_sessions};
+
+const UPGRADING: &str = "upgrade the tables";
+/// The first key of the advisory lock that an upgrade holds. It differs from the key of the lock for creating tables,
+/// because older releases wait for that lock in a blocking statement.
+const UPGRADE_LOCK: i32 = 0x7262_7570;
+/// Used instead of [`UPGRADE_LOCK`] when only the objects for scheduling are added, because that must not wait for
+/// another process's index builds.
+const SCHEDULING_LOCK: i32 = 0x7262_7571;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+/// How long one step is retried before `setup` fails.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
+/// The SQLSTATEs after which a step is retried: a lock timeout, a deadlock, a serialization failure, and the unique
+/// violation that occurs when another connection creates the same table first.
+const RETRYABLE: [&str; 4] = ["55P03", "40P01", "40001", "23505"];
+
+/// The stages of an upgrade, in order: the changes that the code requires, the objects for optional features, and the
+/// indexes.
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Required,
+    Additions,
+    Indexes,
+}
+
+impl Inner {
+    pub(crate) async fn upgrade(self: &Arc<Self>, recorded: i64, goal: Goal) -> Result<()> {
+        let pending = self.pending_from(recorded, Stage::Indexes).await?;
+        if pending.is_empty() {
+            return Ok(());
+        }
+        if pending.iter().any(|step| matches!(step, Step::PrimaryKey)) {
+            let check = self.reject_duplicate_ids().boxed();
+            warn_while_slow(check, || self.warn_about_wait().boxed()).await?;
+        }
+        self.reach(Stage::Required).await?;
+        let (inner, missing) = (Arc::clone(self), self.index_names(&pending));
+        let rest = async move {
+            if pending.iter().any(|step| matches!(step, Step::Addition(_))) {
+                inner.reach(Stage::Additions).await?;
+                inner.look_for_additions().await?;
+            }
+            inner.reach(Stage::Indexes).await?;
+            inner.name_errors().await
+        };
+        match goal {
+            Goal::Usable => self.optional_steps.start(&missing, Box::pin(rest)).await,
+            Goal::Complete => rest.await?,
+        }
+        Ok(())
+    }
+
+    /// The steps that remain until the end of `stage`, with the indexes last.
+    async fn pending(&self, stage: Stage) -> Result<Vec<Step>> {
+        self.pending_from(self.existing_marker().await?.revision, stage)
+            .await
+    }
+
+    async fn pending_from(&self, recorded: i64, stage: Stage) -> Result<Vec<Step>> {
+        let revisions = &self.builder.revisions;
+        let (required, latest) = (required(revisions), latest(revisions));
+        let lacks_additions = !self.has_table("subscriptions_version").await?;
+        let lacks_scheduling = self.builder.scheduling && !self.look_for_queues().await?;
+        let mut pending = Vec::<Step>::new();
+        for (number, steps) in numbered(revisions) {
+            if (recorded + 1..=required).contains(&number) {
+                pending.extend(steps);
+                pending.push(Step::Record(number));
+            } else if lacks_additions && (stage != Stage::Required || lacks_scheduling) {
+                pending.extend(
+                    steps
+                        .iter()
+                        .filter(|step| matches!(step, Step::Addition(_))),
+                );
+            }
+        }
+        if lacks_scheduling {
+            pending.extend(SCHEDULING);
+        }
+        pending.retain(|step| step.index().is_none());
+        if stage == Stage::Indexes {
+            pending.extend(self.missing_indexes().await?);
+            pending.extend((recorded < latest).then_some(Step::Record(latest)));
+        }
+        Ok(pending)
+    }
+
+    /// Applies the pending steps, or waits while another process applies them.
+    async fn reach(&self, stage: Stage) -> Result<()> {
+        let work = async {
+            let mut backoff = POLL_INTERVAL;
+            while let pending @ [_, ..] = &self.pending(stage).await?[..] {
+                let is_scheduling = stage == Stage::Required
+                    && pending.iter().all(|step| matches!(step, Step::Alter(_)));
+                let class = if is_scheduling {
+                    SCHEDULING_LOCK
+                } else {
+                    UPGRADE_LOCK
+                };
+                if let Some(lock) = self.try_lock(class).await? {
+                    let applied = self.apply_pending(stage).await;
+                    // A failed commit means a lost connection, which also releases the lock.
+                    let _ = lock.commit().await;
+                    return applied;
+                }
+                back_off(&mut backoff).await;
+            }
+            Ok(())
+        };
+        warn_while_slow(work.boxed(), || self.warn_about_wait().boxed()).await
+    }
+
+    /// Rejects tables that lack the objects for an optional feature. Waits if another process is adding them.
+    pub(crate) async fn require_additions(&self, feature: &str) -> Result<()> {
+        let wait = self.wait_for_additions(feature).boxed();
+        warn_while_slow(wait, || self.warn_about_wait().boxed()).await
+    }
+
+    async fn wait_for_additions(&self, feature: &str) -> Result<()> {
+        let began = instant();
+        let mut is_upgrading = true;
+        while !self.look_for_additions().await? {
+            if !is_upgrading || passed_since(began) > RETRY_TIMEOUT {
+                return Err(Error::configuration(format!(
+                    "{} must be upgraded before {feature} can be used: run `relaybus setup` as their owner, or the SQL of `upgrade_steps`",
+                    self.tables()
+                )));
+            }
+            if !self.optional_steps.are_running()
+                && let Some(lock) = self.try_lock(UPGRADE_LOCK).await?
+            {
+                is_upgrading = lock.commit().await.is_err();
+            } else {
+                pause(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn try_lock(&self, class: i32) -> Result<Option<Transaction<'static, Postgres>>> {
+        let failed = |error| store_error(UPGRADING, error);
+        let mut tx = self.work().await?.begin_with(BEGIN).await.map_err(failed)?;
+        let key = key_slot(key_number(&self.names.table("")));
+        // A simple query leaves no portal open, whose snapshot an index build would wait for.
+        let text = format!(
+            "set_config(name, '0', true) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'transaction_timeout'); \
+             SELECT pg_try_advisory_xact_lock({class}, {key})"
+        );
+        if self.select(&mut *tx, &text).await.map_err(failed)? {
+            return Ok(Some(tx));
+        }
+        tx.commit().await.map(|()| None).map_err(failed)
+    }
+
+    /// Returns a dedicated connection for upgrade steps. Its timeouts are disabled if the connection supports session
+    /// settings.
+    async fn upgrade_connection(&self) -> Result<PgConnection> {
+        let failed = |error| store_error(UPGRADING, error);
+        // Detached, so that the settings below never return to the pool.
+        let mut connection = self.work().await?.acquire().await.map_err(failed)?.detach();
+        if self.way.reach().settings {
+            let unlimited = "SELECT set_config(name, '0', false) FROM pg_settings \
+                WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
+            connection.execute(unlimited).await.map_err(failed)?;
+        }
+        Ok(connection)
+    }
+
+    async fn apply_pending(&self, stage: Stage) -> Result<()> {
+        let mut connection = self.upgrade_connection().await?;
+        tracing::info!("upgrading the tables");
+        for step in self.pending(stage).await? {
+            let (began, mut backoff) = (instant(), POLL_INTERVAL);
+            while let Err(error) = self.apply(&mut connection, step).await {
+                if has_duplicate_ids(&error) {
+                    return Err(self.duplicate_ids());
+                }
+                if !is_retryable(&error) || passed_since(began) > RETRY_TIMEOUT {
+                    return Err(store_error(UPGRADING, error));
+                }
+                tracing::warn!(
+                    error = %Escaped(&error),
+                    "an upgrade step is blocked by another transaction and will be retried: look for long transactions in `pg_stat_activity`"
+                );
+                back_off(&mut backoff).await;
+            }
+        }
+        let _ = connection.close().await;
+        tracing::info!("upgraded the tables");
+        Ok(())
+    }
+
+    async fn apply(&self, connection: &mut PgConnection, step: Step) -> sqlx::Result<()> {
+        if let Some(name) = step.index() {
+            // A concurrent build releases its lock and ends its progress report before it commits the index as valid.
+            let is_committing = index_exists(
+                name,
+                "EXISTS (SELECT FROM pg_locks WHERE transactionid = pg_index.xmax)",
+            );
+            let mut backoff = POLL_INTERVAL;
+            while self.is_building(&mut *connection).await?
+                || self.select(&mut *connection, &is_committing).await?
+            {
+                back_off(&mut backoff).await;
+            }
+            let is_invalid = index_exists(name, "NOT indisvalid");
+            if self.select(&mut *connection, &is_invalid).await? {
+                let text = self.names.fill(&format!(
+                    "DROP INDEX CONCURRENTLY IF EXISTS {{schema}}.{name}"
+                ));
+                connection
+                    .execute(sqlx::raw_sql(AssertSqlSafe(text)))
+                    .await?;
+            }
+        }
+        for statement in step.online(&self.names, REVISION) {
+            let sql = sqlx::raw_sql(AssertSqlSafe(statement.sql));
+            if statement.in_transaction {
+                let mut tx = connection.begin_with(BEGIN).await?;
+                match tx.execute(sql).await {
+                    Ok(_) => tx.commit().await?,
+                    Err(error) => return tx.rollback().await.and(Err(error)),
+                }
+            } else {
+                connection.execute(sql).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if two deliveries have the same id. A worker identifies its deliveries by id, so it could complete the
+    /// wrong one.
+    async fn reject_duplicate_ids(&self) -> Result<()> {
+        let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
+        // The check can fail for lack of a privilege or by a timeout. Building the primary key then detects any
+        // duplicates.
+        match self.select(self.work().await?, duplicates).await {
+            Ok(true) => Err(self.duplicate_ids()),
+            _ => Ok(()),
+        }
+    }
+
+    /// The error for duplicate delivery ids, with a statement that assigns new ones. The next `setup` advances the
+    /// sequence past those ids.
+    fn duplicate_ids(&self) -> Error {
+        let repair: String = self.names.fill(
+            "UPDATE {deliveries} d SET id = n.id FROM (SELECT ctid AS address, \
+             (SELECT max(id) FROM {deliveries}) + row_number() OVER (ORDER BY id) AS id FROM {deliveries} \
+             WHERE id IN (SELECT id FROM {deliveries} GROUP BY id HAVING count(*) > 1)) n WHERE d.ctid = n.address",
+        );
+        Error::configuration(format!(
+            "two deliveries have the same id, as after a restore without the sequences: stop the services, run `{repair}`, and run `relaybus setup` again"
+        ))
+    }
+
+    /// Records the revision of this code for a session that has just opened, and removes the records of
+    /// sessions that have ended. A missing record only delays a finalization, so a failure is logged.
+    pub(crate) async fn record_session_revision(&self, session: &mut PostgresSession) {
+        const RECORDING: &str = "record the session's schema revision";
+        let binds = Binds::default()
+            .bind("owner", session.owner.as_str())
+            .bind("revision", REVISION);
+        if let Err(error) = session
+            .ask(RECORDING, &self.sql.record_session, binds)
+            .await
+        {
+            tracing::warn!(error = %Escaped(&error), "`setup --finalize` will mistake this worker for one of an older release: check that its role can write to the `meta` table");
+        }
+    }
+
+    /// Returns each session's owner name and the schema revision that the session has recorded.
+    pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
+        let recorded: Vec<(String, i64)> = of_sessions(self.settings().await?);
+        let by_name =
+            |(owner, revision): (String, i64)| (session_name(&owner).to_owned(), revision);
+        Ok(recorded.into_iter().map(by_name).collect())
+    }
+
+    /// Rejects tables that lack an index although their upgrade is recorded as complete.
+    pub(crate) async fn require_recorded_indexes(&self) -> Result<()> {
+        if self.existing_marker().await?.revision < REVISION {
+            return Ok(());
+        }
+        require_indexes(&self.missing_index_names().await?)
+    }
+
+    /// Finalizes the upgrade: raises the minimum reader so that older releases cannot start, and then drops the index
+    /// that only they need.
+    pub(crate) async fn finalize(&self) -> Result<()> {
+        let binds = Binds::default().bind("revision", REVISION);
+        let statement = &self.sql.raise_minimum_reader;
+        self.ask("finalize the upgrade", statement, binds).await?;
+        let mut connection: PgConnection = self.upgrade_connection().await?;
+        let text: String = self.names.fill(DROP_REPLACED);
+        let dropping = connection.execute(sqlx::raw_sql(AssertSqlSafe(text)));
+        // A role that does not own the tables may finalize but cannot drop the index, so a failure is only logged.
+        if let Err(error) = warn_while_slow(dropping, || self.warn_about_wait()).await {
+            tracing::warn!(error = %Escaped(&error), "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");
+        }
+        let _ = connection.close().await;
+        Ok(())
+    }
+}
+
+async fn back_off(backoff: &mut Duration) {
+    pause(*backoff).await;
+    *backoff = (*backoff * 2).min(MAX_BACKOFF);
+}
+
+fn is_retryable(error: &sqlx::Error) -> bool {
+    sqlstate(error).is_some_and(|code| RETRYABLE.contains(&code.as_str()))
+}
+
+/// Whether the primary key cannot be built, because a sequence that was behind has given two deliveries one id.
+fn has_duplicate_ids(error: &sqlx::Error) -> bool {
+    error.as_database_error().is_some_and(|error| {
+        error.is_unique_violation()
+            && error
+                .table()
+                .is_some_and(|table| table.ends_with("deliveries"))
+    })
+}

@@ -1,0 +1,87 @@
+//! Completes deliveries and commits their handler's transaction in one round trip.
+//!
+//! One message calls the function in `sql/complete_function.sql` and then commits. A message with several statements
+//! cannot have parameters, but the function keeps its plans, also behind a pooler. Its arguments are only numbers and
+//! times. Tables without the function use `complete_in` and a separate commit.
+//!
+//! It must not be a procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each distinct `CALL`.
+//!
+//! Invariant: the commit runs only if every delivery was deleted under its fencing token, in the transaction that the
+//! store began. The function raises an error otherwise, and the server then skips the rest of the message.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | A takeover comes first | It has incremented `claims`, so the function raises an error. |
+//! | A takeover comes during the message | It finds a row locked, and tries again later. |
+//! | The response is lost | The commit is in doubt, and the bus inspects the deliveries. |
+//! | The message is delayed until after that inspection | The bus releases the deliveries or runs them again. Only the first write under each token succeeds, and the message needs all of them. |
+//! | A statement after the commit fails | The server has already confirmed the commit, so it counts. |
+
+use std::fmt::{Display, Write as _};
+use std::sync::atomic::Ordering;
+
+use relaybus::store::{CommitRequest, CompletionError, EventStore, Lease};
+use relaybus::{Error, Result};
+
+use crate::postgres::connection::commit::{Commits, commit_after};
+use crate::postgres::encoding::args::{Time, claims_column};
+use crate::postgres::inner::Inner;
+
+/// Implements [`EventStore::complete_and_commit`] for `PostgresStore` and for the store that wraps other clients.
+pub(crate) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
+    store: &S,
+    inner: &Inner,
+    transaction: S::Transaction,
+    request: &CommitRequest<'_>,
+) -> Result<Option<S::Transaction>, CompletionError> {
+    let call = inner.completion_call(request).await;
+    let Some(call) = call.map_err(CompletionError::rolled_back)? else {
+        return request.in_two_steps(store, transaction).await;
+    };
+    let committed = commit_after(transaction, Some(&call), request.chains).await;
+    committed.map_err(CompletionError::Commit)
+}
+
+impl Inner {
+    /// The statement that completes the request's deliveries or fails, or `None` if the function is not available.
+    async fn completion_call(&self, request: &CommitRequest<'_>) -> Result<Option<String>> {
+        let mut leases: Vec<&Lease> = request.completed.iter().map(|one| &one.lease).collect();
+        let is_available = self.has_complete_function.load(Ordering::Relaxed);
+        let Some(first) = leases.first().filter(|_| is_available) else {
+            return Ok(None);
+        };
+        let late_before = self.late_before(request.now);
+        let is_late: bool = request.stored_since < late_before;
+        let handler = self.claimed_handler(&first.handler).await?;
+        let handler = handler.ok_or(Error::LeaseLost)?;
+        // Sort by id, the order in which deliveries are locked, to avoid deadlocks.
+        leases.sort_unstable_by_key(|lease| lease.position);
+        let mut call = format!(
+            "SELECT {}({handler}::smallint",
+            self.names.table("complete")
+        );
+        push_array(&mut call, &leases, |lease| lease.position);
+        push_array(&mut call, &leases, |lease| Time::from(lease.due_at));
+        push_array(&mut call, &leases, |lease| {
+            claims_column(lease.token.claims)
+        });
+        push_array(&mut call, &leases, |lease| u8::from(lease.key.is_some()));
+        let late_before = match is_late {
+            true => format!("'{}'", Time::from(late_before)),
+            false => "NULL".to_owned(),
+        };
+        let (now, history) = (Time::from(request.now), self.builder.history);
+        Ok(Some(format!("{call}, '{now}', {late_before}, {history})")))
+    }
+}
+
+/// Appends an array literal as the next argument.
+fn push_array<T: Display>(call: &mut String, leases: &[&Lease], value: impl Fn(&Lease) -> T) {
+    let mut separator = ", '{";
+    for lease in leases {
+        // Writing to a string cannot fail.
+        let _ = write!(call, "{separator}{}", value(lease));
+        separator = ",";
+    }
+    call.push_str("}'");
+}

@@ -1,0 +1,321 @@
+//! Records the outcome of attempts that did not complete, and completes a delivery inside its handler's
+//! transaction.
+//!
+//! Invariants:
+//! - Rescheduling, dead-lettering and releasing a delivery all increment `claims`, so any later write from the same
+//!   attempt has no effect.
+//! - The same statement updates the session's list of in-flight deliveries, so an immediate takeover does not count
+//!   an attempt for a delivery that has already been settled.
+//! - A completion in a handler's transaction checks only `claims`. A concurrent takeover finds the row locked and
+//!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
+//! - If the handler has ended the transaction that the store began, nothing is completed. See
+//!   `connection/transaction`.
+//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The deliveries of a settled
+//!   run for which no attempt was counted are known not to have, so they may *rejoin* runs in any session. To record
+//!   that, the settlement copies their new `claims` to `error_id`, which is otherwise used only by dead letters. A
+//!   takeover or an admin action of any release increments `claims`, which ends the exception, and dead-lettering
+//!   overwrites `error_id`.
+//!
+//! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
+//! moved a row, the row is located again through the index.
+
+pub(super) mod complete;
+pub(super) mod rate_limits;
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use relaybus::store::operate::{ErrorId, Failure};
+use relaybus::store::{Completed, Lease, Settled, Settlement, Verdict};
+use relaybus::{Error, Result, clock::Timestamp};
+use sqlx::Row;
+
+use super::connection::handle::{PgColumn, PgHandle, RunError};
+use super::connection::transaction::unusable;
+use super::connection::values::{PgValue, Values};
+use super::error::store_error;
+use super::inner::Inner;
+use super::lease::session::{PostgresSession, columns_of};
+use crate::postgres::encoding::args::{Binds, Tid, Time};
+use crate::postgres::encoding::decode::first_or_default;
+
+const SETTLING: &str = "record the outcome of deliveries";
+
+/// If an event has no recorded completion time, a purge assumes that it was completed within this many seconds of being
+/// stored. The table `meta` has the same value as `slack_seconds`.
+pub(super) const SLACK_SECONDS: u64 = 3_600;
+/// Workers start recording completion times this many seconds before `SLACK_SECONDS` requires it. The margin exceeds a
+/// statement's timeout plus clock skew.
+const SLACK_MARGIN: u64 = 600;
+/// The time of a completion is recorded only if its event was stored more than this long ago.
+const UNRECORDED: Duration = Duration::from_secs(SLACK_SECONDS - SLACK_MARGIN);
+
+/// The changes that the statement `settle` makes to one delivery.
+struct Ending {
+    id: i64,
+    tid: Tid,
+    claims: i32,
+    charge: i32,
+    dead: bool,
+    due: Option<Time>,
+    error: Option<String>,
+    error_id: Option<i32>,
+    /// Whether the session holds the delivery under this lease, and not under a newer one.
+    held: bool,
+}
+
+impl Ending {
+    fn of(lease: &Lease, (tid, held): (Tid, bool), verdict: &Verdict) -> Self {
+        let (charge, dead, due, error) = match verdict {
+            Verdict::Reschedule { due_at, error } => {
+                (1, false, Some(Time::from(*due_at)), Some(error.clone()))
+            }
+            Verdict::Postpone { due_at, error } => {
+                (0, false, Some(Time::from(*due_at)), Some(error.clone()))
+            }
+            Verdict::Bury { error, charge } => {
+                (i32::from(*charge), true, None, Some(error.clone()))
+            }
+            Verdict::Release => (0, false, None, None),
+        };
+        let buried_with = error.as_deref().filter(|_| dead);
+        Self {
+            id: lease.position,
+            tid,
+            claims: columns_of(lease).1,
+            charge,
+            dead,
+            due,
+            error_id: buried_with.map(|error| ErrorId::of(&lease.handler, error).0),
+            error,
+            held,
+        }
+    }
+
+    /// Lets the delivery be claimed in a run again, if it stays pending and no attempt is counted. See the module docs.
+    fn let_rejoin(&mut self) {
+        if !self.dead && self.charge == 0 {
+            self.error_id = self.claims.checked_add(1);
+        }
+    }
+
+    /// Whether the delivery is only released: it stays pending and gets no new due time.
+    fn is_release(&self) -> bool {
+        !self.dead && self.due.is_none()
+    }
+}
+
+fn column<'e, T>(endings: &[&'e Ending], of: impl Fn(&'e Ending) -> T) -> Vec<T> {
+    endings.iter().copied().map(of).collect()
+}
+
+impl Inner {
+    /// Returns the cutoff for late completions: a completion's time is recorded only if its event was stored before it.
+    pub(super) fn late_before(&self, now: Timestamp) -> Timestamp {
+        now.before(UNRECORDED)
+    }
+
+    pub(super) async fn settle(
+        &self,
+        session: &mut PostgresSession,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        if settlements.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.add_rate_limits(session, settlements, now).await?;
+        let mut endings = Vec::new();
+        let mut leases = Vec::new();
+        for settlement in settlements {
+            let first = endings.len();
+            let tid = self.place(session, &settlement.lease).await?;
+            endings.push(Ending::of(&settlement.lease, tid, &settlement.verdict));
+            for lease in &settlement.rest {
+                let tid = self.place(session, lease).await?;
+                endings.push(Ending::of(lease, tid, &Verdict::Release));
+            }
+            if !settlement.rest.is_empty() {
+                endings[first..].iter_mut().for_each(Ending::let_rejoin);
+            }
+            leases.extend(std::iter::once(&settlement.lease).chain(&settlement.rest));
+        }
+        let ended = endings.iter().filter(|ending| ending.held);
+        let ended: HashSet<i64> = ended.map(|ending| ending.id).collect();
+        let all = endings.iter().collect();
+        let mut applied = self.send_settlement(session, all, &ended, now).await?;
+        // A row that was not updated was either moved by a table rewrite or now belongs to another session. Look each
+        // one up, and retry those that moved.
+        let mut moved = Vec::new();
+        for (ending, lease) in endings.iter_mut().zip(leases) {
+            if ending.held && !applied.contains(&ending.id) {
+                let tid = self.look_up_place(lease).await?;
+                if tid != Tid::default() && tid != ending.tid {
+                    ending.tid = tid;
+                    moved.push(&*ending);
+                }
+            }
+        }
+        if !moved.is_empty() {
+            applied.extend(self.send_settlement(session, moved, &ended, now).await?);
+        }
+        for ending in endings.iter().filter(|ending| ending.held) {
+            let held = session
+                .held
+                .get(&ending.id)
+                .copied()
+                .filter(|held| held.key.is_none() && ending.is_release());
+            if let Some(held) = held
+                && let Some(place) = session.place_of_number(held.handler)
+            {
+                let due_at = held.due_at.into();
+                session.search.given_back(place, due_at, ending.id);
+            }
+            session.forget(ending.id);
+        }
+        let is_missed = |lease: &&Lease| !applied.contains(&lease.position);
+        let leases = settlements.iter().map(|settlement| &settlement.lease);
+        let missed = self.missed(leases.filter(is_missed)).await?;
+        let answer = |settlement: &Settlement| missed.get(&settlement.lease.position).copied();
+        let answers = settlements.iter().map(answer);
+        Ok(answers
+            .map(|answer| answer.unwrap_or(Settled::Applied))
+            .collect())
+    }
+
+    /// Returns the `ctid` of a lease's delivery, and whether the session holds it. If it does not, the `ctid` is
+    /// queried.
+    async fn place(&self, session: &PostgresSession, lease: &Lease) -> Result<(Tid, bool)> {
+        match session.holds(lease) {
+            Some(held) => Ok((held.tid, true)),
+            None => Ok((self.look_up_place(lease).await?, false)),
+        }
+    }
+
+    pub(super) async fn look_up_place(&self, lease: &Lease) -> Result<Tid> {
+        let Some(handler) = self.known_handler(&lease.handler).await? else {
+            return Ok(Tid::default());
+        };
+        let rows = self.row_of(SETTLING, handler, lease).await?;
+        first_or_default(SETTLING, &rows, 1)
+    }
+
+    async fn send_settlement(
+        &self,
+        session: &mut PostgresSession,
+        mut endings: Vec<&Ending>,
+        ended: &HashSet<i64>,
+        now: Timestamp,
+    ) -> Result<HashSet<i64>> {
+        let failed = |error| store_error(SETTLING, error);
+        endings.sort_by_key(|ending| ending.id);
+        let turn = session.next_turn();
+        let running = session.running(ended);
+        let failure = |one: &Ending| Some(Failure::line(now, one.error.as_deref()?));
+        let binds = Binds::default()
+            .bind("owner", session.owner.as_str())
+            .bind("turn", turn)
+            .bind("running", running)
+            .bind("now", Time::from(now))
+            .bind("at", column(&endings, |one| one.tid))
+            .bind("ids", column(&endings, |one| one.id))
+            .bind("claims", column(&endings, |one| one.claims))
+            .bind("charges", column(&endings, |one| one.charge))
+            .bind("dead", column(&endings, |one| one.dead))
+            .bind("due", column(&endings, |one| one.due))
+            .bind("errors", column(&endings, |one| one.error.as_deref()))
+            .bind("error_ids", column(&endings, |one| one.error_id))
+            .bind("failures", column(&endings, failure));
+        let (statement, binds) =
+            session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
+        if std::mem::replace(&mut session.dirty, true) {
+            // An earlier claim had an unknown outcome. This settlement clears `dirty`, so the next dispatch cycle would
+            // not know that it must drop the low-water marks.
+            self.drop_marks(session);
+        }
+        let rows = session.ask(SETTLING, statement, binds).await?;
+        let Some(row) = rows.first() else {
+            return Err(Error::SessionLost);
+        };
+        if !row.try_get_unchecked::<bool, _>(0).map_err(failed)? {
+            return Err(self.refused(session).await);
+        }
+        session.dirty = false;
+        let applied: Option<Vec<i64>> = row.try_get_unchecked(1).map_err(failed)?;
+        Ok(applied.unwrap_or_default().into_iter().collect())
+    }
+
+    /// Determines, for each delivery that a write did not find under its lease, whether it is `Gone` (deleted) or
+    /// `Lost` (it exists, but the lease is outdated). One query covers all of them, because it may scan the handlers'
+    /// whole backlog.
+    pub(super) async fn missed(
+        &self,
+        leases: impl Iterator<Item = &Lease>,
+    ) -> Result<HashMap<i64, Settled>> {
+        let mut missed = HashMap::new();
+        let (mut ids, mut handlers) = (Vec::new(), Vec::new());
+        for lease in leases {
+            missed.insert(lease.position, Settled::Gone);
+            if let Some(handler) = self.known_handler(&lease.handler).await? {
+                ids.push(lease.position);
+                handlers.push(handler);
+            }
+        }
+        if ids.is_empty() {
+            return Ok(missed);
+        }
+        handlers.sort_unstable();
+        handlers.dedup();
+        let there = self.locate(&ids, &handlers).await?;
+        missed.extend(there.into_iter().map(|id| (id, Settled::Lost)));
+        Ok(missed)
+    }
+
+    pub(super) async fn complete_in(
+        &self,
+        mut handle: PgHandle<'_>,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        let lease = &completed.lease;
+        let Some(handler) = self.claimed_handler(&lease.handler).await? else {
+            return Ok(Settled::Gone);
+        };
+        let (key, claims) = columns_of(lease);
+        let text = if key.is_some() {
+            &self.sql.complete_keyed
+        } else {
+            &self.sql.complete_unkeyed
+        };
+        let mut values = Values::with_capacity(6);
+        values.push("late_before", PgValue::Time(Some(self.late_before(now))));
+        values.push("now", PgValue::Time(Some(now)));
+        values.push("handler", PgValue::Int2(handler));
+        values.push("due_at", PgValue::Time(Some(lease.due_at)));
+        values.push("id", PgValue::Int8(Some(lease.position)));
+        values.push("claims", PgValue::Int4(claims));
+        if let Some(marks) = handle.marks()
+            && std::mem::replace(&mut marks.running, true)
+        {
+            return Err(unusable());
+        }
+        let answer = handle
+            .run(text, &values, &[PgColumn::Int8; 2], self.prepared())
+            .await;
+        let budget = handle.marks().and_then(|marks| {
+            marks.running = false;
+            marks.lost |= answer.as_ref().is_err_and(RunError::is_connection_lost);
+            marks.budget
+        });
+        let answer =
+            answer.map_err(|error| error.into_error_within(super::error::COMPLETING, budget))?;
+        match answer.rows.first().map(Vec::as_slice) {
+            Some([PgValue::Int8(Some(1)), PgValue::Int8(Some(_))]) => Ok(Settled::Applied),
+            Some([PgValue::Int8(Some(1)), _]) => {
+                let missed = self.missed(std::iter::once(lease)).await?;
+                Ok(missed[&lease.position])
+            }
+            _ => Err(Error::transaction_ended(None)),
+        }
+    }
+}

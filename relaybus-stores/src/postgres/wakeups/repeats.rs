@@ -1,0 +1,174 @@
+//! Decides when a wake-up is repeated for transactions whose commit the store cannot observe. This is pure state
+//! without I/O.
+//!
+//! A wake-up's *targets* are the handlers and lanes that have new deliveries. *Recent* targets are tracked per publish
+//! and repeated often. *Old* targets are merged into a few sets, and repeated each time their age has doubled.
+//!
+//! Invariant: if a transaction commits within [`MAX_AGE`] of its publish, a notification for it follows within about the
+//! transaction's own duration. Polling finds the events of longer transactions.
+
+use std::time::{Duration, Instant};
+
+use crate::waking::Targets;
+
+/// The longest wait between two repetitions of recently published targets. Targets of twice this age become old, and
+/// are merged into one set.
+const MAX_RECENT_WAIT: Duration = Duration::from_millis(2_560);
+/// While notifications are frequent, a recent target is repeated after its age divided by this number.
+const REPEATS_PER_AGE: u32 = 8;
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// The wake-up targets (handlers and lanes) whose publishing transactions may still be open, and when to repeat them.
+pub(crate) struct Repeats {
+    first_wait: Duration,
+    /// The wait for the next repetition of the recent targets. It doubles while nothing new is published.
+    wait: Option<Duration>,
+    recent: Vec<Recent>,
+    /// The merged sets of older targets. Each set accepts further targets only for [`MAX_AGE`], so that targets expire
+    /// under steady traffic too.
+    old: Vec<Old>,
+}
+
+struct Recent {
+    targets: Targets,
+    since: Instant,
+    sent: Instant,
+}
+
+struct Old {
+    targets: Targets,
+    /// When the first of the targets was published.
+    began: Instant,
+    /// When the newest of the targets was published.
+    since: Instant,
+    due: Instant,
+}
+
+impl Repeats {
+    pub(crate) fn new(first_wait: Duration) -> Self {
+        Self {
+            first_wait,
+            wait: None,
+            recent: Vec::new(),
+            old: Vec::new(),
+        }
+    }
+
+    /// How long to wait for the next repetition, if there is one.
+    pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
+        let until_due = |old: &Old| old.due.saturating_duration_since(now);
+        self.wait.or(self.old.iter().map(until_due).min())
+    }
+
+    /// Adds the `uncommitted` targets, and returns the targets to notify now. `is_new` is `true` if a publish caused
+    /// this call, and `false` if the time from [`Self::wait`] has elapsed.
+    pub(crate) fn take(&mut self, uncommitted: Targets, is_new: bool, now: Instant) -> Targets {
+        if !uncommitted.is_empty() {
+            self.wait = Some(self.first_wait);
+            self.recent.push(Recent {
+                targets: uncommitted,
+                since: now,
+                sent: now,
+            });
+        } else if !is_new {
+            let doubled: Option<Duration> = self.wait.map(|wait| wait * 2);
+            self.wait = doubled.filter(|wait| *wait <= MAX_RECENT_WAIT);
+        }
+        let mut targets = Targets::default();
+        for one in &mut self.recent {
+            if !is_new || (now - one.sent) * REPEATS_PER_AGE >= now - one.since {
+                targets.add(&one.targets);
+                one.sent = now;
+            }
+        }
+        // Repeat old targets early if they would become due during the next wait.
+        let next: Instant = now + self.wait.unwrap_or_default();
+        self.old.retain_mut(|old| {
+            if old.due > next {
+                return true;
+            }
+            targets.add(&old.targets);
+            let age: Duration = now - old.since;
+            old.due = now + age;
+            age < MAX_AGE
+        });
+        let has_ended: bool = self.wait.is_none();
+        let is_old = |one: &mut Recent| has_ended || one.sent - one.since >= 2 * MAX_RECENT_WAIT;
+        for one in self.recent.extract_if(.., is_old) {
+            let (since, due) = (one.since, one.sent + (one.sent - one.since));
+            match self
+                .old
+                .last_mut()
+                .filter(|old| since < old.began + MAX_AGE)
+            {
+                Some(old) => {
+                    old.targets.add(&one.targets);
+                    (old.since, old.due) = (old.since.max(since), old.due.min(due));
+                }
+                None => self.old.push(Old {
+                    targets: one.targets,
+                    began: since,
+                    since,
+                    due,
+                }),
+            }
+        }
+        targets
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::background::instant;
+
+    const PACE: Duration = Duration::from_millis(10);
+
+    /// Publishes for handler 1 at the start, and then `later` times for handler 2, one `gap` apart. Returns the times
+    /// of the notifications for handler 1.
+    fn announcements(mut later: u32, gap: Duration) -> Vec<Duration> {
+        let (start, mut repeats) = (instant(), Repeats::new(PACE));
+        repeats.take(Targets::from_text("00000001:00"), true, start);
+        let (mut now, mut next, mut times) = (start, start + gap, vec![Duration::ZERO]);
+        loop {
+            let due: Option<Instant> = repeats.wait(now).map(|wait| now + wait);
+            let is_new: bool = later > 0 && due.is_none_or(|due| next <= due);
+            let mut uncommitted = Targets::default();
+            match (is_new, due) {
+                (true, _) => {
+                    uncommitted = Targets::from_text("00000002:00");
+                    (now, next, later) = (next, next + gap, later - 1);
+                }
+                (false, Some(due)) => now = due,
+                (false, None) => return times,
+            }
+            if repeats
+                .take(uncommitted, is_new, now)
+                .to_text()
+                .starts_with("00000001")
+            {
+                times.push(now - start);
+            }
+            assert!(repeats.recent.len() < 600, "old targets are not merged");
+        }
+    }
+
+    #[test]
+    fn a_commit_within_a_minute_waits_no_longer_than_its_transaction_took() {
+        for (later, gap) in [(0, PACE), (2_000, PACE), (100, PACE * 700)] {
+            let times: Vec<Duration> = announcements(later, gap);
+            assert!(
+                (MAX_AGE..3 * MAX_AGE).contains(&times[times.len() - 1]),
+                "{times:?}"
+            );
+            for pair in times.windows(2) {
+                assert!(pair[1] <= 2 * pair[0] + PACE, "{pair:?} of {times:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn one_publish_is_repeated_only_a_few_times() {
+        assert_eq!(announcements(0, PACE).len(), 14);
+    }
+}

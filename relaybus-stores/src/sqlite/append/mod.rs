@@ -1,0 +1,325 @@
+//! Storing events with their deliveries.
+//!
+//! Invariant: an event is stored with all its deliveries or not at all, inside the caller's transaction. Each event is
+//! inserted into a view whose trigger writes the event and its deliveries (`schema.sql`). That is a single statement,
+//! so a dropped future cannot leave an event without deliveries in a transaction that the caller commits anyway.
+//!
+//! Order: SQLite assigns `seq` under the write lock, so `seq` follows commit order. The events of a batch are written
+//! in the given order. Events with newly generated ids are written in groups, and events whose id may already exist are
+//! written one at a time.
+//!
+//! An event that cannot be stored at all, such as an oversized one, is rejected before the first statement. If an id
+//! belongs to an event of another type, its insert does nothing, and the batch's earlier events are rolled back to a
+//! savepoint. The transaction holds the write lock, so the result of looking up an id stays valid until the insert.
+
+use std::sync::Arc;
+
+use relaybus::event::{EventId, EventType};
+use relaybus::store::{AppendBatch, AppendOutcome, Appended, ERASED_HEADERS, NewEvent, StoredCopy};
+use relaybus::{Error, Result, clock::Timestamp};
+use sqlx::Row;
+use sqlx::sqlite::SqliteConnection;
+
+use super::connection::call::{Call, Outcome, first_row, run};
+use super::connection::fair_lock::Role;
+use super::connection::pool::is_open_on;
+use super::error::extended_code;
+use super::inner::Inner;
+use super::sql::{Frame, Sql};
+use crate::lent::is_lent;
+use crate::rejections::{is_rejected_append, without_transaction};
+use crate::sqlite::encoding::args::{Binds, encode_id, json_list};
+use crate::statements::Statement;
+
+/// The maximum number of events in one statement.
+pub(super) const MAX_EVENTS_A_CALL: usize = 128;
+/// The maximum size of an event's payload and headers together, in bytes: 256 MiB. SQLite's own limit is 1 GB.
+pub const MAX_EVENT_BYTES: usize = 256 * 1024 * 1024;
+/// The name of the append operation in error messages: "could not store events".
+pub(super) const STORING: &str = "store events";
+/// SQLite's code for a null in a `NOT NULL` column.
+const CONSTRAINT_NOT_NULL: u32 = 1299;
+/// The number of bind parameters per event.
+const BINDS_AN_EVENT: usize = 13;
+
+/// A piece of a batch that is written by one call.
+enum Piece<'a> {
+    /// Events with newly generated ids, which cannot be duplicates.
+    Fresh(&'a [NewEvent]),
+    /// An event whose id may already be stored, such as one from a broker.
+    Known(&'a NewEvent),
+}
+
+/// The work that remains after a [`Piece`] of a batch has been written.
+enum Left<'a> {
+    Nothing,
+    /// The event's id belongs to another source's event, so the bus must retry with the event's alias, a fallback id.
+    Alias,
+    /// The event is a duplicate, and the stored event lacks deliveries for some of its handlers.
+    Handlers(&'a NewEvent),
+}
+
+/// Splits a batch into pieces that take one call each, and keeps the order of the events.
+fn pieces(events: &[NewEvent]) -> impl Iterator<Item = Piece<'_>> {
+    events
+        .chunk_by(|a, b| a.fresh_id && b.fresh_id)
+        .flat_map(|group| {
+            group.chunks(MAX_EVENTS_A_CALL).map(|chunk| match chunk {
+                [event] if !event.fresh_id => Piece::Known(event),
+                fresh => Piece::Fresh(fresh),
+            })
+        })
+}
+
+/// Whether an id conflict could reject the batch after some of its events have been written. Such a batch needs a
+/// savepoint.
+pub(super) fn may_be_refused_midway(batch: &AppendBatch) -> bool {
+    batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
+}
+
+/// Builds the calls that write a batch in its own transaction. [`may_be_refused_midway`] must be false for the batch.
+fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
+    let pieces: Vec<Piece<'_>> = pieces(&batch.events).collect();
+    let mut calls = Vec::with_capacity(pieces.len());
+    for (index, piece) in pieces.iter().enumerate() {
+        calls.push(call_of(sql, piece, batch, Frame::of(index, pieces.len())));
+    }
+    calls
+}
+
+impl Inner {
+    /// Rejects a connection without an open transaction, because the events would commit on their own. The store's own
+    /// transactions need no check, because their hooks reject such a commit.
+    pub(super) async fn require_open(
+        &self,
+        connection: &mut SqliteConnection,
+        batch: &AppendBatch,
+    ) -> Result<()> {
+        let Some(first) = batch.events.first().filter(|_| !is_lent(connection)) else {
+            return Ok(());
+        };
+        let is_open = is_open_on(connection).await;
+        if is_open.map_err(|error| self.error(STORING, error))? {
+            self.neighbours.announce();
+            return Ok(());
+        }
+        Err(without_transaction(first))
+    }
+
+    /// Writes a batch in the transaction that is open on `connection`, as a whole or not at all.
+    pub(super) async fn append_in(
+        &self,
+        connection: &mut SqliteConnection,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        if !may_be_refused_midway(batch) {
+            return self.append_pieces(connection, batch).await;
+        }
+        let sql = &self.sql.fixed;
+        self.run_in(connection, &sql.begin_batch).await?;
+        let appended = self.append_pieces(connection, batch).await;
+        let is_rejected = appended.as_ref().is_err_and(is_rejected_append);
+        if is_rejected {
+            self.run_in(connection, &sql.undo_batch).await?;
+        }
+        if is_rejected || appended.is_ok() {
+            self.run_in(connection, &sql.end_batch).await?;
+        }
+        appended
+    }
+
+    async fn run_in(&self, connection: &mut SqliteConnection, statement: &Statement) -> Result<()> {
+        let ran = run(connection, Call::new(statement, Binds::default())).await;
+        ran.map(drop).map_err(|error| self.error(STORING, error))
+    }
+
+    async fn append_pieces(
+        &self,
+        connection: &mut SqliteConnection,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        let mut appended = Appended::default();
+        let mut taken: Vec<usize> = Vec::new();
+        for piece in pieces(&batch.events) {
+            let call = call_of(&self.sql, &piece, batch, Frame::Middle);
+            let outcomes = run(connection, call).await;
+            let outcomes = outcomes.map_err(|error| self.append_error(error))?;
+            match self.read_outcomes(&piece, &outcomes, &mut appended)? {
+                Left::Nothing => {}
+                Left::Alias => taken.push(appended.outcomes.len() - 1),
+                Left::Handlers(event) => {
+                    let call = known_call(&self.sql, event, None, batch, Frame::Middle);
+                    let added = run(connection, call).await;
+                    added.map_err(|error| self.append_error(error))?;
+                }
+            }
+        }
+        if taken.is_empty() {
+            Ok(appended)
+        } else {
+            Err(Error::event_id_taken(taken))
+        }
+    }
+
+    /// Writes a batch in its own transaction on the store's write connection. [`may_be_refused_midway`] must be false
+    /// for the batch. Returns `None` if nothing was written because the batch needs [`Self::append_in`].
+    pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
+        let answers = self
+            .writer
+            .run(Role::Other, calls_alone(&self.sql, batch))
+            .await;
+        let answers = answers.map_err(|error| self.append_error(error))?;
+        let mut appended = Appended::default();
+        for (piece, outcomes) in pieces(&batch.events).zip(&answers) {
+            match self.read_outcomes(&piece, outcomes, &mut appended)? {
+                Left::Nothing => {}
+                Left::Alias => return Err(Error::event_id_taken(vec![0])),
+                Left::Handlers(_) => return Ok(None),
+            }
+        }
+        Ok(Some(appended))
+    }
+
+    /// Converts an append's error. A `NOT NULL` violation on `created_at` is how the statement reports that the
+    /// publisher's cached subscriptions are outdated: see `is_current` in `append.sql`.
+    fn append_error(&self, error: sqlx::Error) -> Error {
+        let is_outdated = extended_code(&error) == Some(CONSTRAINT_NOT_NULL)
+            && error.to_string().contains("events.created_at");
+        if is_outdated {
+            Error::subscriptions_changed(Vec::new())
+        } else {
+            self.error(STORING, error)
+        }
+    }
+
+    fn read_outcomes<'b>(
+        &self,
+        piece: &Piece<'b>,
+        outcomes: &[Outcome],
+        appended: &mut Appended,
+    ) -> Result<Left<'b>> {
+        let stored = |event: &NewEvent| AppendOutcome::Stored {
+            deliveries: event.handlers.len(),
+        };
+        let (event, row) = match (piece, first_row(outcomes)) {
+            (Piece::Known(event), Some(row)) => (*event, row),
+            (Piece::Known(event), None) => {
+                appended.outcomes.push(stored(event));
+                return Ok(Left::Nothing);
+            }
+            (Piece::Fresh(events), _) => {
+                appended.outcomes.extend(events.iter().map(stored));
+                return Ok(Left::Nothing);
+            }
+        };
+        let added = usize::try_from(self.column(row.try_get::<i64, _>(0))?).unwrap_or(0);
+        appended.outcomes.push(AppendOutcome::Known { added });
+        let copy = StoredCopy::new(
+            self.column(row.try_get(1))?,
+            self.column(row.try_get(2))?,
+            self.column(row.try_get(3))?,
+            Timestamp::from_micros(self.column(row.try_get(4))?),
+        );
+        Ok(
+            if self.column(row.try_get(5))? || event.needs_alias(&copy)? {
+                Left::Alias
+            } else if added > 0 && event.alias.is_some() {
+                Left::Handlers(event)
+            } else {
+                Left::Nothing
+            },
+        )
+    }
+}
+
+fn call_of(sql: &Sql, piece: &Piece<'_>, batch: &AppendBatch, frame: Frame) -> Call {
+    let now = batch.now.as_micros();
+    let [begin, commit] = frame.parts();
+    match piece {
+        Piece::Fresh(events) => {
+            let rows = events.len().next_power_of_two();
+            let mut binds = Binds::with_capacity(rows * BINDS_AN_EVENT + 1);
+            binds.push("version", batch.subscriptions_version);
+            let mut lists = HandlerLists::default();
+            for event in *events {
+                bind_event(&mut binds, &mut lists, event, now);
+            }
+            binds.fill((rows - events.len()) * BINDS_AN_EVENT);
+            let name: &str = if rows == 1 { "append_one" } else { "append" };
+            Call::new(&sql.shaped(name, &[begin, ("rows", rows), commit]), binds)
+        }
+        Piece::Known(event) => known_call(sql, event, event.alias.as_ref(), batch, frame),
+    }
+}
+
+fn known_call(
+    sql: &Sql,
+    event: &NewEvent,
+    alias: Option<&EventId>,
+    batch: &AppendBatch,
+    frame: Frame,
+) -> Call {
+    let [begin, commit] = frame.parts();
+    let mut binds = Binds::with_capacity(BINDS_AN_EVENT + 4);
+    binds.push("version", batch.subscriptions_version);
+    bind_event(
+        &mut binds,
+        &mut HandlerLists::default(),
+        event,
+        batch.now.as_micros(),
+    );
+    let others = event.other_names.iter().map(EventType::as_str);
+    binds.push("other_names", json_list(others));
+    binds.push("alias", alias.map(|alias| encode_id(alias.as_str())));
+    binds.push("erased", ERASED_HEADERS);
+    Call::new(&sql.shaped("receive", &[begin, ("rows", 1), commit]), binds)
+}
+
+/// Caches the JSON encoding of the most recent handler list, because the events of a batch usually share one list.
+#[derive(Default)]
+struct HandlerLists(Option<(Arc<[relaybus::registry::HandlerId]>, Arc<str>)>);
+
+impl HandlerLists {
+    fn text(&mut self, handlers: &Arc<[relaybus::registry::HandlerId]>) -> Arc<str> {
+        if let Some((known, text)) = &self.0
+            && Arc::ptr_eq(known, handlers)
+        {
+            return Arc::clone(text);
+        }
+        let text: Arc<str> =
+            json_list(handlers.iter().map(relaybus::registry::HandlerId::as_str)).into();
+        self.0 = Some((Arc::clone(handlers), Arc::clone(&text)));
+        text
+    }
+}
+
+fn bind_event(binds: &mut Binds, lists: &mut HandlerLists, event: &NewEvent, now: i64) {
+    let envelope = &event.envelope;
+    let occurred_at = envelope.occurred_at.as_micros();
+    binds.push("rows.id", encode_id(envelope.id.as_str()));
+    binds.push("rows.created_at", now);
+    binds.push(
+        "rows.occurred_at",
+        (occurred_at != now).then_some(occurred_at),
+    );
+    binds.push("rows.type", envelope.event_type.as_str());
+    binds.push(
+        "rows.source",
+        (!envelope.source.is_empty()).then_some(&*envelope.source),
+    );
+    binds.push("rows.key", envelope.key.as_ref().map(|key| key.as_str()));
+    let own = *envelope.correlation_id == *envelope.id.as_str();
+    binds.push(
+        "rows.correlation",
+        (!own).then(|| encode_id(&envelope.correlation_id)),
+    );
+    binds.push(
+        "rows.causation",
+        envelope.causation_id.as_ref().map(|id| encode_id(id)),
+    );
+    binds.push("rows.payload", envelope.payload.as_str());
+    binds.push("rows.headers", envelope.headers.as_json());
+    binds.push("rows.handlers", lists.text(&event.handlers));
+    binds.push("rows.due_at", event.due_at.as_micros());
+    binds.push("rows.unordered", event.is_unordered.then_some(1_i64));
+}

@@ -1,0 +1,46 @@
+//! The names and the identity of the store's files.
+
+use std::path::{Path, PathBuf};
+
+use relaybus::store::stable_hash;
+
+/// The path of a file whose name is that of the database with a suffix.
+pub(crate) fn beside(database: &Path, suffix: &str) -> PathBuf {
+    let mut name = database.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// The name of the threads on which sqlx runs the stores' connections to this file. Linux keeps 15 bytes of it.
+pub(crate) fn thread_name(path: &Path) -> String {
+    format!(
+        "relaybus-{:06x}",
+        stable_hash(&path.to_string_lossy()) >> 40
+    )
+}
+
+/// Whether this process may write to the file. Opening it to find out would release SQLite's locks.
+#[cfg(unix)]
+pub(crate) fn is_writable(path: &Path) -> bool {
+    rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok()
+}
+
+/// Whether the file lacks the read-only attribute.
+#[cfg(not(unix))]
+pub(crate) fn is_writable(path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|metadata| !metadata.permissions().readonly())
+}
+
+/// The device and the inode, which distinguish two files that had the same name.
+#[cfg(unix)]
+pub(crate) fn identity(path: &Path) -> Option<(u64, u64)> {
+    use std::os::unix::fs::MetadataExt as _;
+    let metadata = std::fs::metadata(path).ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+/// Returns a constant if the file exists. Outside Unix, the store cannot detect that a file was replaced.
+#[cfg(not(unix))]
+pub(crate) fn identity(path: &Path) -> Option<(u64, u64)> {
+    path.exists().then_some((0, 0))
+}

@@ -1,0 +1,146 @@
+//! Detects other connections to the database file, without locking that file. It relies on Linux, which lists locks,
+//! open files and threads in `/proc`.
+//!
+//! `/proc` omits the processes of other containers. A store that publishes through one of the application's connections
+//! therefore also holds a shared lock on a marker file, which every process can test.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use tokio::task::JoinHandle;
+
+use super::files::{beside, identity, thread_name};
+use crate::background::{instant, off_the_runtime, passed_since};
+use crate::machine::IS_LINUX;
+
+/// The offset of the byte in SQLite's `-shm` file that a connection locks while it holds the write lock.
+const WRITER_BYTE: u64 = 120;
+/// The offset of the byte in the `-shm` file that a process locks for as long as it has a connection open.
+const CONNECTED_BYTE: u64 = 128;
+const MARKER_SUFFIX: &str = ".relaybus-pool";
+/// The shortest time between two searches for other connections.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Tracks whether the file has *other connections*: those that no store has opened, such as the application's pool.
+#[derive(Debug)]
+pub(crate) struct Neighbours {
+    path: PathBuf,
+    /// The result of the last search for other connections. It is always true outside Linux, where the store cannot
+    /// search.
+    has_others: AtomicBool,
+    searched_at: Mutex<Option<Instant>>,
+    marker: Mutex<Option<File>>,
+}
+
+impl Neighbours {
+    pub(crate) fn new(path: &Path) -> Self {
+        Self {
+            path: path.to_owned(),
+            has_others: AtomicBool::new(!IS_LINUX),
+            searched_at: Mutex::default(),
+            marker: Mutex::default(),
+        }
+    }
+
+    /// Whether the last search found a connection that no store has opened.
+    pub(crate) fn has_others(&self) -> bool {
+        self.has_others.load(Ordering::Relaxed)
+    }
+
+    /// When any connection last wrote to the write-ahead log.
+    pub(crate) fn written_at(&self) -> Option<SystemTime> {
+        let log = fs::metadata(beside(&self.path, "-wal")).ok()?;
+        log.modified().ok()
+    }
+
+    /// Starts a background search for other connections, unless one started within [`SEARCH_INTERVAL`]. Linux only.
+    pub(crate) fn search(self: &Arc<Self>) -> Option<JoinHandle<()>> {
+        let mut searched_at = self
+            .searched_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if !IS_LINUX || searched_at.is_some_and(|at| passed_since(at) < SEARCH_INTERVAL) {
+            return None;
+        }
+        *searched_at = Some(instant());
+        let this: Arc<Self> = Arc::clone(self);
+        Some(off_the_runtime(move || {
+            let found: bool = is_marked(&this.path) || has_other_connections(&this.path);
+            this.has_others.store(found, Ordering::Relaxed);
+        }))
+    }
+
+    /// Announces to all workers that this process has other connections, for as long as the store exists.
+    pub(crate) fn announce(&self) {
+        let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
+        if IS_LINUX && marker.is_none() {
+            let path: PathBuf = beside(&self.path, MARKER_SUFFIX);
+            let opened = File::options().append(true).create(true).open(path);
+            *marker = opened.ok().filter(|file| file.try_lock_shared().is_ok());
+        }
+    }
+}
+
+/// The id and the name of the process that holds the write lock, if this process can see it. This call blocks.
+pub(crate) fn writer(path: &Path) -> Option<(u32, String)> {
+    let process: u32 = lock_holders(path, WRITER_BYTE)?.pop()?;
+    Some((process, name_in(Path::new(&format!("/proc/{process}")))?))
+}
+
+fn is_marked(path: &Path) -> bool {
+    File::open(beside(path, MARKER_SUFFIX)).is_ok_and(|marker| marker.try_lock().is_err())
+}
+
+/// Whether any process has more connections to the file than its stores have opened. Each connection has one descriptor
+/// of the write-ahead log, and each connection of a store also has a thread with a known name, so the two are counted.
+fn has_other_connections(path: &Path) -> bool {
+    let (log, name): (PathBuf, String) = (beside(path, "-wal"), thread_name(path));
+    let has_others = |process: u32| {
+        let entries = |folder: &str| {
+            let entries = fs::read_dir(format!("/proc/{process}/{folder}"));
+            entries
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path())
+        };
+        let files = entries("fd").filter(|file| fs::read_link(file).is_ok_and(|file| file == log));
+        // The files of another user's process are hidden, but its lock proves one connection.
+        let connections: usize = files.count().max(1);
+        let threads = entries("task").filter(|thread| name_in(thread).as_ref() == Some(&name));
+        connections > threads.count()
+    };
+    lock_holders(path, CONNECTED_BYTE).is_none_or(|holders| holders.into_iter().any(has_others))
+}
+
+fn name_in(folder: &Path) -> Option<String> {
+    let name: String = fs::read_to_string(folder.join("comm")).ok()?;
+    Some(name.trim_end().to_owned())
+}
+
+/// The processes that have locked a byte of the `-shm` file, or `None` if the system does not list locks.
+fn lock_holders(path: &Path, byte: u64) -> Option<Vec<u32>> {
+    let (_, inode): (u64, u64) = identity(&beside(path, "-shm"))?;
+    // A line reads `1: POSIX ADVISORY WRITE 4711 fe:00:5358201 120 120`. The device is not compared, because some file
+    // systems report another one there than in `stat`.
+    let holder = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [_, "POSIX", _, _, process, file, first, last] = fields[..] else {
+            return None;
+        };
+        let is_that_file: bool = file.rsplit(':').next()?.parse() == Ok(inode);
+        let covers: bool = (first.parse().ok()?..=last.parse().ok()?).contains(&byte);
+        process.parse().ok().filter(|_| is_that_file && covers)
+    };
+    let read = |_| -> Option<Vec<u32>> {
+        let locks: String = fs::read_to_string("/proc/locks").ok()?;
+        Some(locks.lines().filter_map(holder).collect())
+    };
+    // `/proc/locks` can skip a line if another lock is released during the read, so an empty result is read again.
+    let mut reads = (0..3).map(read);
+    let found = reads.find(|holders| holders.as_ref().is_none_or(|found| !found.is_empty()));
+    found.unwrap_or(Some(Vec::new()))
+}

@@ -1,0 +1,57 @@
+//! Detects that the database file was deleted or replaced while it was open. The store would otherwise keep writing to
+//! the unlinked file, and that data would be lost.
+
+use std::sync::PoisonError;
+
+use relaybus::{Error, Result};
+
+use super::files::identity;
+use crate::sqlite::inner::Inner;
+
+impl Inner {
+    pub(crate) fn remember_file(&self) {
+        *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
+    }
+
+    /// Like [`Self::check_file`], but only requires the file to exist if its identity is not recorded yet. The store
+    /// calls this before it starts a write, so that even a process without a dispatcher, which never sweeps, does not
+    /// publish into an unlinked file. It costs one `stat` call.
+    pub(crate) fn recheck_file(&self) -> Result<()> {
+        let known = self
+            .file
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some();
+        if known {
+            return self.check_file();
+        }
+        if identity(&self.path).is_none() {
+            return Err(Error::configuration(format!(
+                "`{}` does not exist yet: call `bus.start()` or `store.setup()` first",
+                self.path.display()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if the file was deleted or replaced since its identity was recorded. SQLite itself would keep using the
+    /// unlinked file.
+    pub(crate) fn check_file(&self) -> Result<()> {
+        let now = identity(&self.path);
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        match (*file, now) {
+            (Some(then), Some(now)) if then == now => Ok(()),
+            (None, Some(now)) => {
+                *file = Some(now);
+                Ok(())
+            }
+            _ => Err(Error::store(
+                format!(
+                    "`{}` was deleted or replaced while it was open: stop all processes that use it, put the correct file in place, and restart them",
+                    self.path.display()
+                ),
+                None,
+            )),
+        }
+    }
+}

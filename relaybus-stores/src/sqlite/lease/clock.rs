@@ -1,0 +1,128 @@
+//! Repairs due times when the wall clock jumps back, and explains which clock measures leases.
+//!
+//! # Due times
+//!
+//! An event without a delay must be due immediately, whatever its timestamp says. Each sweep checks the newest event. A
+//! timestamp in the future shows that the clock jumped back, or that the publisher's clock was ahead. The sweep then
+//! resets the due times of all such deliveries to now, in one transaction. A session's first sweep checks every
+//! delivery that is due in the future, because the clock may have jumped while no worker was running. A session that
+//! observes the jump also resets retries, and deliveries that were due before the jump. A delayed delivery that was not
+//! due yet keeps its due time.
+//!
+//! Claimed deliveries and the followers of a claimed head keep their due times, because the due time is part of the
+//! lease that identifies their rows. A released delivery becomes due immediately. After a jump, the session repeats the
+//! check for a while. That finds those followers, and the events of transactions that were open during the jump.
+//!
+//! # Leases
+//!
+//! Leases are measured by a monotonic clock that all processes of a machine share. That clock restarts at boot, and
+//! differs on another machine to which the file is copied. The file therefore records which clock its sessions use, and
+//! the first session that opens with a different clock expires the existing ones. Sessions whose liveness lock is held
+//! (`lease/liveness_lock`) are spared, because containers on one machine may report different names for the same clock.
+//! Outside Linux, the clocks of two processes can differ, which `lease/overdue` allows for.
+
+use std::time::{Duration, Instant};
+
+use relaybus::store::TurnRequest;
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+
+use crate::background::passed_since;
+use crate::sqlite::connection::call::rows;
+use crate::sqlite::encoding::args::Binds;
+use crate::sqlite::inner::Inner;
+
+/// A backward clock jump up to this size is ignored, because the affected deliveries become due soon anyway.
+const SMALL_STEP: Duration = Duration::from_secs(1);
+
+/// How long a session keeps checking for deliveries that a backward clock jump has delayed. The period starts at the
+/// jump, and restarts whenever a check finds such a delivery.
+const LOOK_AGAIN: Duration = Duration::from_secs(600);
+
+/// A session's past observations of the wall clock, with which it detects a backward jump.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Seen {
+    /// The wall-clock time of the last sweep or, before the first sweep, of the session's opening.
+    last: Timestamp,
+    has_swept: bool,
+    /// The timestamp of the event that was the newest at the last sweep.
+    newest: Option<Timestamp>,
+    /// The monotonic time until which every sweep checks for deliveries that a clock jump has delayed.
+    look_until: Option<Timestamp>,
+    /// The last backward jump: the sequence number of the newest event at that moment, and the time before the jump.
+    jump: (i64, Timestamp),
+}
+
+impl Seen {
+    pub(crate) fn new(now: Timestamp) -> Self {
+        Self {
+            last: now,
+            has_swept: false,
+            newest: None,
+            look_until: None,
+            jump: (0, now),
+        }
+    }
+}
+
+impl Inner {
+    /// Detects a backward jump of the wall clock, and makes the deliveries that it delayed due now.
+    ///
+    /// `newest` is the timestamp and the sequence number of the newest event. `began` is when the dispatch cycle
+    /// started. Events that were stored since then, for example while the cycle waited for a lock, are later than
+    /// `request.now` without any jump, so the comparison allows for that time.
+    pub(crate) async fn follow_the_clock(
+        &self,
+        clock: &mut Seen,
+        request: &TurnRequest<'_>,
+        newest: Option<(Timestamp, i64)>,
+        began: Instant,
+    ) -> Result<()> {
+        let now = request.now;
+        let soon = now.after(passed_since(began)).after(SMALL_STEP);
+        let seen = *clock;
+        let (newest, newest_seq) = newest.unzip();
+        let jump = if seen.last > soon {
+            (newest_seq.unwrap_or(0), seen.last)
+        } else {
+            seen.jump
+        };
+        *clock = Seen {
+            last: now,
+            has_swept: true,
+            newest,
+            jump,
+            ..seen
+        };
+        // Each newest event counts only once. Otherwise one future timestamp would look like a new jump at every sweep.
+        let latest = newest
+            .filter(|_| newest != seen.newest)
+            .map_or(seen.last, |newest| newest.max(seen.last));
+        let looks_again = seen.look_until.is_some_and(|until| request.steady < until);
+        let went_back = latest > soon;
+        if !seen.has_swept || went_back || looks_again {
+            let binds = |from: Timestamp| {
+                Binds::default()
+                    .with("now", from.as_micros())
+                    .with("was_due", seen.last.as_micros())
+                    .with("retries", went_back)
+                    .with("jump_seq", jump.0)
+                    .with("jump_time", jump.1.as_micros())
+            };
+            let late = self.read(&self.sql.fixed.late, binds(soon)).await?;
+            let flag = |column: usize| {
+                let row = rows(&late).first();
+                self.column(row.map_or(Ok(false), |row| row.try_get::<bool, _>(column)))
+            };
+            let (is_late, has_late_followers) = (flag(0)?, flag(1)?);
+            if went_back || is_late || has_late_followers {
+                clock.look_until = Some(request.steady.after(LOOK_AGAIN));
+            }
+            if is_late {
+                let text = &self.sql.fixed.bring_forward;
+                self.write_one("follow the clock", text, binds(now)).await?;
+            }
+        }
+        Ok(())
+    }
+}

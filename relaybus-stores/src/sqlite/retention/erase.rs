@@ -1,0 +1,79 @@
+//! Erases the payloads of finished events.
+//!
+//! Invariant: an event with a pending or processing delivery keeps its payload.
+//!
+//! As in a purge, the events are selected without the write lock, and each update checks that the event's `handlers`
+//! are unchanged since that read. Adding or reassigning a delivery changes that list, so the update then skips the
+//! event. A requeue does not change it. That matters only if events with dead letters are erased too, and the result is
+//! then the same as if the requeue had come just after the erasure.
+
+use relaybus::Result;
+use relaybus::event::EventId;
+use relaybus::store::operate::Page;
+use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
+use sqlx::Row;
+
+use crate::sqlite::connection::call::{Call, changes, rows};
+use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_list};
+use crate::sqlite::inner::Inner;
+use crate::sqlite::operate::hex;
+
+/// The number of events that `unerased_events` scans per page.
+const PAGE: usize = 2_000;
+/// The number of events that one transaction erases.
+const TRANSACTION: usize = 128;
+
+impl Inner {
+    pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+        let ids: Vec<String> = request
+            .events
+            .iter()
+            .map(|id| hex(&encode_id(id.as_str())))
+            .collect();
+        let binds = Binds::default()
+            .with("ids", json_list(ids.iter().map(String::as_str)))
+            .with("headers", ERASED_HEADERS)
+            .with("keeps_dead", request.keeps_dead);
+        let finished = self.read(&self.sql.fixed.finished_events, binds).await?;
+        let mut erased: u64 = 0;
+        for events in rows(&finished).chunks(TRANSACTION) {
+            let mut calls: Vec<Call> = Vec::with_capacity(events.len());
+            for row in events {
+                let (seq, handlers): (i64, String) =
+                    (self.column(row.try_get(0))?, self.column(row.try_get(1))?);
+                let binds = Binds::default()
+                    .with("payload", ERASED_PAYLOAD)
+                    .with("headers", ERASED_HEADERS)
+                    .with("seq", seq)
+                    .with("handlers", handlers);
+                calls.push(Call::new(&self.sql.fixed.erase_event, binds));
+            }
+            let answers = self.write_together("erase payloads", calls).await?;
+            erased += answers
+                .iter()
+                .map(|outcomes| changes(outcomes, 0))
+                .sum::<u64>();
+        }
+        Ok(erased)
+    }
+
+    pub(crate) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+        let after: i64 = after.and_then(|text| text.parse().ok()).unwrap_or(0);
+        let binds = Binds::default()
+            .with("headers", ERASED_HEADERS)
+            .with("after", after)
+            .with("limit", integer(PAGE));
+        let outcomes = self.read(&self.sql.fixed.unerased_events, binds).await?;
+        let mut items: Vec<EventId> = Vec::new();
+        for row in rows(&outcomes) {
+            if !self.column::<bool>(row.try_get(2))? {
+                items.extend(decode_id(self.column(row.try_get(1))?).map(EventId::stored));
+            }
+        }
+        let last = rows(&outcomes)
+            .get(PAGE - 1)
+            .map(|row| row.try_get::<i64, _>(0));
+        let next = self.column(last.transpose())?.map(|seq| seq.to_string());
+        Ok(Page { items, next })
+    }
+}

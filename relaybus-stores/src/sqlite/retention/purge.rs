@@ -1,0 +1,202 @@
+//! Deletes events and dead letters whose retention period has passed.
+//!
+//! Invariant: an event is deleted only if it has no unfinished delivery or dead letter, its last completion is before
+//! the cutoff, and no delivery was added since those facts were read. The newest event is never deleted, so that its
+//! sequence number is not reused.
+//!
+//! Candidates are selected without the write lock, one range of sequence numbers at a time. Each delete then matches
+//! the event by its `seq` and by the `handlers` that were read. Adding a delivery to an old event changes `handlers`,
+//! so the delete skips that event. A requeue only moves a dead letter, which had already excluded its event.
+//!
+//! The time of a completion is recorded only if it is more than [`SLACK`] after the event was stored. Without that
+//! record, retention counts from the event's creation plus `SLACK`. An event is therefore never deleted too early, and
+//! at most `SLACK` too late.
+//!
+//! Events are numbered in the order of their times, unless the clock was set back. After a whole range of recent
+//! events, the regular purge therefore only samples the rest. A few old events between two samples wait until their
+//! neighbours expire. An operator's purge reads every event.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use relaybus::store::operate::Step;
+use relaybus::store::{PurgeRequest, Purged};
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
+
+use crate::sqlite::connection::call::{Call, Outcome, changes};
+use crate::sqlite::encoding::args::{Binds, integer};
+use crate::sqlite::inner::Inner;
+
+/// A completion within this time after its event was stored is not recorded in `event_completions`, which saves a
+/// write.
+pub(crate) const SLACK: Duration = Duration::from_secs(60);
+/// The maximum number of events or dead letters that a regular purge deletes in one transaction.
+const ROWS_A_CALL: usize = 128;
+/// The maximum number of rows in one step of an operator's purge. Each step is one transaction.
+const ROWS_A_STEP: usize = 500;
+/// The upper bound for the row limit of one [`PurgeRequest`].
+const MAX_ROWS: usize = 10_000;
+
+/// Returns `now` minus [`SLACK`]. A completion at `now` must be recorded if its event was stored before that time.
+pub(crate) fn latest_creation(now: Timestamp) -> i64 {
+    now.before(SLACK).as_micros()
+}
+
+/// Delete statements for rows that were selected without the write lock. Each one checks that its row still qualifies.
+#[derive(Debug, Default)]
+pub(crate) struct Deletes {
+    /// One call per dead letter or event. Its first statement deletes that row.
+    pub(crate) calls: Vec<Call>,
+    pub(crate) more: bool,
+    /// The event sequence number after which the next purge continues, once these deletes are committed.
+    cursor: Option<i64>,
+    /// Whether every scanned event was stored at or after the cutoff, so that the purge may skip ahead.
+    is_recent: bool,
+}
+
+impl Inner {
+    pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+        let mut purged = Purged::default();
+        let limit = request.limit.min(MAX_ROWS);
+        if limit == 0 {
+            return Ok(purged);
+        }
+        if let Some(before) = request.dead_before {
+            let deletes = self.old_dead(before, limit).await?;
+            purged.more = deletes.more;
+            for outcomes in self.delete(deletes).await? {
+                purged.dead += changes(&outcomes, 0);
+            }
+        }
+        let left = limit - usize::try_from(purged.dead).unwrap_or(limit).min(limit);
+        match request.completed_before {
+            Some(before) if left > 0 => {
+                let mut deletes = self.old_events(before, left).await?;
+                if let Some(after) = deletes.cursor.filter(|_| deletes.more && deletes.is_recent) {
+                    deletes.cursor = Some(self.skip_recent(after, before).await?);
+                }
+                purged.more |= deletes.more;
+                for outcomes in self.delete(deletes).await? {
+                    purged.events += changes(&outcomes, 0);
+                    purged.records += changes(&outcomes, 2);
+                }
+            }
+            Some(_) => purged.more = true,
+            None => {}
+        }
+        Ok(purged)
+    }
+
+    /// Selects the rows for one step of an operator's purge: dead letters while any are left, and then events. Dead
+    /// letters go first, because an event qualifies only after its dead letters are deleted.
+    pub(crate) async fn deletes_of_step(
+        &self,
+        step: &Step,
+        request: &PurgeRequest,
+    ) -> Result<Deletes> {
+        if step.steps_before == 0 {
+            self.purge_cursor.store(0, Ordering::Relaxed);
+        }
+        let limit = request.limit.min(ROWS_A_STEP);
+        let mut deletes = Deletes::default();
+        if limit == 0 {
+            return Ok(deletes);
+        }
+        if let Some(before) = request.dead_before {
+            deletes = self.old_dead(before, limit).await?;
+        }
+        match request.completed_before {
+            Some(before) if deletes.calls.is_empty() => self.old_events(before, limit).await,
+            Some(_) => Ok(Deletes {
+                more: true,
+                ..deletes
+            }),
+            None => Ok(deletes),
+        }
+    }
+
+    /// Advances the purge's scan position. Call this after `deletes` have been committed.
+    pub(crate) fn go_on_behind(&self, deletes: &Deletes) {
+        if let Some(cursor) = deletes.cursor {
+            self.purge_cursor.store(cursor, Ordering::Relaxed);
+        }
+    }
+
+    async fn old_dead(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
+        let binds = Binds::default()
+            .with("before", before.as_micros())
+            .with("limit", integer(limit));
+        let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
+        let dead: Vec<(i64, String)> = self
+            .read_all(&self.sql.fixed.purge_old_dead, binds, read)
+            .await?;
+        let (mut calls, more) = (Vec::with_capacity(dead.len()), dead.len() >= limit);
+        for (seq, handler) in dead {
+            let binds = Binds::default()
+                .with("seq", seq)
+                .with("handler", handler)
+                .with("before", before.as_micros());
+            calls.push(Call::new(&self.sql.fixed.purge_dead, binds));
+        }
+        Ok(Deletes {
+            calls,
+            more,
+            ..Deletes::default()
+        })
+    }
+
+    async fn old_events(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
+        let after = self.purge_cursor.load(Ordering::Relaxed);
+        let binds = Binds::default()
+            .with("before", before.as_micros())
+            .with("slack", integer(SLACK.as_micros()))
+            .with("after", after)
+            .with("limit", integer(limit));
+        let read =
+            |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get_unchecked(2)?));
+        let range: Vec<(i64, Option<String>, bool)> = self
+            .read_all(&self.sql.fixed.purge_candidates, binds, read)
+            .await?;
+        let mut deletes: Deletes = Deletes {
+            calls: Vec::new(),
+            more: range.len() >= limit,
+            // At the end of the table, reset the position to 0, so that the next purge starts over.
+            cursor: Some(range.get(limit - 1).map_or(0, |last| last.0)),
+            is_recent: true,
+        };
+        for (seq, handlers, is_recent) in range {
+            deletes.is_recent &= is_recent;
+            if let Some(handlers) = handlers {
+                let binds = Binds::default().with("seq", seq).with("handlers", handlers);
+                deletes
+                    .calls
+                    .push(Call::new(&self.sql.fixed.purge_event, binds));
+            }
+        }
+        Ok(deletes)
+    }
+
+    async fn skip_recent(&self, after: i64, before: Timestamp) -> Result<i64> {
+        let binds = Binds::default()
+            .with("after", after)
+            .with("before", before.as_micros());
+        let last = self.read_all(&self.sql.fixed.purge_skip_recent, binds, |row| {
+            row.try_get(0)
+        });
+        Ok(last.await?.pop().unwrap_or(after))
+    }
+
+    /// Runs the deletes in transactions of up to [`ROWS_A_CALL`] rows, then advances the purge's scan position.
+    async fn delete(&self, mut deletes: Deletes) -> Result<Vec<Vec<Outcome>>> {
+        let mut answers = Vec::with_capacity(deletes.calls.len());
+        let mut calls = std::mem::take(&mut deletes.calls).into_iter().peekable();
+        while calls.peek().is_some() {
+            let some: Vec<Call> = calls.by_ref().take(ROWS_A_CALL).collect();
+            answers.extend(self.write_together("purge", some).await?);
+        }
+        self.go_on_behind(&deletes);
+        Ok(answers)
+    }
+}

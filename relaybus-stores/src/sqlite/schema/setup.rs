@@ -1,0 +1,292 @@
+//! Creating the tables, and checking the file before anything is written to it.
+//!
+//! An existing file is first opened read-only, without setting the journal mode, because switching another
+//! application's file to WAL mode would already modify it. Its `application_id` identifies the owner:
+//! - [`APPLICATION_ID`]: this store created the file.
+//! - 0: an ordinary database of the application. The store adds its prefixed tables, and the id stays 0.
+//! - Any other value: another application's file. It is rejected unless it already has the store's tables.
+//!
+//! The store opens the database file only through SQLite. Closing any other descriptor of the file would release the
+//! POSIX locks that SQLite holds on it for this process.
+//!
+//! Existing tables with the store's names must have the expected definitions, which the module `tables` checks.
+//!
+//! Setup is one transaction of `IF NOT EXISTS` statements, so any number of processes may run it at
+//! once. It also adds the columns that tables of an earlier version lack; `upgrade` then fills them in
+//! batches. Tables of a newer revision are left untouched.
+
+use std::path::Path;
+
+use relaybus::{Error, Result};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use sqlx::{ConnectOptions, Connection, Executor, Row};
+
+use super::tables::{Missing, Objects, accept_additions, compare, expected, found};
+use super::upgrade::{alter_tables, marker_of, upgrade_from};
+use crate::background::{instant, passed_since};
+use crate::revision::{MINIMUM_READER, Marker, REVISION};
+use crate::sqlite::connection::call::{Call, run};
+use crate::sqlite::connection::fair_lock::Role;
+use crate::sqlite::connection::files::{beside, identity, is_writable};
+use crate::sqlite::encoding::args::Binds;
+use crate::sqlite::error::{refuse_inside, store_error};
+use crate::sqlite::inner::Inner;
+use crate::sqlite::options::SqliteStoreBuilder;
+use crate::sqlite::sql::Sql;
+
+/// The `PRAGMA application_id` of a file that this store created. It is `RBus` in ASCII.
+const APPLICATION_ID: i64 = 0x5242_7573;
+
+impl SqliteStoreBuilder {
+    /// Returns the SQL that creates the store's tables, for your own migration tool. Run it only on a database file
+    /// that does not have these tables yet. This SQL does not upgrade tables from an older release. To upgrade them,
+    /// call the store's `setup` method.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when the table prefix is not valid.
+    pub fn schema_sql(&self) -> Result<String> {
+        self.check()?;
+        let sql = Sql::new(&self.prefix, self.history, self.scheduling);
+        Ok(format!(
+            "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{MINIMUM_READER}'), ('revision', '{REVISION}');\n",
+            sql.setup.schema.text(),
+            self.prefix
+        ))
+    }
+}
+
+/// Checks, without writing, that the store can use the file. Rejects another application's file, an encoding other than
+/// UTF-8, an incompatible schema version, and unrelated tables that have the store's names.
+pub(crate) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Result<()> {
+    match std::fs::metadata(path) {
+        Ok(metadata) if metadata.len() > 0 || missing == Missing::Refused => {}
+        Ok(_) => return Ok(()),
+        Err(error)
+            if error.kind() == std::io::ErrorKind::NotFound && missing == Missing::Allowed =>
+        {
+            return Ok(());
+        }
+        Err(error) => return Err(Error::store(unreadable(path), Some(Box::new(error)))),
+    }
+    let read = SqliteConnectOptions::new()
+        .filename(path)
+        .read_only(true)
+        .disable_statement_logging();
+    let failed = |error| store_error(path, "read the kind of the file", error);
+    let mut connection = read.connect().await.map_err(failed)?;
+    let kind = kind_of(&mut connection, sql).await;
+    let _ = connection.close().await;
+    let Kind {
+        id,
+        encoding,
+        found,
+        marker,
+    } = kind.map_err(failed)?;
+    if encoding != "UTF-8" {
+        return Err(Error::configuration(format!(
+            "the database file `{}` has the text encoding {encoding}, which can corrupt payloads: use a file with UTF-8, SQLite's default encoding",
+            path.display()
+        )));
+    }
+    if id != 0 && id != APPLICATION_ID && found.is_empty() {
+        return Err(Error::configuration(format!(
+            "`{}` belongs to another application (its SQLite application id is {id}): give the store the path of a different database file",
+            path.display()
+        )));
+    }
+    let place = format!("the tables in `{}`", path.display());
+    if let Some(marker) = marker {
+        marker.require_reader(REVISION, &place)?;
+        if upgrade_from(sql, marker).is_some() {
+            return match missing {
+                Missing::Allowed => Ok(()),
+                Missing::Refused => Err(Error::configuration(format!(
+                    "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: to upgrade the tables, call `setup`, or start a bus, which calls it",
+                    marker.revision
+                ))),
+            };
+        }
+    }
+    if found.is_empty() && missing == Missing::Allowed {
+        return Ok(());
+    }
+    let mut expected = expected(sql).await.map_err(failed)?;
+    if marker.is_some_and(|marker| marker.revision > REVISION) {
+        accept_additions(&found, &mut expected);
+    }
+    compare(path, &found, &expected, missing)
+}
+
+fn unreadable(path: &Path) -> String {
+    format!(
+        "`{}` cannot be read: give this process permission to read and write it and its folder",
+        path.display()
+    )
+}
+
+/// The properties of a database file that [`check_file`] validates.
+struct Kind {
+    id: i64,
+    encoding: String,
+    found: Objects,
+    marker: Option<Marker>,
+}
+
+/// Reads the file's properties in one transaction, because another process may be upgrading the tables concurrently.
+async fn kind_of(connection: &mut SqliteConnection, sql: &Sql) -> Result<Kind, sqlx::Error> {
+    connection.execute("BEGIN").await?;
+    let id = connection
+        .fetch_one("PRAGMA application_id")
+        .await?
+        .try_get(0)?;
+    let encoding = connection.fetch_one("PRAGMA encoding").await?.try_get(0)?;
+    let found = found(connection, sql).await?;
+    let marker = marker_of(connection, sql).await;
+    Ok(Kind {
+        id,
+        encoding,
+        found,
+        marker,
+    })
+}
+
+impl Inner {
+    pub(crate) async fn setup(&self) -> Result<()> {
+        refuse_inside(&self.database).map_err(|error| self.error("create the tables", error))?;
+        check_file(&self.path, &self.sql, Missing::Allowed).await?;
+        let mut connection = open_for_setup(&self.builder, &self.path)
+            .await
+            .map_err(|error| self.error("create", error))?;
+        let created = self.create(&mut connection).await;
+        let _ = connection.close().await;
+        created.map_err(|error| self.error("create the tables", error))?;
+        self.remember_file();
+        self.verify().await?;
+        self.backfill().await
+    }
+
+    async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+        let began = instant();
+        let pass = self.gate.enter(Role::Other).await;
+        // Only an empty file gets the store's application id. It is set in the same transaction that creates the
+        // tables.
+        let mine = {
+            let row = connection
+                .fetch_one("SELECT count(*) FROM sqlite_schema")
+                .await?;
+            row.try_get::<i64, _>(0)? == 0
+        };
+        // Take the write lock before reading the schema version, because another process may be upgrading the tables.
+        let locked = connection.execute("BEGIN IMMEDIATE").await;
+        self.counters.write_took(passed_since(began), &locked);
+        locked?;
+        let setup = &self.sql.setup;
+        let mut texts = Vec::new();
+        if mine {
+            texts.push(format!("PRAGMA application_id = {APPLICATION_ID};"));
+        }
+        let marker = marker_of(connection, &self.sql).await;
+        if let Some(marker) = marker {
+            alter_tables(connection, &self.sql, marker).await?;
+        }
+        if marker.is_none_or(|marker| marker.revision <= REVISION) {
+            texts.push(setup.schema.text().to_owned());
+        }
+        for text in texts {
+            let text = sqlx::raw_sql(sqlx::AssertSqlSafe(text));
+            connection.execute(text).await?;
+        }
+        let numbers = Binds::default()
+            .with("minimum_reader", MINIMUM_READER)
+            .with("revision", REVISION);
+        run(connection, Call::new(&setup.raise_marker, numbers)).await?;
+        let created = connection.execute("COMMIT").await;
+        drop(pass);
+        created.map(|_| ())
+    }
+
+    /// Checks that the file has the store's tables and is writable. It takes no write lock, so that operators can
+    /// inspect a file while another transaction holds that lock.
+    pub(crate) async fn verify(&self) -> Result<()> {
+        if identity(&self.path).is_none() {
+            return Err(Error::configuration(format!(
+                "`{}` does not exist: call `setup` first, or start a bus, which calls it",
+                self.path.display()
+            )));
+        }
+        check_file(&self.path, &self.sql, Missing::Refused).await?;
+        if !is_writable(&self.path) {
+            // Attempt a write to get SQLite's own error, which names the cause. It fails before it waits for the lock.
+            let lock = &self.sql.fixed.write_lock;
+            self.write_one("write", lock, Binds::default()).await?;
+        }
+        self.remember_file();
+        self.warn_about_foreign_keys().await;
+        Ok(())
+    }
+}
+
+impl Inner {
+    /// The size of the write-ahead log in bytes.
+    pub(crate) fn log_size(&self) -> u64 {
+        std::fs::metadata(beside(&self.path, "-wal")).map_or(0, |metadata| metadata.len())
+    }
+
+    /// Truncates the write-ahead log if it is above its size limit. A long read transaction can let the log grow, and
+    /// SQLite itself shrinks it only at a later write.
+    ///
+    /// A passive checkpoint, which blocks no other connection, runs first. Only if it copied the whole log does a
+    /// truncating checkpoint follow, which briefly waits for current readers. Errors are ignored, because only disk
+    /// space is at stake and the next sweep tries again.
+    pub(crate) async fn keep_log_small(&self) {
+        if self.log_size() <= self.builder.log_limit {
+            return;
+        }
+        let options = self
+            .builder
+            .connection(&self.path, false)
+            .busy_timeout(CUT_PATIENCE);
+        let Ok(mut connection) = options.connect().await else {
+            return;
+        };
+        if let Ok(row) = connection.fetch_one("PRAGMA wal_checkpoint(PASSIVE)").await
+            && let (Ok(in_log), Ok(done)) = (row.try_get::<i64, _>(1), row.try_get::<i64, _>(2))
+            && in_log == done
+        {
+            let pass = self.gate.enter(Role::Other).await;
+            let _ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
+            drop(pass);
+        }
+        let _ = connection.close().await;
+    }
+}
+
+/// The busy timeout of the checkpoint that truncates the write-ahead log.
+const CUT_PATIENCE: std::time::Duration = std::time::Duration::from_millis(20);
+
+/// Opens or creates the file, and switches it to WAL mode. If several processes do this at once, SQLite can return
+/// `BUSY` without waiting, so this function retries.
+async fn open_for_setup(
+    builder: &SqliteStoreBuilder,
+    path: &Path,
+) -> Result<SqliteConnection, sqlx::Error> {
+    let options = builder.connection(path, true).busy_timeout(SETUP_PATIENCE);
+    let mut tries = 0;
+    loop {
+        match options.connect().await {
+            Err(error)
+                if tries < SETUP_TRIES
+                    && matches!(crate::sqlite::error::extended_code(&error), Some(code) if code & 0xFF == 5) =>
+            {
+                tries += 1;
+                crate::background::pause(std::time::Duration::from_millis(20)).await;
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// The busy timeout of the connection that `setup` uses.
+const SETUP_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+/// How many times `setup` retries opening the file after a `BUSY` error.
+const SETUP_TRIES: u32 = 100;

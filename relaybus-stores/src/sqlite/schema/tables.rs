@@ -1,0 +1,116 @@
+//! Compares the file's tables, views, triggers and indexes with those that `schema.sql` creates.
+//!
+//! `CREATE .. IF NOT EXISTS` would silently accept an unrelated table with the same name. The store therefore compares
+//! each existing object before it writes anything. If one differs, the error shows its definition, and the file stays
+//! unchanged.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use relaybus::{Error, Result};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
+
+use crate::sqlite::connection::call::{Call, rows, run};
+use crate::sqlite::encoding::args::Binds;
+use crate::sqlite::sql::Sql;
+
+/// Whether a check accepts a file that lacks the store's tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Missing {
+    /// Missing tables are accepted, because `setup` will create them.
+    Allowed,
+    /// Missing tables are an error.
+    Refused,
+}
+
+/// Tables, views, triggers and indexes, keyed by their lowercase names.
+pub(crate) type Objects = BTreeMap<String, Object>;
+
+/// The type and the definition of a table, view, trigger or index.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Object {
+    kind: String,
+    /// The column list of a table, or the `CREATE` statement of any other object.
+    is: String,
+}
+
+/// Reads the schema objects whose names start with the store's table prefix.
+pub(crate) async fn found(
+    connection: &mut SqliteConnection,
+    sql: &Sql,
+) -> Result<Objects, sqlx::Error> {
+    let binds = Binds::default().with("prefix", sql.prefix());
+    let outcomes = run(connection, Call::new(&sql.setup.own_tables, binds)).await?;
+    rows(&outcomes)
+        .iter()
+        .map(|row| {
+            Ok((
+                row.try_get(0)?,
+                Object {
+                    kind: row.try_get(1)?,
+                    is: row.try_get(2)?,
+                },
+            ))
+        })
+        .collect()
+}
+
+/// Returns the schema objects that the store expects, by creating them in an in-memory database.
+pub(crate) async fn expected(sql: &Sql) -> Result<Objects, sqlx::Error> {
+    let options = SqliteConnectOptions::new()
+        .in_memory(true)
+        .disable_statement_logging();
+    let mut connection = options.connect().await?;
+    connection
+        .execute(sqlx::raw_sql(AssertSqlSafe(
+            sql.setup.schema.text().to_owned(),
+        )))
+        .await?;
+    let objects = found(&mut connection, sql).await?;
+    connection.close().await?;
+    Ok(objects)
+}
+
+/// Adapts `expected` to tables of a newer revision, which may have more columns, and other definitions of
+/// their views, triggers and indexes.
+pub(crate) fn accept_additions(found: &Objects, expected: &mut Objects) {
+    for (name, ours) in expected {
+        let Some(theirs) = found.get(name).filter(|theirs| theirs.kind == ours.kind) else {
+            continue;
+        };
+        if ours.kind != "table" || theirs.is.starts_with(&format!("{}, ", ours.is)) {
+            ours.is.clone_from(&theirs.is);
+        }
+    }
+}
+
+/// Fails if an existing object has one of the store's names but a different definition. With [`Missing::Refused`], it
+/// also fails if an object is missing.
+pub(crate) fn compare(
+    path: &Path,
+    found: &Objects,
+    expected: &Objects,
+    missing: Missing,
+) -> Result<()> {
+    let file = path.display();
+    for (name, ours) in expected {
+        match found.get(name) {
+            None if missing == Missing::Allowed => {}
+            None => {
+                return Err(Error::configuration(format!(
+                    "`{file}` has no {} `{name}`: call `setup`, or run `relaybus setup`",
+                    ours.kind
+                )));
+            }
+            Some(theirs) if theirs == ours => {}
+            Some(theirs) => {
+                return Err(Error::configuration(format!(
+                    "`{file}` has a {} `{name}` that does not belong to this store (it is defined as `{}`, but the store expected the {} `{}`): rename it, or give the store another `table_prefix`",
+                    theirs.kind, theirs.is, ours.kind, ours.is
+                )));
+            }
+        }
+    }
+    Ok(())
+}

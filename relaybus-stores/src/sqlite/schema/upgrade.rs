@@ -1,0 +1,156 @@
+//! Upgrading tables of an earlier revision.
+//!
+//! The transaction of `setup` adds the missing columns and leaves a `backfill` row in `meta`. The existing rows are
+//! then filled in batches, each in its own write transaction, so publishers get the write lock in between. The
+//! `backfill` row is deleted last: after a crash, the next `setup` fills what is left. Until then, operators' lookups
+//! and error groups are incomplete, and no event is purged or erased. Claims do not read these columns.
+
+use relaybus::Result;
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::ErrorId;
+use sqlx::sqlite::SqliteConnection;
+use sqlx::{AssertSqlSafe, Executor, Row};
+
+use crate::background::{instant, passed_since, pause};
+use crate::revision::{Marker, REVISION, of_sessions, setting};
+use crate::sqlite::connection::call::{Call, Outcome, rows, run};
+use crate::sqlite::encoding::args::{Binds, JsonText, json_array};
+use crate::sqlite::inner::Inner;
+use crate::sqlite::sql::Sql;
+use crate::statements::Statement;
+
+const UPGRADING: &str = "upgrade the tables";
+
+/// Reads the schema version from `meta`, or returns `None` if the store's tables do not exist. It also returns `None`
+/// for another application's table with that name, which the module `tables` then rejects.
+pub(crate) async fn marker_of(connection: &mut SqliteConnection, sql: &Sql) -> Option<Marker> {
+    let call = Call::new(&sql.setup.settings, Binds::default());
+    let settings = numbers(&run(connection, call).await.ok()?);
+    let version = setting(&settings, "schema_version")?;
+    Some(Marker::new(version, setting(&settings, "revision")))
+}
+
+/// The rows of `meta` whose value is a number.
+fn numbers(outcomes: &[Outcome]) -> Vec<(String, i64)> {
+    let rows = rows(outcomes).iter();
+    rows.filter_map(|row| {
+        let value: &str = row.try_get(1).ok()?;
+        Some((row.try_get(0).ok()?, value.parse().ok()?))
+    })
+    .collect()
+}
+
+/// Returns the upgrade script for tables of this revision, or `None` if they need no script.
+pub(crate) fn upgrade_from(sql: &Sql, marker: Marker) -> Option<&Statement> {
+    match marker.revision {
+        1 => Some(&sql.setup.upgrade_from_1),
+        2 => Some(&sql.setup.upgrade_from_2),
+        _ => None,
+    }
+}
+
+/// Adds the columns that tables of an earlier revision lack, and drops their outdated views. The caller then runs the
+/// schema script, which creates the rest.
+pub(crate) async fn alter_tables(
+    connection: &mut SqliteConnection,
+    sql: &Sql,
+    marker: Marker,
+) -> sqlx::Result<()> {
+    if let Some(statement) = upgrade_from(sql, marker) {
+        let text = sqlx::raw_sql(AssertSqlSafe(statement.text().to_owned()));
+        connection.execute(text).await?;
+    }
+    Ok(())
+}
+
+impl Inner {
+    async fn settings(&self) -> Result<Vec<(String, i64)>> {
+        let statement = &self.sql.setup.settings;
+        Ok(numbers(&self.read(statement, Binds::default()).await?))
+    }
+
+    /// Fills the columns that an upgrade has added, unless that is already done.
+    pub(crate) async fn backfill(&self) -> Result<()> {
+        if setting(&self.settings().await?, "backfill").is_none() {
+            return Ok(());
+        }
+        self.backfill_moved().await?;
+        self.backfill_error_ids().await?;
+        let end = &self.sql.setup.end_backfill;
+        self.write_one(UPGRADING, end, Binds::default()).await?;
+        Ok(())
+    }
+
+    async fn backfill_moved(&self) -> Result<()> {
+        let (mut handler, mut due_at, mut seq) = (String::new(), i64::MIN, i64::MIN);
+        loop {
+            let after = Binds::default()
+                .with("handler", handler.as_str())
+                .with("due_at", due_at)
+                .with("seq", seq);
+            let found = self.read(&self.sql.setup.old_deliveries, after).await?;
+            if rows(&found).is_empty() {
+                return Ok(());
+            }
+            let mut delayed: Vec<String> = Vec::new();
+            for row in rows(&found) {
+                handler = self.column(row.try_get(0))?;
+                (due_at, seq) = (self.column(row.try_get(1))?, self.column(row.try_get(2))?);
+                if self.column(row.try_get(3))? {
+                    delayed.push(format!("[{},{due_at},{seq}]", JsonText(&handler)));
+                }
+            }
+            self.write_batch(&self.sql.setup.set_moved, &delayed)
+                .await?;
+        }
+    }
+
+    async fn backfill_error_ids(&self) -> Result<()> {
+        let (mut seq, mut handler) = (i64::MIN, String::new());
+        loop {
+            let after = Binds::default()
+                .with("seq", seq)
+                .with("handler", handler.as_str());
+            let found = self.read(&self.sql.setup.old_errors, after).await?;
+            if rows(&found).is_empty() {
+                return Ok(());
+            }
+            let mut ids: Vec<String> = Vec::new();
+            for row in rows(&found) {
+                (seq, handler) = (self.column(row.try_get(0))?, self.column(row.try_get(1))?);
+                let error = String::from_utf8_lossy(self.column(row.try_get_unchecked(2))?);
+                let ErrorId(id) = ErrorId::of(&HandlerId::stored(handler.clone()), &error);
+                ids.push(format!("[{seq},{},{id}]", JsonText(&handler)));
+            }
+            self.write_batch(&self.sql.setup.set_error_ids, &ids)
+                .await?;
+        }
+    }
+
+    /// Writes one batch, then sleeps for as long as the write took. The application's own connections do not queue at
+    /// the fair lock, and would otherwise never get the write lock.
+    async fn write_batch(&self, statement: &Statement, rows: &[String]) -> Result<()> {
+        if !rows.is_empty() {
+            let began = instant();
+            let binds = Binds::default().with("rows", json_array(rows.iter()));
+            self.write_one(UPGRADING, statement, binds).await?;
+            pause(passed_since(began)).await;
+        }
+        Ok(())
+    }
+
+    /// The revision that each session has recorded, by owner.
+    pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
+        self.settings().await.map(of_sessions)
+    }
+
+    pub(crate) async fn raise_minimum_reader(&self) -> Result<()> {
+        let numbers = Binds::default()
+            .with("minimum_reader", REVISION)
+            .with("revision", REVISION);
+        let statement = &self.sql.setup.finalize;
+        self.write_one("finalize the upgrade", statement, numbers)
+            .await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,262 @@
+//! Records the result of an attempt: a retry, a dead letter, a release, or a completion inside a handler's transaction.
+//!
+//! Invariant: each write matches the delivery by its full primary key, its session and `claims`, and changes nothing if
+//! they differ. Ending a claim without completing the delivery raises `claims`, which invalidates the fencing token.
+//!
+//! If a write matches no row, a separate read determines whether to report `Gone` or `Lost`. The delivery can change
+//! between the write and that read. This is harmless, because both results tell the dispatcher that its claim has
+//! ended.
+//!
+//! Order: an earlier delivery of a key can arrive while the key's head is claimed, for example through a requeue. When
+//! that claim ends, the earlier delivery becomes the head.
+
+pub(super) mod rate_limits;
+
+use relaybus::store::operate::{ErrorId, Failure};
+use relaybus::store::{Completed, Settled, Settlement, Verdict};
+use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
+
+use super::claim::statement::bind_completions;
+use super::connection::call::Call;
+use super::connection::transaction::SqliteTransaction;
+use super::inner::Inner;
+use super::lease::session::SqliteSession;
+use super::sql::Frame;
+use crate::sqlite::claim::result::Broken;
+use crate::sqlite::encoding::args::Binds;
+
+/// The maximum number of completions in one statement of a handler's transaction.
+const MAX_COMPLETIONS: usize = 64;
+
+/// The values that identify a claimed delivery's row in `ready`.
+struct HeldRow<'a> {
+    handler: &'a str,
+    due_at: i64,
+    seq: i64,
+    session: i64,
+    claims: i64,
+    key: Option<&'a str>,
+    /// Whether its handler's dead letters block their keys.
+    parks: bool,
+}
+
+impl HeldRow<'_> {
+    fn binds(&self) -> Binds {
+        Binds::default()
+            .with("handler", self.handler)
+            .with("due_at", self.due_at)
+            .with("seq", self.seq)
+            .with("session", self.session)
+            .with("claims", self.claims)
+    }
+}
+
+impl Inner {
+    pub(super) async fn settle(
+        &self,
+        session: &mut SqliteSession,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        if settlements.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.add_rate_limits(settlements, now).await?;
+        let frame = |index| Frame::of(index, settlements.len());
+        let calls = settlements.iter().enumerate();
+        let calls = calls
+            .map(|(index, settlement)| self.settle_call(session, settlement, now, frame(index)))
+            .collect();
+        let answers = self
+            .write("record the outcome of deliveries", calls)
+            .await?;
+        let mut settled = Vec::with_capacity(settlements.len());
+        for (index, settlement) in settlements.iter().enumerate() {
+            // The first statement after any `BEGIN` changes a row only if the fencing token still matched.
+            let outcome = answers
+                .get(index)
+                .and_then(|outcomes| outcomes.get(usize::from(frame(index).begins())));
+            settled.push(if outcome.is_some_and(|outcome| outcome.changes > 0) {
+                Settled::Applied
+            } else {
+                session.has_missed = true;
+                self.gone_or_lost(&settlement.lease).await?
+            });
+            self.forget(settlement.rest.iter().chain([&settlement.lease]));
+        }
+        // Only a release needs a wake-up. A retry is due later, and after a dead letter the same dispatcher claims the
+        // key's next delivery itself.
+        let is_release = |(settlement, settled): (&Settlement, &Settled)| {
+            settlement.verdict == Verdict::Release && *settled == Settled::Applied
+        };
+        if settlements.iter().zip(&settled).any(is_release) {
+            self.watchers.wake();
+        }
+        Ok(settled)
+    }
+
+    fn settle_call(
+        &self,
+        session: &SqliteSession,
+        settlement: &Settlement,
+        now: Timestamp,
+        frame: Frame,
+    ) -> Call {
+        let lease = &settlement.lease;
+        let row = HeldRow {
+            handler: lease.handler.as_str(),
+            due_at: lease.due_at.as_micros(),
+            seq: lease.position,
+            session: lease.token.epoch,
+            claims: lease.token.claims,
+            key: lease.key.as_ref().map(|key| key.as_str()),
+            parks: session.parks(lease.handler.as_str()),
+        };
+        match &settlement.verdict {
+            Verdict::Reschedule { due_at, error } => {
+                self.reschedule(&row, Some(*due_at), 1, Some(error), now, frame)
+            }
+            Verdict::Postpone { due_at, error } => {
+                self.reschedule(&row, Some(*due_at), 0, Some(error), now, frame)
+            }
+            Verdict::Release => self.reschedule(&row, None, 0, None, now, frame),
+            Verdict::Bury { error, charge } => {
+                self.bury(&row, i64::from(*charge), error, now, frame)
+            }
+        }
+    }
+
+    /// Builds the call that makes a delivery pending again. It becomes due at `due_at`, or immediately if that is
+    /// `None`. `charge` is the number of attempts to count, 0 or 1.
+    fn reschedule(
+        &self,
+        row: &HeldRow<'_>,
+        due_at: Option<Timestamp>,
+        charge: i64,
+        error: Option<&str>,
+        now: Timestamp,
+        frame: Frame,
+    ) -> Call {
+        let binds = row
+            .binds()
+            .with("free_at", due_at.map(Timestamp::as_micros))
+            .with("charge", charge)
+            .with("error", error)
+            .with("failure", error.map(|error| Failure::line(now, error)))
+            .with("now", now.as_micros());
+        self.end("reschedule", row, binds, frame)
+    }
+
+    fn bury(
+        &self,
+        row: &HeldRow<'_>,
+        charge: i64,
+        error: &str,
+        now: Timestamp,
+        frame: Frame,
+    ) -> Call {
+        let kind = ErrorId::of(&HandlerId::stored(row.handler.to_owned()), error);
+        let binds = row
+            .binds()
+            .with("charge", charge)
+            .with("error", error)
+            .with("error_id", kind.0)
+            .with("failure", Failure::line(now, error))
+            .with("now", now.as_micros());
+        self.end("bury", row, binds, frame)
+    }
+
+    /// Builds the call for the statement `text`, which is `reschedule` or `bury`. If the delivery has a key, the call
+    /// also makes the key's earliest pending delivery its head.
+    fn end(&self, text: &'static str, row: &HeldRow<'_>, mut binds: Binds, frame: Frame) -> Call {
+        if let Some(key) = row.key {
+            binds.push("keys.handler", row.handler);
+            binds.push("keys.key", key);
+        }
+        let [begin, commit] = frame.parts();
+        let keys = ("keys", usize::from(row.key.is_some()));
+        let parks = ("parks", usize::from(row.parks && row.key.is_some()));
+        Call::new(&self.sql.shaped(text, &[begin, keys, parks, commit]), binds)
+    }
+
+    /// Dead-letters deliveries whose stored event cannot be decoded. No attempt is counted, because no handler ran.
+    pub(super) async fn bury_broken(
+        &self,
+        session: &SqliteSession,
+        broken: &[Broken],
+        now: Timestamp,
+    ) -> Result<()> {
+        let calls = broken.iter().enumerate().map(|(index, delivery)| {
+            let invalid = Error::InvalidEnvelope {
+                reason: delivery.reason.to_owned(),
+            };
+            let message = format!("the stored event cannot be read: {}", delivery.reason);
+            let error = ErrorInfo {
+                message,
+                ..ErrorInfo::of(&invalid)
+            };
+            let row = HeldRow {
+                handler: &delivery.handler,
+                due_at: delivery.due_at,
+                seq: delivery.position,
+                session: session.id,
+                parks: session.parks(&delivery.handler),
+                claims: delivery.claims,
+                key: delivery.key.as_deref(),
+            };
+            let frame = Frame::of(index, broken.len());
+            self.bury(&row, 0, &error.to_json(), now, frame)
+        });
+        self.write("dead-letter deliveries", calls.collect())
+            .await?;
+        Ok(())
+    }
+
+    pub(super) async fn complete_in(
+        &self,
+        transaction: &mut SqliteTransaction,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        let all = std::slice::from_ref(completed);
+        if self.complete_all_in(transaction, all, now).await? {
+            return Ok(Settled::Applied);
+        }
+        // The completion matched no row, so look up why on a read connection, which sees the committed state. The row
+        // cannot change meanwhile, because the caller holds the write lock until it rolls back.
+        self.gone_or_lost(&completed.lease).await
+    }
+
+    pub(super) async fn complete_all_in(
+        &self,
+        transaction: &mut SqliteTransaction,
+        mut completed: &[Completed],
+        now: Timestamp,
+    ) -> Result<bool> {
+        while let Some(first) = completed.first() {
+            // Powers of two keep the number of prepared statements small.
+            let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
+            let binds = self.completion_binds(first, &completed[..count], now);
+            let statement = self.sql.shaped("complete_in", &[("done", count)]);
+            if !transaction.complete(Call::new(&statement, binds)).await? {
+                return Ok(false);
+            }
+            completed = &completed[count..];
+        }
+        Ok(true)
+    }
+
+    /// The call that completes one delivery and commits its handler's transaction.
+    pub(super) fn completion_with_commit(&self, completed: &Completed, now: Timestamp) -> Call {
+        let binds: Binds = self.completion_binds(completed, std::slice::from_ref(completed), now);
+        Call::new(&self.sql.fixed.complete_and_commit, binds)
+    }
+
+    fn completion_binds(&self, first: &Completed, all: &[Completed], now: Timestamp) -> Binds {
+        let mut binds: Binds = Binds::default();
+        bind_completions(self, &mut binds, all, now);
+        binds
+            .with("session", first.lease.token.epoch)
+            .with("now", now.as_micros())
+    }
+}

@@ -1,0 +1,90 @@
+//! The table of rate limits: one row for a handler, or for one of its tenants.
+//!
+//! They are not rows of `pauses`, because release 0.2.0 would pause the whole handler for such a row, and forever.
+
+use relaybus::store::{RateLimit, Settlement};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use sqlx::Row;
+use sqlx::sqlite::{SqliteConnection, SqliteRow};
+
+use crate::sqlite::connection::call::{Call, changes, rows, run};
+use crate::sqlite::encoding::args::Binds;
+use crate::sqlite::inner::Inner;
+
+impl Inner {
+    /// Stores the rate limits that these settlements carry.
+    pub(crate) async fn add_rate_limits(
+        &self,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<()> {
+        let limits = settlements
+            .iter()
+            .filter_map(|settlement| settlement.rate_limit.as_ref());
+        let calls: Vec<Call> = limits
+            .map(|limit| {
+                let binds = Binds::default()
+                    .with("now", now.as_micros())
+                    .with("handler", limit.handler.as_str())
+                    .with("tenant", limit.tenant_text())
+                    .with("until", limit.until.as_micros());
+                Call::new(&self.sql.queues.add_rate_limit, binds)
+            })
+            .collect();
+        if !calls.is_empty() {
+            self.write_together("store a rate limit", calls).await?;
+        }
+        Ok(())
+    }
+
+    /// Lists the rate limits for an admin query. It checks that the table exists, because an admin tool may open the
+    /// file without knowing whether scheduling is enabled.
+    pub(crate) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
+        let table = self.ask(
+            &self.sql.fixed.has_rate_limits,
+            Binds::default(),
+            |_| Ok(()),
+        );
+        if table.await?.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.ask(
+            &self.sql.queues.all_rate_limits,
+            Binds::default(),
+            rate_limit,
+        )
+        .await
+    }
+
+    /// Deletes a handler's rate limits, and returns how many it had.
+    pub(crate) async fn end_rate_limits(
+        &self,
+        connection: &mut SqliteConnection,
+        handler: &HandlerId,
+    ) -> sqlx::Result<u64> {
+        let table = run(
+            connection,
+            Call::new(&self.sql.fixed.has_rate_limits, Binds::default()),
+        )
+        .await?;
+        if rows(&table).is_empty() {
+            return Ok(0);
+        }
+        let binds = Binds::default().with("handler", handler.as_str());
+        let outcomes = run(
+            connection,
+            Call::new(&self.sql.queues.end_rate_limits, binds),
+        )
+        .await?;
+        Ok(changes(&outcomes, 0))
+    }
+}
+
+pub(crate) fn rate_limit(row: &SqliteRow) -> sqlx::Result<RateLimit> {
+    let until = Timestamp::from_micros(row.try_get(2)?);
+    Ok(RateLimit::new(
+        HandlerId::stored(row.try_get(0)?),
+        row.try_get(1)?,
+        until,
+    ))
+}

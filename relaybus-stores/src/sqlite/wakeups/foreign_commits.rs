@@ -1,0 +1,206 @@
+//! Distinguishes the commits of other writers from those of this store, to avoid needless wake-ups.
+//!
+//! File system notifications report every commit on the file. That includes this store's commits, for which it has
+//! already woken its dispatchers, and commits that only touch the application's own tables. A wake-up costs a claim, so
+//! it should follow only *foreign* commits that stored events or released deliveries. Two numbers reveal those: the
+//! highest event sequence number minus the number of events that this store has stored, and the counter `handed_back`
+//! in `meta`.
+//!
+//! Invariant: this store counts its own events before it commits them. During a commit, the computed number of foreign
+//! events can therefore be too low for a moment, but never too high. While no commit is in progress, the numbers are
+//! exact.
+//!
+//! Races:
+//! - *A foreign commit happens while this store waits to write.* The next check notices it, or the claim that follows
+//!   this store's own commit does.
+//! - *The future of a commit is dropped.* It is unknown what was stored, and no dispatcher was woken. The next check
+//!   treats it as a foreign commit.
+//! - *The application publishes in a transaction that it began itself.* The store does not see that commit, so its
+//!   events count as foreign.
+//! - *Events are rolled back to a savepoint.* They still count as this store's, until a check with no commit in
+//!   progress resets the baseline.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use relaybus::store::{AppendBatch, AppendOutcome, Appended, WakeUp};
+use sqlx::{Row, SqlitePool};
+
+use crate::sqlite::connection::call::{Call, rows, run};
+use crate::sqlite::encoding::args::Binds;
+use crate::statements::Statement;
+
+/// Counts the events that this store has committed, so that they can be told apart from those of other writers.
+#[derive(Debug, Default)]
+pub(crate) struct Own {
+    events: AtomicI64,
+    /// The number of events written in the open transaction. One counter suffices, because only one transaction can
+    /// write.
+    open: AtomicI64,
+    open_is_due: AtomicBool,
+    /// Set when a commit failed or was dropped, so that it is unknown whether its events were stored.
+    is_lost: AtomicBool,
+    /// The number of commits that have begun, and the number that have ended. They are equal while none is in progress.
+    commits: [AtomicI64; 2],
+}
+
+impl Own {
+    /// Resets the per-transaction counters, after a transaction of this store has taken the write lock.
+    pub(crate) fn began(&self) {
+        self.open.store(0, Ordering::Release);
+        self.open_is_due.store(false, Ordering::Release);
+    }
+
+    /// Records the events that were just written in the open transaction.
+    pub(crate) fn wrote(&self, batch: &AppendBatch, appended: &Appended) {
+        self.open.fetch_add(stored(appended), Ordering::AcqRel);
+        self.open_is_due
+            .fetch_or(is_due(batch, appended), Ordering::AcqRel);
+    }
+
+    /// Counts the open transaction's events just before it commits. Also returns whether any of them is due
+    /// immediately.
+    pub(crate) fn committing(self: &Arc<Self>) -> (Commit, bool) {
+        (
+            self.storing(self.open.swap(0, Ordering::AcqRel)),
+            self.open_is_due.swap(false, Ordering::AcqRel),
+        )
+    }
+
+    /// Counts `events` as this store's just before a commit that stores at most that many.
+    pub(crate) fn storing(self: &Arc<Self>, events: i64) -> Commit {
+        self.commits[0].fetch_add(1, Ordering::AcqRel);
+        self.events.fetch_add(events, Ordering::AcqRel);
+        Commit {
+            own: Arc::clone(self),
+            events: Some(events),
+        }
+    }
+}
+
+/// A guard for a commit in progress. If it is dropped without `done` or `stored`, the outcome counts as unknown.
+pub(crate) struct Commit {
+    own: Arc<Own>,
+    events: Option<i64>,
+}
+
+impl Commit {
+    /// Records that the commit stored all the counted events.
+    pub(crate) fn done(mut self) {
+        self.events = None;
+    }
+
+    /// Records that the commit succeeded, and subtracts the counted events that turned out to be duplicates.
+    pub(crate) fn stored(mut self, appended: &Appended) {
+        if let Some(events) = self.events.take() {
+            self.own
+                .events
+                .fetch_sub(events - stored(appended), Ordering::AcqRel);
+        }
+    }
+}
+
+impl Drop for Commit {
+    fn drop(&mut self) {
+        if self.events.is_some_and(|events| events > 0) {
+            self.own.is_lost.store(true, Ordering::Release);
+        }
+        self.own.commits[1].fetch_add(1, Ordering::AcqRel);
+    }
+}
+
+fn stored(appended: &Appended) -> i64 {
+    let new = appended
+        .outcomes
+        .iter()
+        .filter(|outcome| matches!(outcome, AppendOutcome::Stored { .. }));
+    i64::try_from(new.count()).unwrap_or(i64::MAX)
+}
+
+/// Whether the append added a delivery that is due immediately.
+pub(crate) fn is_due(batch: &AppendBatch, appended: &Appended) -> bool {
+    let mut events = batch.events.iter().zip(&appended.outcomes);
+    events.any(|(event, outcome)| event.due_at <= batch.now && outcome.deliveries() > 0)
+}
+
+/// Detects that other writers have stored events or released deliveries since the previous check.
+pub(crate) struct Others {
+    readers: SqlitePool,
+    look: Statement,
+    own: Arc<Own>,
+    seen: Option<Seen>,
+}
+
+#[derive(Clone, Copy)]
+struct Seen {
+    greatest: i64,
+    /// The number of events that other writers have stored: `greatest` minus this store's own events.
+    others: i64,
+    handed_back: i64,
+    /// Whether no commit of this store was in progress during the read. Otherwise `others` may be too low.
+    is_exact: bool,
+}
+
+impl Others {
+    /// Creates the detector, with the file's current numbers as its baseline.
+    pub(crate) async fn new(readers: SqlitePool, look: Statement, own: Arc<Own>) -> Self {
+        let mut others = Self {
+            readers,
+            look,
+            own,
+            seen: None,
+        };
+        others.seen = others.read().await;
+        others
+    }
+
+    async fn read(&self) -> Option<Seen> {
+        let commits = || [0, 1].map(|which| self.own.commits[which].load(Ordering::Acquire));
+        let before = commits();
+        let mut connection = self.readers.acquire().await.ok()?;
+        let outcomes = run(&mut connection, Call::new(&self.look, Binds::default()))
+            .await
+            .ok()?;
+        let row = rows(&outcomes).first()?;
+        let (greatest, handed_back): (i64, i64) = (
+            row.try_get_unchecked(0).ok()?,
+            row.try_get_unchecked(1).ok()?,
+        );
+        // Load the counter after reading the file, so that it includes every event of this store that the read saw.
+        let others = greatest - self.own.events.load(Ordering::Acquire);
+        Some(Seen {
+            greatest,
+            others,
+            handed_back,
+            is_exact: before[0] == before[1] && before == commits(),
+        })
+    }
+
+    /// Calls `wake` if another writer may have made a delivery due since the last check.
+    pub(crate) async fn wake(&mut self, wake: &WakeUp) {
+        if self.have_acted().await {
+            wake();
+        }
+    }
+
+    /// Whether another writer may have stored events or released deliveries. Returns `true` if the file cannot be read.
+    async fn have_acted(&mut self) -> bool {
+        let is_lost = self.own.is_lost.swap(false, Ordering::AcqRel);
+        let now = self.read().await;
+        let (Some(seen), Some(now)) = (self.seen, now) else {
+            self.seen = now;
+            return true;
+        };
+        let others = if now.is_exact {
+            now.others
+        } else {
+            now.others.max(seen.others)
+        };
+        self.seen = Some(Seen { others, ..now });
+        // If the highest sequence number has decreased, the database was replaced, for example by a restore.
+        is_lost
+            || now.greatest < seen.greatest
+            || now.others > seen.others
+            || now.handed_back != seen.handed_back
+    }
+}

@@ -1,0 +1,124 @@
+//! Wakes the dispatchers when deliveries may have become due. This store's own commits wake them directly. The commits
+//! of other writers are detected by watching the database's directory.
+//!
+//! Invariant: a wake-up is only a hint. If one is lost, the next poll finds the deliveries.
+//!
+//! Every commit of any process writes to the write-ahead log (`-wal`), so file system notifications report all commits,
+//! including the application's. SQLite deletes and recreates the log, so the store watches the directory instead of the
+//! file. A notification only triggers a check of whether another writer has made deliveries due (`foreign_commits`),
+//! and that check decides whether to wake. It runs immediately after the first notification, then at most once per
+//! [`MERGE`], and again after each quiet period in [`LATE`].
+//!
+//! macOS and Windows may report a write only when the file is closed or flushed, and the log stays
+//! open. There, the store also checks every [`UNREPORTED`].
+
+pub(super) mod foreign_commits;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
+use relaybus::store::{WakeUp, WatchGuard, Watchers};
+use tokio::sync::Notify;
+
+use self::foreign_commits::Others;
+use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
+use crate::machine::IS_LINUX;
+
+/// File system notifications within this interval are combined into one check for commits.
+const MERGE: Duration = Duration::from_millis(2);
+
+/// After the last file system notification, the store checks for commits again after each of these delays. A
+/// notification reports the write to the log, but the commit becomes visible only afterwards. That can take long if the
+/// writer waits for the disk or for a CPU.
+const LATE: [Duration; 3] = [
+    Duration::from_millis(100),
+    Duration::from_millis(300),
+    Duration::from_secs(2),
+];
+
+/// How often the store checks for commits that the system has not reported. A check is one read without the write lock.
+const UNREPORTED: Duration = Duration::from_millis(100);
+
+/// Drops all change events, so that `cargo xtask release platforms` tests the worst case of other systems.
+const DROPS_EVENTS: bool = cfg!(target_os = "linux") && !IS_LINUX;
+
+/// Watches the database's directory for commits of other writers, until it is dropped.
+struct FolderWatch {
+    _watcher: RecommendedWatcher,
+    _task: AbortOnDrop,
+}
+
+/// Registers `wake` for this store's commits and, if the directory can be watched, for those of other writers.
+pub(super) fn watch(watchers: &Watchers, path: &Path, wake: WakeUp, others: Others) -> WatchGuard {
+    let folder = watch_folder(path, Arc::clone(&wake), others);
+    Box::new((watchers.add(wake), folder.map(Mutex::new)))
+}
+
+/// Whether the database's directory can be watched. This can fail, for example at the system's limit of inotify
+/// watches.
+pub(super) fn can_watch(path: &Path) -> bool {
+    let ignore = |_: notify::Result<notify::Event>| {};
+    let Some(folder) = path.parent() else {
+        return false;
+    };
+    notify::recommended_watcher(ignore)
+        .is_ok_and(|mut watcher| watcher.watch(folder, RecursiveMode::NonRecursive).is_ok())
+}
+
+fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderWatch> {
+    let (folder, mut log) = (path.parent()?, OsString::from(path.file_name()?));
+    log.push("-wal");
+    let changed = Arc::new(Notify::new());
+    let signal = Arc::clone(&changed);
+    let mut rested_at = instant();
+    let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+        // React to writes to the log, and to `need_rescan`, which means that notifications were lost. Errors from the
+        // watcher are ignored.
+        let concerns = event.is_ok_and(|event| {
+            let kind = matches!(
+                event.kind,
+                EventKind::Modify(_) | EventKind::Create(_) | EventKind::Other
+            );
+            kind && (event.need_rescan()
+                || event
+                    .paths
+                    .iter()
+                    .any(|path| path.file_name() == Some(&log)))
+        });
+        if concerns && !DROPS_EVENTS {
+            signal.notify_one();
+            // While this thread sleeps, the system merges the events of further writes. It then passes on the queued
+            // events without sleeping again.
+            if passed_since(rested_at) > MERGE / 10 {
+                #[allow(clippy::disallowed_methods, reason = "the watcher's own thread")]
+                std::thread::sleep(MERGE);
+                rested_at = instant();
+            }
+        }
+    })
+    .ok()?;
+    watcher.watch(folder, RecursiveMode::NonRecursive).ok()?;
+    let task = spawn(async move {
+        let mut quiet = LATE.len();
+        loop {
+            let change = match LATE.get(quiet) {
+                _ if !IS_LINUX => within(UNREPORTED, changed.notified()).await,
+                Some(&time) => within(time, changed.notified()).await,
+                None => {
+                    changed.notified().await;
+                    Some(())
+                }
+            };
+            quiet = change.map_or(quiet + 1, |()| 0);
+            others.wake(&wake).await;
+            pause(MERGE).await;
+        }
+    });
+    Some(FolderWatch {
+        _watcher: watcher,
+        _task: task,
+    })
+}
