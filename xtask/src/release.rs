@@ -102,7 +102,7 @@ const FLEET_TARGETS: [&str; 4] = ["postgres", "postgres_failures", "mongodb", "s
 /// The test target, the filter, and the variable and value that enlarge those tests.
 const FULL_SIZES: [(&str, &str, &str, &str); 13] = [
     ("mongodb", "fail_points::", "RELAYBUS_EVERY_FAULT", "1"),
-    ("mongodb", "questions::", "RELAYBUS_CROWD", "200000"),
+    ("mongodb", "admin_query_costs::", "RELAYBUS_CROWD", "200000"),
     (
         "postgres_failures",
         "held_back::costs",
@@ -118,7 +118,7 @@ const FULL_SIZES: [(&str, &str, &str, &str); 13] = [
     ("postgres", "scale::", "RELAYBUS_CROWD", "1000000"),
     ("postgres", "plans::", "RELAYBUS_CROWD", "1000000"),
     ("postgres", "no_question_", "RELAYBUS_CROWD", "1000000"),
-    ("sqlite", "crowd::", "RELAYBUS_CROWD", "1000000"),
+    ("sqlite", "admin_query_costs::", "RELAYBUS_CROWD", "1000000"),
     ("sqlite", "steps::", "RELAYBUS_CROWD", "100000"),
     ("sqlite", "contract::", halves::SWAP, "1"),
     ("crash", "killed_processes_", "RELAYBUS_CRASH_SECONDS", "30"),

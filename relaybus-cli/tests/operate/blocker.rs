@@ -7,7 +7,7 @@ use relaybus_stores::mongodb::MongoOptions;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, PgConnection};
 
-use crate::evening::Evening;
+use crate::incident_drill::Evening;
 
 /// Keeps actions of several steps from finishing until it is dropped.
 pub(crate) struct Blocker<'a>(Option<Box<dyn FnOnce() + 'a>>);

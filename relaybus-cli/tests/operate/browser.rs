@@ -10,7 +10,7 @@ use relaybus_servers::{Process, run, tools};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
 
-use crate::evening::{Evening, HOSTILE, SECRET, installed};
+use crate::incident_drill::{Evening, HOSTILE, SECRET, installed};
 use crate::subscriptions::subscribe;
 
 const CHROMIUM: &str = "chromium-headless-shell";

@@ -8,7 +8,7 @@ use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
 use serde_json::Value;
 
 use crate::blocker::Blocker;
-use crate::evening::{Evening, HOSTILE, SECRET, until};
+use crate::incident_drill::{Evening, HOSTILE, SECRET, until};
 use crate::subscriptions::subscribe;
 
 /// A `*` stands for any part of a line.

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::browser::browse;
 use crate::commands::own_part;
-use crate::evening::Evening;
+use crate::incident_drill::Evening;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("product.changed.v1")]

@@ -12,7 +12,7 @@ use relaybus::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::evening::{Evening, until};
+use crate::incident_drill::{Evening, until};
 
 const ID: &str = "01a2af68-1c40-7c3a-9f55-2a41c0e7d8b1";
 

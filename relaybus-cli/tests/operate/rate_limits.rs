@@ -7,7 +7,7 @@ use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::evening::{Evening, HOSTILE};
+use crate::incident_drill::{Evening, HOSTILE};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("mail.requested.v1", tenant = tenant)]

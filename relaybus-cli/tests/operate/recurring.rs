@@ -8,7 +8,7 @@ use relaybus::{Event, RelayBus};
 use relaybus_stores::SqliteStore;
 use serde_json::Value;
 
-use crate::evening::Evening;
+use crate::incident_drill::Evening;
 
 #[derive(Event, Clone, serde::Serialize, serde::Deserialize)]
 #[event("report.due.v1")]

@@ -14,7 +14,7 @@ use relaybus::{Envelope, Error, Event, Handler, OnDead, RelayBus, Result};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
 
-use crate::evening::{Evening, until};
+use crate::incident_drill::{Evening, until};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("text.requested.v1", tenant = account)]

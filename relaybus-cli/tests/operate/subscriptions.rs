@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::blocker::Blocker;
-use crate::evening::{Evening, until};
+use crate::incident_drill::{Evening, until};
 use crate::terminal::Terminal;
 
 #[derive(Event, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Questions and the live view on a real terminal of 60 columns: keys in, screen out.
 
-use crate::evening::{Evening, installed, until};
+use crate::incident_drill::{Evening, installed, until};
 
 pub(crate) struct Terminal<'a>(&'a Evening);
 

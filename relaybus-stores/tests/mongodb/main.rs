@@ -13,6 +13,7 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
+mod admin_query_costs;
 #[path = "../shared/clones.rs"]
 mod clones;
 mod contract;
@@ -36,7 +37,6 @@ mod parked;
 mod parked_keys;
 mod production;
 mod proxy;
-mod questions;
 mod queues;
 #[path = "../shared/requeue_costs.rs"]
 mod requeue_costs;

@@ -9,7 +9,7 @@ use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 use sqlx::{AssertSqlSafe, Executor, PgConnection, PgTransaction};
 
-use crate::desk::{Desk, open};
+use crate::admin_kit::{Desk, open};
 use crate::kit::options;
 use crate::pooled::{IGNORING, start};
 

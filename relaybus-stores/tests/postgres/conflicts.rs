@@ -13,8 +13,8 @@ use relaybus::{
 use relaybus_stores::PostgresStore;
 use sqlx::postgres::PgConnection;
 
+use crate::detached_batching::{one, publish};
 use crate::kit::{Schema, handler, options};
-use crate::merged::{one, publish};
 
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
 #[event("conflicts.counted.v1")]

@@ -15,6 +15,8 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
+mod admin_kit;
+mod admin_query_costs;
 mod backlogs;
 #[cfg(unix)]
 mod busy_pooler;
@@ -26,11 +28,10 @@ mod conflicts;
 mod contract;
 #[path = "../shared/crashes.rs"]
 mod crashes;
-mod culprits;
-mod desk;
+mod detached_batching;
 #[path = "../shared/early_ends.rs"]
 mod early_ends;
-mod endings;
+mod ended_transactions;
 #[path = "../shared/finalize.rs"]
 mod finalize;
 mod guards;
@@ -39,25 +40,24 @@ mod kit;
 #[path = "../shared/lanes.rs"]
 mod lanes;
 mod lent_settings;
+mod liveness_locks;
 mod log;
 mod login;
-mod lost;
+mod lost_responses;
 mod many_keys;
-mod merged;
 mod numbers;
 mod operators;
 mod optional_indexes;
 mod parked;
 #[path = "../shared/parked_keys.rs"]
 mod parked_keys;
-mod passed;
 mod plans;
+mod poison_messages;
 #[cfg(unix)]
 mod pooled;
 mod protocol;
 mod proxy;
 mod publishing;
-mod questions;
 mod queues;
 #[path = "../shared/requeue_costs.rs"]
 mod requeue_costs;
@@ -68,7 +68,7 @@ mod schema;
 mod schema_names;
 mod shares;
 mod siblings;
-mod signs;
+mod skipped_deliveries;
 mod sql_publish;
 mod subscriptions;
 mod supplied_pool;

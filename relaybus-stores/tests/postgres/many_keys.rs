@@ -13,8 +13,8 @@ use relaybus::store::{
 use relaybus_stores::PostgresStore;
 use sqlx::postgres::PgConnection;
 
+use crate::detached_batching::{one, publish};
 use crate::kit::{Schema, at, connect, fresh};
-use crate::merged::{one, publish};
 use crate::publishing::watch_order;
 
 /// Locks that a transaction may take: a small part of what a server has for all.

@@ -10,7 +10,7 @@ use relaybus::store::{
     SessionRequest, Settled, Settlement, StoreTransaction, TransactionOptions, Verdict,
 };
 
-use crate::desk::{Desk, ERROR, all_dead, commit, hand_over, step};
+use crate::admin_kit::{Desk, ERROR, all_dead, commit, hand_over, step};
 use crate::kit::{LEASE, Worker, at, completions, fresh, handler, ids, named};
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::PostgresStoreBuilder;
 use serde::{Deserialize, Serialize};
 
-use crate::desk::Desk;
+use crate::admin_kit::Desk;
 use crate::kit::{connect, options};
 use crate::log::Warnings;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use relaybus::store::EventStore;
 
-use crate::desk::{Desk, open};
+use crate::admin_kit::{Desk, open};
 use crate::kit::connect;
 use crate::parked_keys::{
     Blocker, an_unreadable_event_parks_its_key, block_keys, drain_other_keys,

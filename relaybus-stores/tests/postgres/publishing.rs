@@ -13,8 +13,8 @@ use relaybus_stores::postgres::WakeUpMode;
 use sqlx::postgres::{PgConnection, PgPoolOptions};
 use sqlx::{AssertSqlSafe, Row as _};
 
+use crate::detached_batching::{one, publish};
 use crate::kit::{Schema, any_id, at, connect, event, fresh, handler, options};
-use crate::merged::{one, publish};
 
 /// A snapshot never shows an event of a key without those of lower sequence, however publishes
 /// share statements, and while transactions hold keys for longer than a statement waits for them.

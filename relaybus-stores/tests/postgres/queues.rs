@@ -7,7 +7,7 @@ use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
 use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 
-use crate::desk::Desk;
+use crate::admin_kit::Desk;
 use crate::kit::{at, options};
 use crate::parked::rows_read;
 use crate::tenants::{BACKLOG, claim_small, fill, worker};

@@ -4,7 +4,7 @@ use relaybus::store::EventStore;
 use relaybus::store::{PurgeRequest, Settled};
 use sqlx::AssertSqlSafe;
 
-use crate::desk::{Desk, commit};
+use crate::admin_kit::{Desk, commit};
 use crate::kit::{Schema, Worker, at, connect, named};
 
 /// F14 (d): what a writer leaves unrecorded, because it is soon after its event, never makes an

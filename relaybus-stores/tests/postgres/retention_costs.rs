@@ -6,7 +6,7 @@ use relaybus::event::EventId;
 use relaybus::store::{EraseRequest, EventStore, PurgeRequest, stable_hash};
 use sqlx::AssertSqlSafe;
 
-use crate::desk::{Desk, open};
+use crate::admin_kit::{Desk, open};
 use crate::kit::{Worker, at, connect};
 
 const EVENTS: i64 = 20_000;

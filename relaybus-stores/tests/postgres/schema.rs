@@ -550,7 +550,7 @@ async fn debug_output_has_no_password() {
 /// `pg_dump --schema-only` copies the tables without the rows of `meta`.
 #[tokio::test]
 async fn tables_without_their_marker_are_not_reported_as_missing() {
-    let desk = crate::desk::Desk::new().await;
+    let desk = crate::admin_kit::Desk::new().await;
     desk.run("DELETE FROM @meta").await;
     let message: String = desk.store.verify().await.unwrap_err().to_string();
     assert!(message.contains("relaybus_meta` is empty"), "{message}");

@@ -11,7 +11,7 @@ use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 use sqlx::{AssertSqlSafe, PgConnection};
 
-use crate::desk::{Desk, commit};
+use crate::admin_kit::{Desk, commit};
 use crate::kit::{at, connect};
 
 #[derive(Event, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use relaybus::{Error, Event, Handler, RelayBus};
 use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 
-use crate::desk::{Desk, open};
+use crate::admin_kit::{Desk, open};
 use crate::kit::{at, named, options};
 
 #[derive(Event, Serialize, Deserialize)]

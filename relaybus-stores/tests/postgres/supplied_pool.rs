@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 use tokio::sync::Barrier;
 
-use crate::desk::Desk;
+use crate::admin_kit::Desk;
 use crate::kit::{Schema, options};
 
 #[derive(Event, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::desk::{Desk, open};
+use crate::admin_kit::{Desk, open};
 use crate::kit::{Worker, at, connect, event, options};
 use crate::log::Warnings;
 

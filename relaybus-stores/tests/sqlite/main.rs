@@ -10,6 +10,7 @@
     reason = "tests of real processes, files and tasks; their names say what they check"
 )]
 
+mod admin_query_costs;
 mod atomicity;
 mod budgets;
 mod callers;
@@ -18,8 +19,6 @@ mod clones;
 mod contract;
 #[path = "../shared/crashes.rs"]
 mod crashes;
-mod crowd;
-mod culprits;
 mod data;
 #[path = "../shared/early_ends.rs"]
 mod early_ends;
@@ -43,6 +42,7 @@ mod peers;
 #[cfg(unix)]
 mod permissions;
 mod plans;
+mod poison_messages;
 mod processes;
 mod recipes;
 #[path = "../shared/requeue_costs.rs"]

@@ -48,7 +48,7 @@ const WALKS: [(&str, &str); 14] = [
     ("list_processing_of_handler", "as `list_of_handler`"),
 ];
 
-/// Texts that begin at a handler's first row and end at a limit: `crowd.rs` counts their steps.
+/// Texts that begin at a handler's first row and end at a limit: `admin_query_costs.rs` counts their steps.
 const CUT_SHORT: [&str; 4] = [
     "queues",
     "count_heads",

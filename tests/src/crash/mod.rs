@@ -20,8 +20,6 @@
 //! application, not of the bus.
 
 mod base;
-#[cfg(test)]
-mod bites;
 mod chaos;
 mod clock;
 mod combined;
@@ -35,6 +33,8 @@ mod operator;
 mod plan;
 mod publisher;
 mod verdict;
+#[cfg(test)]
+mod verdict_tests;
 mod worker;
 
 use std::path::{Path, PathBuf};

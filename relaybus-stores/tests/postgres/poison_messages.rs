@@ -31,7 +31,7 @@ async fn opened() -> (Schema, String, PostgresStore) {
     (schema, place, store)
 }
 
-crashes::only_culprits_die!("culprits::a_worker", opened());
+crashes::only_culprits_die!("poison_messages::a_worker", opened());
 
 /// Another program wrote its id: it becomes a dead letter, and the claim goes on.
 #[tokio::test]

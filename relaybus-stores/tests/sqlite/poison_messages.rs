@@ -21,4 +21,4 @@ async fn opened() -> (tempfile::TempDir, String, SqliteStore) {
     (folder, place, store)
 }
 
-crashes::only_culprits_die!("culprits::a_worker", opened());
+crashes::only_culprits_die!("poison_messages::a_worker", opened());

@@ -12,7 +12,7 @@ use relaybus::store::operate::{
 use relaybus::store::{DeliveryId, EventStore, Requeued, stable_hash};
 use relaybus_stores::PostgresStore;
 
-use crate::desk::{Desk, ERROR, all_dead, hand_over, open};
+use crate::admin_kit::{Desk, ERROR, all_dead, hand_over, open};
 use crate::kit::{Schema, at, connect, handler, options};
 use crate::proxy::Proxy;
 use crate::requeue_costs::a_page_costs_at_most;

@@ -35,7 +35,7 @@ async fn start_names_a_handler_whose_event_another_one_takes() {
     assert_eq!(warned.len(), 1, "{warned:?}");
     for part in [
         "parcels.count",
-        "forgotten.rs:",
+        "unregistered_handlers.rs:",
         "parcel.sent.v1",
         "`.handlers(",
         "`.leave_out([\"parcels.count\"])`",
@@ -77,7 +77,7 @@ async fn an_event_that_nobody_takes_names_its_forgotten_handler() {
     bus.publish_detached(ParcelLost {}).await.unwrap();
     let warned = log.with("no handler and no route");
     assert!(
-        warned[0].contains("`parcels.search` (") && warned[0].contains("forgotten.rs:"),
+        warned[0].contains("`parcels.search` (") && warned[0].contains("unregistered_handlers.rs:"),
         "{warned:?}"
     );
 
