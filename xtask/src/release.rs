@@ -117,7 +117,7 @@ const FULL_SIZES: [(&str, &str, &str, &str); 13] = [
     ),
     ("postgres", "scale::", "RELAYBUS_CROWD", "1000000"),
     ("postgres", "plans::", "RELAYBUS_CROWD", "1000000"),
-    ("postgres", "no_question_", "RELAYBUS_CROWD", "1000000"),
+    ("postgres", "no_admin_query_", "RELAYBUS_CROWD", "1000000"),
     ("sqlite", "admin_query_costs::", "RELAYBUS_CROWD", "1000000"),
     ("sqlite", "steps::", "RELAYBUS_CROWD", "100000"),
     ("sqlite", "contract::", halves::SWAP, "1"),

@@ -1,4 +1,4 @@
-//! An evening on call: a service has failed, a version has renamed a handler, and a key is stuck.
+//! The setup of an incident drill: a service has failed, a release has renamed a handler, and a key is blocked.
 
 use std::path::Path;
 use std::process::Command;

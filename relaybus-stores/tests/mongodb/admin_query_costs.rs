@@ -1,5 +1,5 @@
-//! What operators' questions read, beside a thousand deliveries and beside a crowd, whose size
-//! `RELAYBUS_CROWD` sets. `--nocapture` shows what each has examined and how long it took.
+//! How much each admin query reads, with 1,000 deliveries and in a large store, whose size `RELAYBUS_CROWD` sets.
+//! `--nocapture` shows how much each query examined and how long it took.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -67,7 +67,7 @@ async fn reads<T>(store: &MongoStore, what: &str, most: i32, question: Answer<'_
 }
 
 #[tokio::test]
-async fn a_question_reads_its_answer_whatever_else_is_stored() {
+async fn an_admin_query_reads_only_its_result_at_any_store_size() {
     let place = Place::new();
     let store = place.store().await;
     let size = std::env::var("RELAYBUS_CROWD").map_or(55_000, |size| size.parse().unwrap());
@@ -179,7 +179,7 @@ async fn counts(store: &MongoStore, each: u64) {
 }
 
 #[tokio::test]
-async fn a_first_attempt_is_in_no_index_of_operators_and_pauses_cost_no_command() {
+async fn a_first_attempt_is_in_no_admin_index_and_pauses_cost_no_command() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     append(
@@ -219,7 +219,7 @@ async fn a_first_attempt_is_in_no_index_of_operators_and_pauses_cost_no_command(
 }
 
 #[tokio::test]
-async fn the_lease_of_another_machine_is_told_from_its_last_renewal() {
+async fn the_lease_of_another_machine_is_derived_from_its_last_renewal() {
     let place = Place::new();
     let store = place.store().await;
     let mut worker = Worker::open(&store, &["h"], at(1)).await;

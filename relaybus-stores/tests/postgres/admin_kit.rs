@@ -1,4 +1,4 @@
-//! What the tests of operators' questions and steps share.
+//! Shared helpers for the tests of admin queries and admin actions.
 
 use std::time::Duration;
 

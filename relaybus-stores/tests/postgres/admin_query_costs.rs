@@ -1,6 +1,6 @@
-//! Operators' questions and steps read a page and what they count, as the server counts it: beside
-//! 1,000 deliveries and beside a crowd, whether it knows the tables or not. `RELAYBUS_CROWD` is the
-//! size of the crowd.
+//! Admin queries and actions read only one page and the rows that they count, according to the server's statistics.
+//! This holds with 1,000 deliveries and in a large store, whose size `RELAYBUS_CROWD` sets, whether or not the
+//! tables were analyzed.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -233,7 +233,7 @@ impl Crowd {
 }
 
 #[tokio::test]
-async fn no_question_reads_more_beside_a_crowd() {
+async fn no_admin_query_reads_more_in_a_large_store() {
     let size = std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap());
     let mut few = Crowd::new(1_000).await;
     few.ask_all().await;

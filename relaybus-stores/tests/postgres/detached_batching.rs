@@ -1,5 +1,4 @@
-//! Publishes without a transaction that share a statement: each answers for itself, and
-//! everything is stored once.
+//! Detached publishes that are batched into one statement: each gets its own result, and each event is stored once.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -163,7 +162,7 @@ impl Held {
 }
 
 #[tokio::test]
-async fn what_waits_is_sent_in_one_statement() {
+async fn queued_publishes_are_sent_in_one_statement() {
     let mut held = Held::new().await;
     held.hold().await;
     let before = held.proxy.counts();
@@ -195,7 +194,7 @@ async fn what_waits_is_sent_in_one_statement() {
 /// An event whose id belongs to one of another type is refused alone: what waits
 /// beside it is stored.
 #[tokio::test]
-async fn only_the_culprit_of_those_that_wait_is_refused() {
+async fn only_the_publish_with_a_conflicting_id_is_rejected() {
     let mut held = Held::new().await;
     publish(&held.store, one(100, None)).await.unwrap();
     held.hold().await;
@@ -290,7 +289,7 @@ async fn events_of_any_kind_share_a_statement() {
 }
 
 #[tokio::test]
-async fn an_event_that_the_server_refuses_fails_alone() {
+async fn an_event_that_the_server_rejects_fails_alone() {
     let mut held = Held::new().await;
     held.run(
         "ALTER TABLE {}.relaybus_events ADD CHECK (id <> '\\x01890000000070008000000000000003')",
@@ -307,7 +306,7 @@ async fn an_event_that_the_server_refuses_fails_alone() {
 
 /// Whoever is dropped while it waits is not stored, and holds up nobody.
 #[tokio::test]
-async fn who_is_dropped_while_it_waits_is_not_stored() {
+async fn a_publish_that_is_cancelled_in_the_queue_is_not_stored() {
     let mut held = Held::new().await;
     held.hold().await;
     let waiting: Vec<_> = (0..3)
@@ -334,7 +333,7 @@ async fn who_is_dropped_while_it_waits_is_not_stored() {
 /// Who sends for others is dropped in the middle of it: the others are stored once, whether the
 /// statement comes to its end late or not at all, and whether it has their rows already or not.
 #[tokio::test]
-async fn who_sends_for_others_may_be_dropped() {
+async fn cancelling_the_publisher_that_sends_a_batch_loses_no_other_event() {
     for slow in [0, 3] {
         let mut held = Held::new().await;
         held.slow(slow).await;
@@ -365,7 +364,7 @@ async fn who_sends_for_others_may_be_dropped() {
 
 /// The connection of a statement of many ends: all of them are stored once.
 #[tokio::test]
-async fn a_connection_that_ends_under_many_loses_none() {
+async fn a_connection_lost_during_a_batch_loses_no_event() {
     for slow in [0, 3] {
         let mut held = Held::new().await;
         held.slow(slow).await;
@@ -391,7 +390,7 @@ async fn a_connection_that_ends_under_many_loses_none() {
 /// An answer that is lost after the commit: whoever shared the statement is told that it
 /// is stored, once.
 #[tokio::test]
-async fn a_lost_answer_to_many_is_no_failure() {
+async fn a_lost_response_to_a_batch_fails_no_publish() {
     let mut held = Held::new().await;
     held.hold().await;
     let publishes = (0..4).map(|n| publish(&held.store, one(n, None)));
@@ -419,7 +418,7 @@ async fn a_lost_answer_to_many_is_no_failure() {
 /// The event is there already when it is sent again: whoever waits for it has to be
 /// told all the same.
 #[tokio::test]
-async fn what_a_lost_answer_stored_wakes_others() {
+async fn an_event_stored_despite_a_lost_response_wakes_other_workers() {
     let schema = Schema::new();
     let proxy = Proxy::start(options()).await;
     let store = PostgresStore::with_options(proxy.options())

@@ -1,5 +1,5 @@
-//! Transactions that end otherwise than the bus meant: by their own code, with their connection, by
-//! a conflict with another.
+//! Transactions that end unexpectedly: the application ends them, their connection is lost, or they conflict with
+//! another transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -112,7 +112,7 @@ async fn dead_letter(bus: &RelayBus<PostgresStore>) -> (u32, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_ends_its_transaction_is_told_so() {
+async fn a_handler_that_ends_its_transaction_gets_an_error() {
     let endings = [
         ("ROLLBACK", 0),
         ("ROLLBACK; BEGIN", 0),
@@ -146,7 +146,7 @@ async fn a_handler_that_ends_its_transaction_is_told_so() {
 
 /// Savepoints are the application's own: what is rolled back to one is inside the transaction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn savepoints_end_nothing() {
+async fn savepoints_do_not_end_the_transaction() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let bus = bus(&store, 1, &Arc::default());
@@ -181,7 +181,7 @@ async fn savepoints_end_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_that_ends_its_transaction_is_told_so() {
+async fn a_closure_that_ends_its_transaction_gets_an_error() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let bus = bus(&store, 1, &Arc::default());
@@ -371,7 +371,7 @@ async fn count(
 
 /// The conflict is met by a statement of the application, whose error comes back as its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_conflict_in_a_query_of_the_application_runs_it_again() {
+async fn a_serialization_failure_in_an_application_query_retries_the_transaction() {
     let schema = Schema::new();
     let store = store(&schema).await;
     for level in [IsolationLevel::Serializable, IsolationLevel::RepeatableRead] {
@@ -406,7 +406,7 @@ async fn a_conflict_in_a_query_of_the_application_runs_it_again() {
 
 /// A deadlock is not a serialization failure: whoever wants to run it again decides so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deadlock_does_not_run_it_again() {
+async fn a_deadlock_does_not_retry_the_transaction() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let bus = bus(&store, 1, &Arc::default());

@@ -1,4 +1,4 @@
-//! Signs of life: who is halted and taken over before its lease ends, and who is not.
+//! Liveness locks: when a session is suspended and taken over before its lease expires, and when it is not.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -56,7 +56,7 @@ async fn lanes_of(schema: &Schema, owner: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn a_dead_process_keeps_its_idle_lanes_for_no_moment_and_the_others_for_two_seconds() {
+async fn a_dead_process_loses_its_idle_lanes_at_once_and_its_busy_lanes_after_two_seconds() {
     let schema = Schema::new();
     let (dead, mut worker, held) = two_workers(&schema, 40).await;
     // Its connections end with it, as when it is killed.
@@ -106,7 +106,7 @@ async fn a_dead_process_keeps_its_idle_lanes_for_no_moment_and_the_others_for_tw
 }
 
 #[tokio::test]
-async fn a_session_whose_connection_ends_is_halted_and_goes_on_with_what_it_holds() {
+async fn a_session_that_loses_its_connection_is_suspended_and_resumes_with_its_deliveries() {
     for _ in 0..5 {
         if is_halted_and_goes_on().await {
             return;
@@ -364,7 +364,7 @@ impl Two {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_loses_only_the_connection_with_the_sign_goes_on() {
+async fn a_worker_that_loses_only_its_liveness_connection_continues() {
     let two = Two::start(4_000).await;
     cut_for(&two.proxy, Proxy::refuse_marked, Duration::from_secs(3)).await;
     let all = two
@@ -391,7 +391,7 @@ async fn who_loses_only_the_connection_with_the_sign_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_loses_every_connection_ends_what_it_runs_before_others_start_it() {
+async fn a_worker_that_loses_every_connection_cancels_its_handlers_before_the_takeover() {
     let two = Two::start(30_000).await;
     let cut = Instant::now();
     let seen = async {

@@ -1,4 +1,4 @@
-//! Lost answers and lost questions at every step of the protocol between the store and the server.
+//! Lost requests and lost responses at every step of the protocol between the store and the server.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ async fn a_lost_statement_changes_no_outcome() {
 /// A session whose answers about lanes were lost gets all its lanes in the end, and its row lists
 /// nothing that it does not hold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_answers_about_lanes_strand_nothing() {
+async fn lost_responses_about_lanes_strand_no_lane() {
     let schema = Schema::new();
     let (store, proxy) = proxied(&schema).await;
     let mut lost = 0;
@@ -145,7 +145,7 @@ async fn lost_answers_about_lanes_strand_nothing() {
 /// A worker that stops in the middle of a takeover, at whatever statement, holds up
 /// nobody for long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_takeover_that_stops_midway_holds_nobody_up() {
+async fn a_takeover_that_stops_midway_blocks_no_other_worker() {
     let mut held = 0;
     for step in 1..=STEPS {
         let schema = Schema::new();
@@ -198,7 +198,7 @@ async fn a_takeover_that_stops_midway_holds_nobody_up() {
 
 /// A settlement whose answer was lost charges once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_answer_to_a_settlement_charges_once() {
+async fn a_lost_response_to_a_settlement_counts_one_attempt() {
     let schema = Schema::new();
     let (store, proxy) = proxied(&schema).await;
     store
@@ -235,10 +235,10 @@ async fn a_lost_answer_to_a_settlement_charges_once() {
     store.close().await.unwrap();
 }
 
-/// F11: whatever a session that is taken over claims meanwhile is either not handed out, or charged
+/// Whatever a session that is taken over claims meanwhile is either not handed out, or charged
 /// and fenced. At each statement of a takeover the session takes one more turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f11_what_is_claimed_during_a_takeover_is_fenced_and_charged() {
+async fn a_claim_during_a_takeover_is_fenced_and_counts_as_an_attempt() {
     let (mut held, mut refused, mut fenced) = (0, 0, 0);
     for step in 1..=STEPS {
         let schema = Schema::new();

@@ -1,4 +1,4 @@
-//! An event that ends its process or cannot be read, beside others that do not.
+//! Poison messages: an event that crashes its worker or cannot be read, among healthy events.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ crashes::only_culprits_die!("poison_messages::a_worker", opened());
 
 /// Another program wrote its id: it becomes a dead letter, and the claim goes on.
 #[tokio::test]
-async fn an_event_that_cannot_be_read_keeps_nobody_waiting() {
+async fn an_unreadable_event_blocks_no_other_delivery() {
     let (schema, _, store) = opened().await;
     store.setup().await.unwrap();
     let events = named(&["foreign", "next"], Some("k"), at(0));

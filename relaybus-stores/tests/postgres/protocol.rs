@@ -1,5 +1,5 @@
-//! The flaws that an exhaustive search found in the protocol's first text, each driven by hand
-//! against the store as built.
+//! Regression tests for flaws that an exhaustive search found in the design of the lease protocol. Each test drives
+//! the real store through one scenario, step by step.
 
 use relaybus::store::{
     AppendBatch, AppendOutcome, Completed, DeliveryQuery, DeliveryStatus, PurgeRequest, Requeued,
@@ -48,9 +48,9 @@ fn again(seconds: i64) -> Verdict {
     }
 }
 
-/// F1: a worker that was taken over and wakes up takes no lane, and leaves none without an owner.
+/// A worker that was taken over and wakes up takes no lane, and leaves none without an owner.
 #[tokio::test]
-async fn f1_a_dead_worker_that_wakes_up_orphans_no_lane() {
+async fn a_dead_worker_that_wakes_up_orphans_no_lane() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut stalled = Worker::new(&store, &["h"], at(0)).await;
@@ -71,10 +71,10 @@ async fn f1_a_dead_worker_that_wakes_up_orphans_no_lane() {
     store.close().await.unwrap();
 }
 
-/// F3: a statement that runs late, behind a newer one of its session, changes nothing and
+/// A statement that runs late, behind a newer one of its session, changes nothing and
 /// hands out nothing.
 #[tokio::test]
-async fn f3_a_late_statement_is_fenced_by_its_number() {
+async fn a_late_statement_is_fenced_by_its_number() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -136,9 +136,9 @@ async fn f3_a_late_statement_is_fenced_by_its_number() {
     store.close().await.unwrap();
 }
 
-/// F5: a session that outlived its lease renews as long as nobody took it over.
+/// A session that outlived its lease renews as long as nobody took it over.
 #[tokio::test]
-async fn f5_an_expired_session_renews() {
+async fn an_expired_session_renews() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
@@ -157,9 +157,9 @@ async fn f5_an_expired_session_renews() {
     store.close().await.unwrap();
 }
 
-/// F7: a crash right after a failure charges neither the failed delivery again nor its follower.
+/// A crash right after a failure charges neither the failed delivery again nor its follower.
 #[tokio::test]
-async fn f7_a_crash_after_a_failure_charges_nothing_more() {
+async fn a_crash_after_a_failure_charges_nothing_more() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -186,9 +186,9 @@ async fn f7_a_crash_after_a_failure_charges_nothing_more() {
     store.close().await.unwrap();
 }
 
-/// F9 (a): an earlier delivery that comes back to a hot key is found while the key is hot.
+/// An earlier delivery that comes back to a hot key is found while the key is hot.
 #[tokio::test]
-async fn f9_an_earlier_delivery_that_comes_back_is_found() {
+async fn an_earlier_delivery_that_comes_back_is_found() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let names: Vec<String> = (0..60).map(|n| format!("e{n:02}")).collect();
@@ -244,10 +244,10 @@ async fn f9_an_earlier_delivery_that_comes_back_is_found() {
     panic!("the requeued head was passed over: {order:?}");
 }
 
-/// F9 (b), F14 (e): lanes that are to be handed back drain although their keys are hot: a key does
+/// Lanes that are to be handed back drain although their keys are hot: a key does
 /// not go on in a lane that leaves.
 #[tokio::test]
-async fn f9_lanes_with_hot_keys_are_handed_back() {
+async fn lanes_with_hot_keys_are_handed_back() {
     const KEYS: usize = 300;
     let schema = Schema::new();
     let store = store(&schema).await;
@@ -304,10 +304,10 @@ async fn f9_lanes_with_hot_keys_are_handed_back() {
     store.close().await.unwrap();
 }
 
-/// F9 (c): a completion that misses its row because the table was rewritten is found by its index,
+/// A completion that misses its row because the table was rewritten is found by its index,
 /// and its follower waits.
 #[tokio::test]
-async fn f9_a_rewritten_table_loses_no_completion() {
+async fn a_rewritten_table_loses_no_completion() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let filler: Vec<String> = (0..300).map(|n| format!("f{n}")).collect();
@@ -353,7 +353,7 @@ async fn f9_a_rewritten_table_loses_no_completion() {
 
 /// A failure finds its row where a rewrite of the table has put it: it is charged and waits.
 #[tokio::test]
-async fn f9_a_rewritten_table_loses_no_failure() {
+async fn a_rewritten_table_loses_no_failure() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let events = named(&["gone", "e"], None, at(0));
@@ -379,10 +379,10 @@ async fn f9_a_rewritten_table_loses_no_failure() {
     store.close().await.unwrap();
 }
 
-/// F10: an event that gets a handler between the two statements of a purge, and
+/// An event that gets a handler between the two statements of a purge, and
 /// completes, keeps its time.
 #[tokio::test]
-async fn f10_a_purge_asks_every_condition_again() {
+async fn a_purge_asks_every_condition_again() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -441,9 +441,9 @@ async fn f10_a_purge_asks_every_condition_again() {
     store.close().await.unwrap();
 }
 
-/// F11: a session whose row is locked, by its own turn or by another takeover, is left for later.
+/// A session whose row is locked, by its own turn or by another takeover, is left for later.
 #[tokio::test]
-async fn f11_a_takeover_waits_for_nobody() {
+async fn a_takeover_waits_for_nobody() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -496,7 +496,7 @@ async fn f11_a_takeover_waits_for_nobody() {
 
 /// A session that cannot be taken over yet keeps nobody from those that expired after it.
 #[tokio::test]
-async fn f11_a_locked_session_does_not_hide_others() {
+async fn a_locked_session_does_not_hide_others() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -588,9 +588,9 @@ async fn deliveries_without_their_event_are_buried() {
     }
 }
 
-/// F12: attempts beyond the range of a small integer neither stop a reschedule nor a takeover.
+/// Attempts beyond the range of a small integer neither stop a reschedule nor a takeover.
 #[tokio::test]
-async fn f12_attempts_do_not_run_out() {
+async fn attempts_do_not_run_out() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -619,9 +619,9 @@ async fn f12_attempts_do_not_run_out() {
     store.close().await.unwrap();
 }
 
-/// F13: a session is taken over only after its lease and the margin for clocks.
+/// A session is taken over only after its lease and the margin for clocks.
 #[tokio::test]
-async fn f13_a_takeover_keeps_a_margin_for_clocks() {
+async fn a_takeover_keeps_a_margin_for_clocks() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let _dead = Worker::new(&store, &["h"], at(0)).await;
@@ -636,10 +636,10 @@ async fn f13_a_takeover_keeps_a_margin_for_clocks() {
     store.close().await.unwrap();
 }
 
-/// F14 (c): an application whose transactions are serializable by default does not make
+/// An application whose transactions are serializable by default does not make
 /// the store's own so.
 #[tokio::test]
-async fn f14_the_default_isolation_of_others_does_no_harm() {
+async fn the_default_isolation_of_others_does_no_harm() {
     let schema = Schema::new();
     let strict = crate::kit::options().options([("default_transaction_isolation", "serializable")]);
     let store = PostgresStore::with_options(strict)

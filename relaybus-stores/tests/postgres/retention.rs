@@ -7,11 +7,11 @@ use sqlx::AssertSqlSafe;
 use crate::admin_kit::{Desk, commit};
 use crate::kit::{Schema, Worker, at, connect, named};
 
-/// F14 (d): what a writer leaves unrecorded, because it is soon after its event, never makes an
+/// What a writer leaves unrecorded, because it is soon after its event, never makes an
 /// event look completed before it was: a purge assumes a later time, and the difference is more
 /// than a slow statement and wrong clocks take.
 #[tokio::test]
-async fn f14_an_unrecorded_completion_is_not_forgotten_early() {
+async fn an_unrecorded_completion_is_not_forgotten_early() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();

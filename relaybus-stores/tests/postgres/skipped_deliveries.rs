@@ -1,4 +1,5 @@
-//! What a claim passes by to be short is found by one of the next, counted in turns.
+//! A claim may skip deliveries to stay cheap. A later claim must find them within a bounded number of dispatch
+//! cycles.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,7 +67,7 @@ async fn round(
 }
 
 #[tokio::test]
-async fn something_keyed_is_found_beside_a_backlog_whatever_turns_complete_it() {
+async fn a_keyed_delivery_is_found_beside_a_backlog_whichever_cycle_completes_it() {
     for apart in [false, true] {
         for offset in 0..2 {
             let schema = Schema::new();
@@ -100,7 +101,7 @@ async fn something_keyed_is_found_beside_a_backlog_whatever_turns_complete_it() 
 }
 
 #[tokio::test]
-async fn a_store_asks_to_go_on_until_every_handler_was_looked_at() {
+async fn the_store_requests_more_cycles_until_every_handler_was_scanned() {
     let names: Vec<String> = (0..10).map(|number| format!("h{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let schema = Schema::new();
@@ -154,7 +155,7 @@ async fn a_store_asks_to_go_on_until_every_handler_was_looked_at() {
 }
 
 #[tokio::test]
-async fn a_key_whose_run_ended_in_a_turn_without_a_claim_goes_on() {
+async fn a_key_continues_after_its_run_ended_in_a_cycle_without_a_claim() {
     let schema = Schema::new();
     let store = store(&schema).await;
     publish(&store, 0, 40, Some("k"), &["h"], at(0)).await;
@@ -182,7 +183,7 @@ async fn a_key_whose_run_ended_in_a_turn_without_a_claim_goes_on() {
 }
 
 #[tokio::test]
-async fn a_key_whose_run_ended_in_a_sweep_goes_on_beside_a_backlog() {
+async fn a_key_continues_beside_a_backlog_after_its_run_ended_in_a_sweep() {
     let schema = Schema::new();
     let store = store(&schema).await;
     publish(&store, 10_000, 400, Some("k"), &["h"], at(0)).await;

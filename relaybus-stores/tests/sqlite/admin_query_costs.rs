@@ -1,5 +1,5 @@
-//! What operators' questions and changes cost, in steps of SQLite's virtual machine: the same budgets
-//! hold beside a thousand deliveries and beside a crowd, whose size `RELAYBUS_CROWD` sets.
+//! The cost of admin queries and actions, in steps of SQLite's virtual machine. The same budgets hold with 1,000
+//! deliveries and in a large store, whose size `RELAYBUS_CROWD` sets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -245,7 +245,7 @@ impl Crowd {
 }
 
 #[tokio::test]
-async fn questions_and_changes_cost_a_page_beside_any_crowd() {
+async fn admin_queries_and_actions_cost_one_page_at_any_store_size() {
     let size = std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap());
     for size in [1_000, size] {
         let crowd = Crowd::of(size).await;
@@ -259,7 +259,7 @@ async fn questions_and_changes_cost_a_page_beside_any_crowd() {
 }
 
 #[tokio::test]
-async fn more_kinds_than_a_question_reads_take_more_pages() {
+async fn error_groups_beyond_the_limit_of_one_query_take_more_pages() {
     let crowd = Crowd::of(48_000).await;
     let text = "UPDATE relaybus_dead SET error_id = seq, died_at = seq";
     execute(crowd.fixture.store.path(), text.to_owned()).await;

@@ -1,4 +1,4 @@
-//! An event that ends its process, beside others that do not.
+//! Poison messages: an event that crashes its worker, among healthy events.
 
 use relaybus::store::EventStore;
 use relaybus_stores::SqliteStore;

@@ -1,4 +1,4 @@
-//! Running by hand: `wake`, `run_once` and `drain`.
+//! Running deliveries manually with `wake`, `run_once` and `drain`.
 
 use relaybus::{
     DispatcherOptions, Envelope, Error, Handler, HandlerContext, MemoryStore, RelayBus,
@@ -19,7 +19,7 @@ fn keeping(seen: &Seen) -> Handler {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_once_runs_one_batch_and_says_how_much_that_was() {
+async fn run_once_runs_one_batch_and_returns_its_size() {
     let seen = Seen::default();
     let bus = memory()
         .dispatcher(DispatcherOptions::default().concurrency(4).batch_size(3))
@@ -38,7 +38,7 @@ async fn run_once_runs_one_batch_and_says_how_much_that_was() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn drain_runs_everything_due_and_what_that_publishes() {
+async fn drain_runs_all_due_deliveries_and_the_events_that_they_publish() {
     let (seen, bus_of_handler) = (
         Seen::<String>::default(),
         Arc::new(OnceLock::<RelayBus>::new()),
@@ -76,7 +76,7 @@ async fn drain_runs_everything_due_and_what_that_publishes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_attempts_end_too_and_are_not_due_again_at_once() {
+async fn drain_counts_a_failed_attempt_and_does_not_retry_it_at_once() {
     let bus = memory()
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {
             Err::<(), _>("not today")
@@ -199,7 +199,7 @@ async fn a_batch_that_the_store_failed_ends_its_handlers_before_its_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waking_looks_at_once_and_is_harmless_at_any_time() {
+async fn wake_polls_at_once_and_is_safe_at_any_time() {
     let store = MemoryStore::new();
     let probe = Probe::new(store.clone());
     probe.set_capabilities(|capabilities| capabilities.reports_commits = false);
@@ -241,7 +241,7 @@ async fn drain_and_go_away<S: EventStore>(bus: &RelayBus<S>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_dropped_drain_held_is_due_again_at_once() {
+async fn the_deliveries_of_a_cancelled_drain_are_due_again_at_once() {
     for during in ["open_session", "turn", "a handler", "complete"] {
         let store = MemoryStore::new();
         let probe = Probe::new(store.clone());
@@ -285,7 +285,7 @@ async fn what_a_dropped_drain_held_is_due_again_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_waits_for_what_the_one_before_it_left() {
+async fn a_drain_waits_for_the_cleanup_of_the_previous_drain() {
     let seen = Seen::<String>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -328,7 +328,7 @@ fn one_after_the_other(store: &Probe, log: &Seen) -> RelayBus<Probe> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_waits_for_what_runs_by_hand_and_nothing_begins_behind_it() {
+async fn stop_waits_for_a_manual_run_and_no_delivery_starts_afterwards() {
     for (first, ended) in [(1, true), (9, false)] {
         let (store, log) = (Probe::new(MemoryStore::new()), Seen::default());
         let bus = one_after_the_other(&store, &log);
@@ -356,7 +356,7 @@ async fn a_stop_waits_for_what_runs_by_hand_and_nothing_begins_behind_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_waits_for_a_dropped_drain_that_another_one_gave_up() {
+async fn stop_waits_for_a_cancelled_drain_that_another_drain_stopped_waiting_for() {
     let (store, log) = (Probe::new(MemoryStore::new()), Seen::default());
     let bus = one_after_the_other(&store, &log);
     bus.publish_detached(placed("a", 1)).await.unwrap();
@@ -396,7 +396,7 @@ async fn a_panic_beside_a_drain_leaves_no_session_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_that_has_not_come_to_what_is_due_is_no_end() {
+async fn drain_continues_after_a_claim_that_missed_due_deliveries() {
     for (call, fault) in [("pass over", Fault::Fail), ("turn", Fault::SessionLost)] {
         let (store, seen) = (Probe::new(MemoryStore::new()), Seen::default());
         let bus = builder(store.clone())
@@ -419,7 +419,7 @@ async fn a_claim_that_has_not_come_to_what_is_due_is_no_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_by_hand_leaves_the_dispatcher_its_wake_ups() {
+async fn a_manual_batch_does_not_consume_the_dispatchers_wake_ups() {
     let (memory, seen, ended) = (
         MemoryStore::new(),
         Seen::default(),

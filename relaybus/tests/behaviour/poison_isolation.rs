@@ -1,4 +1,5 @@
-//! Deliveries whose workers died: who is buried, who runs once more, and what runs beside them.
+//! Deliveries whose workers crashed: which are dead-lettered, which get one last attempt, and what may run during
+//! that attempt.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -62,7 +63,7 @@ async fn crash(store: &MemoryStore, clock: &VirtualClock, handler: &str, times: 
 }
 
 #[tokio::test(start_paused = true)]
-async fn attempts_used_up_by_crashes_leave_one_run() {
+async fn a_delivery_whose_attempts_were_used_up_by_crashes_gets_one_last_attempt() {
     for (crashes, runs, status) in [
         (2, vec![3], None),
         (3, vec![4], None),
@@ -113,7 +114,7 @@ async fn attempts_used_up_by_crashes_leave_one_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_of_one_promises_one_start() {
+async fn an_attempt_limit_of_one_starts_the_handler_only_once() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -136,7 +137,7 @@ async fn a_limit_of_one_promises_one_start() {
 /// Five deliveries whose attempts were used up together, four fresh ones, and one that
 /// had begun before.
 #[tokio::test(start_paused = true)]
-async fn the_last_run_of_each_is_alone_and_nobody_waits_for_ever() {
+async fn each_last_attempt_runs_in_isolation_and_no_delivery_starves() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -168,7 +169,7 @@ async fn the_last_run_of_each_is_alone_and_nobody_waits_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_does_not_end_holds_up_a_last_run_for_a_lease_at_most() {
+async fn a_hung_handler_delays_a_last_attempt_by_at_most_one_lease() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -209,7 +210,7 @@ async fn a_handler_that_does_not_end_holds_up_a_last_run_for_a_lease_at_most() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_by_hand_runs_them_alone_too() {
+async fn drain_also_isolates_last_attempts() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -236,7 +237,7 @@ async fn a_drain_by_hand_runs_them_alone_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_long_last_runs_leave_the_others_half_of_the_time() {
+async fn many_long_last_attempts_leave_half_of_the_time_to_other_deliveries() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -283,7 +284,7 @@ async fn many_long_last_runs_leave_the_others_half_of_the_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_that_is_held_when_its_session_is_lost_does_not_start() {
+async fn a_waiting_run_does_not_start_after_its_session_is_lost() {
     let (memory, clock) = (MemoryStore::new(), VirtualClock::starting_at(start_time()));
     let (store, seen): (Probe, Seen) = (Probe::new(memory.clone()), Seen::default());
     let keep: Seen = seen.clone();

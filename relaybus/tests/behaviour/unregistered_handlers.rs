@@ -1,4 +1,4 @@
-//! Handlers that are linked and not registered: named where their events would pass them by.
+//! The bus warns about handlers that are linked but not registered, because they would miss their events.
 
 use relaybus::{Event, RelayBus, bus::UnroutedEvents, consumer, handlers};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ async fn warnings(bus: RelayBus<relaybus::MemoryStore>) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn start_names_a_handler_whose_event_another_one_takes() {
+async fn start_warns_of_an_unregistered_handler_whose_event_has_another_handler() {
     let warned = warnings(memory().handlers(handlers![mail]).build().unwrap()).await;
     assert_eq!(warned.len(), 1, "{warned:?}");
     for part in [
@@ -45,7 +45,7 @@ async fn start_names_a_handler_whose_event_another_one_takes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_left_out_on_purpose_is_not_named_and_not_discovered() {
+async fn a_handler_left_out_on_purpose_is_neither_reported_nor_discovered() {
     for names in ["parcels.count", "parcels.*", "*"] {
         let warned = warnings(
             memory()
@@ -71,7 +71,7 @@ async fn what_is_left_out_on_purpose_is_not_named_and_not_discovered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_that_nobody_takes_names_its_forgotten_handler() {
+async fn the_warning_for_an_unhandled_event_names_its_unregistered_handler() {
     let log = Logged::capture();
     let bus = memory().handlers(handlers![mail]).build().unwrap();
     bus.publish_detached(ParcelLost {}).await.unwrap();

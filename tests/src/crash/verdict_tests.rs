@@ -1,4 +1,4 @@
-//! The verdict finds what is planted in the evidence of a run that went well.
+//! Tests of the verdict: it must find each fault that is planted in the evidence of a correct run.
 
 use super::Features;
 use super::combined::{LIMITED, batched};
@@ -197,7 +197,7 @@ fn of_kind(evidence: &Evidence, wanted: fn(&Transaction) -> bool) -> (usize, Str
 }
 
 #[test]
-fn a_run_that_went_well_has_no_fault() {
+fn a_correct_run_has_no_fault() {
     let (faults, figures) = judge(&well());
     assert!(faults.is_empty(), "{faults:#?}");
     assert!(
@@ -207,7 +207,7 @@ fn a_run_that_went_well_has_no_fault() {
 }
 
 #[test]
-fn a_repeat_after_harm_is_none_either() {
+fn a_duplicate_after_an_injected_fault_is_accepted() {
     let mut evidence = well();
     let at = start_at(&evidence, "note", 3);
     again(&mut evidence, at, 2, 1, 2);
@@ -306,7 +306,7 @@ fn a_wrong_order_is_found() {
 }
 
 #[test]
-fn claims_that_are_reused_or_not_charged_are_found() {
+fn claims_that_are_reused_or_not_counted_as_attempts_are_found() {
     let twice = |claims, attempt| {
         move |e: &mut Evidence| {
             let at = start_at(e, "note", 2);

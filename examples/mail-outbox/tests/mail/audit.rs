@@ -34,7 +34,7 @@ async fn append(rig: &Rig, entries: &[Entry], commits: bool) {
 }
 
 #[test]
-fn check_26_an_entry_is_written_once_in_the_given_transaction() {
+fn an_entry_is_written_once_in_the_given_transaction() {
     on_both_stores(async |rig| {
         append(rig, &[entry(1, 1, Kind::Sending)], false).await;
         assert!(rig.entries("order-7").await.is_empty());
@@ -64,7 +64,7 @@ fn check_26_an_entry_is_written_once_in_the_given_transaction() {
 }
 
 #[test]
-fn check_27_entries_are_listed_by_time_attempt_and_kind() {
+fn entries_are_listed_by_time_attempt_and_kind() {
     on_both_stores(async |rig| {
         let ordered: [Entry; 5] = [
             entry(1, 5, Kind::Failed),
@@ -86,7 +86,7 @@ fn check_27_entries_are_listed_by_time_attempt_and_kind() {
 }
 
 #[test]
-fn check_27_a_job_that_crashed_is_failed_without_a_final_entry() {
+fn a_job_that_crashed_is_failed_without_a_final_entry() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Accept);
         server.reply_to("crashed", Reply::Hang);

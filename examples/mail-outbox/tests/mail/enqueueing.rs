@@ -37,7 +37,7 @@ async fn write_own(rig: &Rig, tx: &mut AnyTransaction, text: &str) -> Result {
 }
 
 #[test]
-fn check_01_a_job_commits_and_rolls_back_with_the_callers_writes() {
+fn a_job_commits_and_rolls_back_with_the_callers_writes() {
     on_both_stores(async |rig| {
         for (name, commits) in [("committed", true), ("abandoned", false)] {
             let own: String = format!("own write, {name}");
@@ -65,7 +65,7 @@ fn check_01_a_job_commits_and_rolls_back_with_the_callers_writes() {
 }
 
 #[test]
-fn check_02_the_id_is_a_uuid_of_namespace_tenant_and_key() {
+fn the_id_is_a_uuid_of_namespace_tenant_and_key() {
     on_sqlite(async |rig| {
         let mut reset: NewJob = job_of("acme", "ada");
         reset.key = "reset-password:request-17".to_owned();
@@ -91,7 +91,7 @@ fn check_02_the_id_is_a_uuid_of_namespace_tenant_and_key() {
 }
 
 #[test]
-fn check_03_a_known_key_is_a_duplicate_and_the_transaction_continues() {
+fn a_known_key_is_a_duplicate_and_the_transaction_continues() {
     on_both_stores(async |rig| {
         let id: String = rig.enqueue(job("ada")).await;
         let mut again: NewJob = job("ada");
@@ -131,7 +131,7 @@ fn check_03_a_known_key_is_a_duplicate_and_the_transaction_continues() {
 }
 
 #[test]
-fn check_04_the_worker_renders_the_template_with_the_context() {
+fn the_worker_renders_the_template_with_the_context() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let context: Value = json!({ "name": "Zoë <b>", "url": "https://example.com/r" });
@@ -169,7 +169,7 @@ fn check_04_the_worker_renders_the_template_with_the_context() {
 }
 
 #[test]
-fn check_05_a_delayed_job_waits() {
+fn a_delayed_job_waits() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let delayed = |name: &str, delay| NewJob {

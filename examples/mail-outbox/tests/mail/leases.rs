@@ -25,7 +25,7 @@ async fn lease_of(rig: &Rig, id: &str) -> (String, Timestamp) {
 }
 
 #[test]
-fn check_09_the_lease_is_renewed_while_a_job_runs() {
+fn the_lease_is_renewed_while_a_job_runs() {
     assert_eq!(
         work_options("smtp://127.0.0.1", "").lease,
         Duration::from_secs(60)
@@ -65,7 +65,7 @@ fn renewal_margin(rig: &Rig) -> Duration {
 }
 
 #[test]
-fn check_09_a_worker_that_lost_its_lease_cannot_settle_the_job() {
+fn a_worker_that_lost_its_lease_cannot_settle_the_job() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;
@@ -90,7 +90,7 @@ fn check_09_a_worker_that_lost_its_lease_cannot_settle_the_job() {
 }
 
 #[test]
-fn check_10_a_dead_workers_job_runs_again_as_redelivered() {
+fn a_dead_workers_job_runs_again_as_redelivered() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;
@@ -102,7 +102,7 @@ fn check_10_a_dead_workers_job_runs_again_as_redelivered() {
         server.wait_for(1).await;
         worker.kill();
         if rig.mongodb.is_some() {
-            // MongoDB detects a crash only when the lease expires. Check 31 waits for that.
+            // MongoDB detects a crash only when the lease expires. A test in `never_twice.rs` waits for that.
             rig.end_lease(&id).await;
         }
         let next: Outbox = rig.worker(&server.url(), "").await;
@@ -124,7 +124,7 @@ fn check_10_a_dead_workers_job_runs_again_as_redelivered() {
 }
 
 #[test]
-fn check_11_clock_skew_causes_no_early_takeover() {
+fn clock_skew_causes_no_early_takeover() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;

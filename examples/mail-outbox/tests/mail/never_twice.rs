@@ -38,7 +38,7 @@ async fn assert_unknown_until_forced(rig: &Rig, server: &Scripted, failed: Job) 
 }
 
 #[test]
-fn check_28_of_two_workers_with_one_key_one_sends_and_the_other_postpones() {
+fn of_two_workers_with_one_key_one_sends_and_the_other_postpones() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;
@@ -77,7 +77,7 @@ fn check_28_of_two_workers_with_one_key_one_sends_and_the_other_postpones() {
 }
 
 #[test]
-fn check_28_one_of_many_concurrent_reservations_succeeds() {
+fn one_of_many_concurrent_reservations_succeeds() {
     on_both_stores(async |rig| {
         let job = JobRef {
             id: "job".to_owned(),
@@ -122,7 +122,7 @@ fn check_28_one_of_many_concurrent_reservations_succeeds() {
 }
 
 #[test]
-fn check_29_a_sent_key_completes_the_job_without_sending() {
+fn a_sent_key_completes_the_job_without_sending() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let id: String = rig.enqueue(job("ada")).await;
@@ -152,7 +152,7 @@ fn check_29_a_sent_key_completes_the_job_without_sending() {
 }
 
 #[test]
-fn check_30_a_rejection_or_a_failure_to_connect_releases_the_key() {
+fn a_rejection_or_a_failure_to_connect_releases_the_key() {
     on_both_stores(async |rig| {
         let (mailpit, closed) = (
             Mailpit::start(),
@@ -189,7 +189,7 @@ fn check_30_a_rejection_or_a_failure_to_connect_releases_the_key() {
 }
 
 #[test]
-fn check_31_a_worker_killed_mid_send_ends_in_unknown_delivery() {
+fn a_worker_killed_mid_send_ends_in_unknown_delivery() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let flags: &str =
@@ -213,7 +213,7 @@ fn check_31_a_worker_killed_mid_send_ends_in_unknown_delivery() {
 }
 
 #[test]
-fn check_31_a_lost_reply_ends_in_unknown_delivery() {
+fn a_lost_reply_ends_in_unknown_delivery() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Disconnect);
         let id: String = rig.enqueue(job("ada")).await;
@@ -224,7 +224,7 @@ fn check_31_a_lost_reply_ends_in_unknown_delivery() {
 }
 
 #[test]
-fn check_31_a_reply_that_times_out_ends_in_unknown_delivery() {
+fn a_reply_that_times_out_ends_in_unknown_delivery() {
     on_sqlite(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;

@@ -38,7 +38,7 @@ async fn indexes(rig: &Rig) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_22_setup_creates_everything_and_can_be_repeated() {
+async fn setup_creates_everything_and_can_be_repeated() {
     for (is_mongodb, own) in [
         (
             false,
@@ -78,7 +78,7 @@ async fn check_22_setup_creates_everything_and_can_be_repeated() {
 }
 
 #[test]
-fn check_23_get_shows_one_job() {
+fn get_shows_one_job() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Reject("452 4.3.1 out of storage"));
         let mut urgent: NewJob = job_of("acme", "ada");
@@ -136,7 +136,7 @@ fn check_23_get_shows_one_job() {
 }
 
 #[test]
-fn check_24_stats_counts_the_jobs_and_shows_the_wait_and_the_pauses() {
+fn stats_counts_the_jobs_and_shows_the_wait_and_the_pauses() {
     on_both_stores(async |rig| {
         let empty: Value = json!({
             "ready": 0, "delayed": 0, "active": 0, "completed": 0, "failed": 0, "oldestReadySeconds": null, "pauses": [],
@@ -183,7 +183,7 @@ fn check_24_stats_counts_the_jobs_and_shows_the_wait_and_the_pauses() {
 }
 
 #[test]
-fn check_25_failed_lists_pages_and_retry_restores_all_attempts() {
+fn failed_lists_pages_and_retry_restores_all_attempts() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         mailpit.reject_with(Some(550)).await;

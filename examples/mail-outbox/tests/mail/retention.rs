@@ -21,7 +21,7 @@ async fn has_data(rig: &Rig, id: &str) -> bool {
 }
 
 #[test]
-fn check_17_a_completed_jobs_key_is_a_duplicate_for_a_day() {
+fn a_completed_jobs_key_is_a_duplicate_for_a_day() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let id: String = rig.enqueue(job("ada")).await;
@@ -51,7 +51,7 @@ fn check_17_a_completed_jobs_key_is_a_duplicate_for_a_day() {
 }
 
 #[test]
-fn check_18_a_failed_job_is_kept_for_a_week() {
+fn a_failed_job_is_kept_for_a_week() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Reject("550 no such user"));
         let id: String = rig.enqueue(job("ada")).await;
@@ -65,7 +65,7 @@ fn check_18_a_failed_job_is_kept_for_a_week() {
 }
 
 #[test]
-fn check_19_by_default_only_a_failed_job_keeps_its_data() {
+fn by_default_only_a_failed_job_keeps_its_data() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Accept);
         server.reply_to("bad", Reply::Reject("550 no such user"));
@@ -97,7 +97,7 @@ fn check_19_by_default_only_a_failed_job_keeps_its_data() {
 }
 
 #[test]
-fn check_20_the_audit_keeps_the_hash_the_provider_and_its_message_id() {
+fn the_audit_keeps_the_hash_the_provider_and_its_message_id() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let id: String = rig.enqueue(job("ada")).await;
@@ -122,7 +122,7 @@ fn check_20_the_audit_keeps_the_hash_the_provider_and_its_message_id() {
 }
 
 #[test]
-fn check_32_keys_expire_but_not_before_failed_jobs() {
+fn keys_expire_but_not_before_failed_jobs() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Accept);
         server.reply_to("lost", Reply::Disconnect);

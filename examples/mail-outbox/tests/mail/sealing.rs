@@ -26,7 +26,7 @@ async fn open(rig: &Rig, keys: &str, mailpit: &Mailpit) -> Outbox {
 }
 
 #[test]
-fn check_21_a_sealed_reset_link_is_nowhere_in_the_database() {
+fn a_sealed_reset_link_is_nowhere_in_the_database() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let (old, new): (String, String) = (key("old", 1), key("new", 2));
@@ -75,7 +75,7 @@ fn check_21_a_sealed_reset_link_is_nowhere_in_the_database() {
 }
 
 #[test]
-fn check_21_the_seal_authenticates_the_events_id_and_type() {
+fn the_seal_authenticates_the_events_id_and_type() {
     let event = |id: &str, event_type: &str| -> Envelope {
         let (id, event_type) = (
             EventId::new(id).unwrap(),

@@ -22,7 +22,7 @@ fn with_priority(priority: Priority, mut job: NewJob) -> NewJob {
 }
 
 #[test]
-fn check_06_worker_processes_share_the_queue_each_with_its_own_concurrency() {
+fn worker_processes_share_the_queue_each_with_its_own_concurrency() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let _workers: [Process; 2] = [
@@ -84,7 +84,7 @@ fn check_06_worker_processes_share_the_queue_each_with_its_own_concurrency() {
 }
 
 #[test]
-fn check_07_jobs_start_by_priority_then_by_due_time() {
+fn jobs_start_by_priority_then_by_due_time() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let mut expected: Vec<(usize, String, String)> = Vec::new();
@@ -121,7 +121,7 @@ fn check_07_jobs_start_by_priority_then_by_due_time() {
 }
 
 #[test]
-fn check_08_ten_mails_of_one_tenant_do_not_wait_for_ten_thousand_of_another() {
+fn ten_mails_of_one_tenant_do_not_wait_for_ten_thousand_of_another() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let bulk: Vec<MailRequested> = vec![job_of("large", "bulk").mail; 1_000];
@@ -166,7 +166,7 @@ fn check_08_ten_mails_of_one_tenant_do_not_wait_for_ten_thousand_of_another() {
 }
 
 #[test]
-fn check_12_a_transient_error_is_retried_and_a_permanent_one_is_not() {
+fn a_transient_error_is_retried_and_a_permanent_one_is_not() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         for (code, attempts) in [(451, 5), (550, 1)] {
@@ -192,7 +192,7 @@ fn check_12_a_transient_error_is_retried_and_a_permanent_one_is_not() {
 }
 
 #[test]
-fn check_13_a_rate_limit_pauses_the_queue_on_every_worker_and_costs_no_attempt() {
+fn a_rate_limit_pauses_the_queue_on_every_worker_and_costs_no_attempt() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::RateLimit);
         let rejected: String = rig.enqueue(job_of("acme", "acme1")).await;
@@ -221,7 +221,7 @@ fn check_13_a_rate_limit_pauses_the_queue_on_every_worker_and_costs_no_attempt()
 }
 
 #[test]
-fn check_13_a_tenants_rate_limit_pauses_only_that_tenant() {
+fn a_tenants_rate_limit_pauses_only_that_tenant() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::RateLimit);
         let rejected: String = rig.enqueue(job_of("acme", "acme1")).await;
@@ -255,7 +255,7 @@ fn check_13_a_tenants_rate_limit_pauses_only_that_tenant() {
 }
 
 #[test]
-fn check_14_a_pause_ends_by_itself_or_by_resume() {
+fn a_pause_ends_by_itself_or_by_resume() {
     on_both_stores(async |rig| {
         for (scope, pause) in [
             ("queue", "300ms"),
@@ -287,7 +287,7 @@ fn check_14_a_pause_ends_by_itself_or_by_resume() {
 }
 
 #[test]
-fn check_15_a_change_stream_wakes_the_worker_and_is_reopened() {
+fn a_change_stream_wakes_the_worker_and_is_reopened() {
     assert_eq!(
         work_options("smtp://127.0.0.1", "").poll,
         Duration::from_secs(1)
