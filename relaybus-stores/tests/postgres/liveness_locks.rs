@@ -57,6 +57,16 @@ async fn lanes_of(schema: &Schema, owner: &str) -> i64 {
 
 #[tokio::test]
 async fn a_dead_process_loses_its_idle_lanes_at_once_and_its_busy_lanes_after_two_seconds() {
+    for _ in 0..5 {
+        if takes_over_a_dead_process().await {
+            return;
+        }
+    }
+    panic!("the machine is too slow: three sweeps never finished within a second");
+}
+
+/// Returns `false` if the sweeps were too slow to check that the busy lanes wait for the grace period.
+async fn takes_over_a_dead_process() -> bool {
     let schema = Schema::new();
     let (dead, mut worker, held) = two_workers(&schema, 40).await;
     // Its connections end with it, as when it is killed.
@@ -74,8 +84,9 @@ async fn a_dead_process_loses_its_idle_lanes_at_once_and_its_busy_lanes_after_tw
         "{} of 40 were in idle lanes",
         found.len()
     );
-    // On a slow machine the others have waited long enough by now.
-    if began.elapsed() < Duration::from_secs(1) {
+    // On a slow machine, the grace period of the busy lanes may be over by now.
+    let was_fast_enough: bool = began.elapsed() < Duration::from_secs(1);
+    if was_fast_enough {
         assert!(
             found
                 .iter()
@@ -103,6 +114,7 @@ async fn a_dead_process_loses_its_idle_lanes_at_once_and_its_busy_lanes_after_tw
             "what may have started is charged"
         );
     }
+    was_fast_enough
 }
 
 #[tokio::test]
