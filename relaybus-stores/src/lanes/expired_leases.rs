@@ -18,10 +18,10 @@ const UNKNOWN_LEASE: i64 = 60_000_000;
 
 /// The lease of another session, as stored in that session's row. Times are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Other {
+pub(crate) struct PeerLease {
     pub(crate) owner: String,
     /// When the lease expires, on the monotonic clock of the session's own process.
-    pub(crate) ends: i64,
+    pub(crate) expires_at: i64,
     pub(crate) lease: i64,
     /// The hash that identifies the monotonic clock of the session's process, or 0 if the row records none.
     pub(crate) clock: i64,
@@ -29,53 +29,56 @@ pub(crate) struct Other {
 
 /// The lease expiry that this process last observed for each other session, by owner name.
 #[derive(Debug, Default)]
-pub(crate) struct Sightings(HashMap<String, Sighting>);
+pub(crate) struct LeaseObservations(HashMap<String, LeaseObservation>);
 
 #[derive(Clone, Copy, Debug)]
-struct Sighting {
-    ends: i64,
+struct LeaseObservation {
+    expires_at: i64,
     /// When this process first observed this expiry, on its own monotonic clock.
     since: i64,
 }
 
-impl Sightings {
+impl LeaseObservations {
     /// Records the current leases of all other sessions, and returns the sessions whose leases expired at least
     /// `margin` ago. `clock` identifies this process's monotonic clock, and `now` is its current reading.
-    pub(crate) fn look(
+    pub(crate) fn observe(
         &mut self,
-        others: &[Other],
+        others: &[PeerLease],
         clock: i64,
         now: i64,
         margin: Duration,
-    ) -> Vec<Other> {
+    ) -> Vec<PeerLease> {
         self.0
             .retain(|owner, _| others.iter().any(|other| other.owner == *owner));
         let margin = i64::try_from(margin.as_micros()).unwrap_or(i64::MAX);
-        let mut ended = Vec::new();
+        let mut expired = Vec::new();
         for other in others {
-            let seen = self.0.entry(other.owner.clone()).or_insert(Sighting {
-                ends: other.ends,
-                since: now,
-            });
-            if seen.ends != other.ends {
-                *seen = Sighting {
-                    ends: other.ends,
+            let observed = self
+                .0
+                .entry(other.owner.clone())
+                .or_insert(LeaseObservation {
+                    expires_at: other.expires_at,
+                    since: now,
+                });
+            if observed.expires_at != other.expires_at {
+                *observed = LeaseObservation {
+                    expires_at: other.expires_at,
                     since: now,
                 };
             }
-            if self.end_of(other, clock).saturating_add(margin) <= now {
-                ended.push(other.clone());
+            if self.expiry_of(other, clock).saturating_add(margin) <= now {
+                expired.push(other.clone());
             }
         }
-        ended.sort_by_key(|other| other.ends);
-        ended
+        expired.sort_by_key(|other| other.expires_at);
+        expired
     }
 
     /// Returns when the lease of `other` expires, on the monotonic clock that `clock` identifies. If `other` uses a
-    /// different clock, the result is based on the latest call of [`Self::look`].
-    pub(crate) fn end_of(&self, other: &Other, clock: i64) -> i64 {
+    /// different clock, the result is based on the latest call of [`Self::observe`].
+    pub(crate) fn expiry_of(&self, other: &PeerLease, clock: i64) -> i64 {
         if other.clock == clock {
-            return other.ends;
+            return other.expires_at;
         }
         let lease: i64 = if other.lease > 0 {
             other.lease
@@ -84,7 +87,7 @@ impl Sightings {
         };
         self.0
             .get(&other.owner)
-            .map_or(i64::MAX, |seen| seen.since.saturating_add(lease))
+            .map_or(i64::MAX, |observed| observed.since.saturating_add(lease))
     }
 }
 
@@ -97,67 +100,68 @@ mod tests {
     const HERE: i64 = 1;
     const THERE: i64 = 2;
 
-    fn other(ends: i64, clock: i64) -> Other {
-        Other {
+    fn other(expires_at: i64, clock: i64) -> PeerLease {
+        PeerLease {
             owner: "other".to_owned(),
-            ends: ends * SECOND,
+            expires_at: expires_at * SECOND,
             lease: 30 * SECOND,
             clock,
         }
     }
 
-    fn has_ended(sightings: &mut Sightings, other: Other, now: i64) -> bool {
-        !sightings
-            .look(&[other], HERE, now * SECOND, MARGIN)
+    fn has_expired(observations: &mut LeaseObservations, other: PeerLease, now: i64) -> bool {
+        !observations
+            .observe(&[other], HERE, now * SECOND, MARGIN)
             .is_empty()
     }
 
     #[test]
-    fn who_shares_the_clock_sees_the_end_at_once() {
-        let mut sightings = Sightings::default();
-        assert!(!has_ended(&mut sightings, other(100, HERE), 100));
-        assert!(has_ended(&mut sightings, other(100, HERE), 101));
+    fn an_observer_with_the_same_clock_sees_the_expiry_at_once() {
+        let mut observations = LeaseObservations::default();
+        assert!(!has_expired(&mut observations, other(100, HERE), 100));
+        assert!(has_expired(&mut observations, other(100, HERE), 101));
     }
 
     #[test]
-    fn others_are_watched_for_as_long_as_the_lease_lasts() {
+    fn a_lease_on_another_clock_expires_after_a_whole_lease_duration() {
         // The stored expiry is irrelevant, whether the other session's clock is far behind or far ahead.
-        for ends in [-1_000_000, 1_000_000] {
-            let mut sightings = Sightings::default();
+        for expires_at in [-1_000_000, 1_000_000] {
+            let mut observations = LeaseObservations::default();
             for now in 0..31 {
                 assert!(
-                    !has_ended(&mut sightings, other(ends, THERE), now),
+                    !has_expired(&mut observations, other(expires_at, THERE), now),
                     "at {now}"
                 );
             }
-            assert!(has_ended(&mut sightings, other(ends, THERE), 31));
+            assert!(has_expired(&mut observations, other(expires_at, THERE), 31));
         }
     }
 
     #[test]
-    fn a_renewal_begins_the_watch_anew() {
-        let mut sightings = Sightings::default();
+    fn a_renewal_restarts_the_observation() {
+        let mut observations = LeaseObservations::default();
         for now in 0..300 {
             assert!(
-                !has_ended(&mut sightings, other(now / 10, THERE), now),
+                !has_expired(&mut observations, other(now / 10, THERE), now),
                 "at {now}"
             );
         }
         // The last renewal was observed at second 290.
-        assert!(!has_ended(&mut sightings, other(29, THERE), 320));
-        assert!(has_ended(&mut sightings, other(29, THERE), 321));
+        assert!(!has_expired(&mut observations, other(29, THERE), 320));
+        assert!(has_expired(&mut observations, other(29, THERE), 321));
     }
 
     #[test]
-    fn a_session_of_the_version_before_is_given_more_time() {
-        let unknown = || Other {
+    fn a_session_without_a_lease_duration_gets_more_time() {
+        let unknown = || PeerLease {
             lease: 0,
             ..other(7, 0)
         };
-        let mut sightings = Sightings::default();
+        let mut observations = LeaseObservations::default();
         assert!(
-            !has_ended(&mut sightings, unknown(), 0) && !has_ended(&mut sightings, unknown(), 60)
+            !has_expired(&mut observations, unknown(), 0)
+                && !has_expired(&mut observations, unknown(), 60)
         );
-        assert!(has_ended(&mut sightings, unknown(), 61));
+        assert!(has_expired(&mut observations, unknown(), 61));
     }
 }

@@ -9,15 +9,15 @@
 //! | Decision | Module |
 //! | --- | --- |
 //! | how many lanes a worker should own, and which ones it takes or releases | `sharing` |
-//! | which sessions have expired leases | `ended_sessions` |
+//! | which sessions have expired leases | `expired_leases` |
 //! | which deliveries of a crashed worker may have started an attempt | `takeover` |
 
 pub(crate) mod expired_leases;
-mod mask;
+mod lane_set;
 pub(crate) mod sharing;
 #[cfg(test)]
 mod simulation_tests;
 #[cfg(feature = "postgres")]
 pub(crate) mod takeover;
 
-pub(crate) use mask::Mask;
+pub(crate) use lane_set::LaneSet;

@@ -36,37 +36,37 @@ use std::time::Duration;
 use relaybus::registry::HandlerId;
 use relaybus::store::{LANES, TurnRequest};
 
-use super::Mask;
+use super::LaneSet;
 
 /// How long all slots of a worker must be occupied before it yields, that is, gives its idle lanes to other workers. It
 /// needs about this long to get its share of the lanes back, so yielding gains nothing for shorter calls.
 const YIELD_DELAY: Duration = Duration::from_millis(1_500);
 /// The longest time between two checks of the lanes, whatever the poll interval, for a worker that has given its idle
 /// lanes away or expects to get lanes.
-const MAX_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A worker whose slots have all been occupied for less than this does not count as full, unless its previous check
 /// also found no free slot.
-const BRIEF: Duration = Duration::from_millis(250);
+const MIN_FULL_DURATION: Duration = Duration::from_millis(250);
 /// The largest factor by which [`YIELD_DELAY`] is multiplied when full workers outnumber those with a spare slot.
 const MAX_YIELD_DELAY_FACTOR: usize = 4;
 
 /// The ownership of one handler's lanes, as a worker has read it from the store.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct LaneOwnership {
     /// The lanes that this worker owns according to the store.
-    pub(crate) mine: Mask,
+    pub(crate) mine: LaneSet,
     pub(crate) free: usize,
     /// Changes whenever a lane changes its owner.
     pub(crate) epoch: i64,
     /// The other live workers of the handler.
-    pub(crate) rivals: Vec<Rival>,
+    pub(crate) peers: Vec<Peer>,
     /// The number of this process's other sessions for the handler. They count as workers even before they have opened.
     pub(crate) siblings: usize,
 }
 
 /// Another worker of a handler.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rival {
+pub(crate) struct Peer {
     pub(crate) lanes: usize,
     /// Whether the worker has reported that it wants more lanes. PostgreSQL stores one flag per session, so there the
     /// report may concern another handler.
@@ -101,7 +101,7 @@ pub(crate) struct Load {
     pub(crate) is_draining: bool,
     pub(crate) full_for: Option<Duration>,
     /// The lanes in which this worker has recently postponed a delivery that needs a newer or healthier worker.
-    pub(crate) declined: Mask,
+    pub(crate) declined: LaneSet,
 }
 
 impl Load {
@@ -135,14 +135,14 @@ pub(crate) struct Decision {
     pub(crate) has_new: bool,
     /// If set, the worker must check the lanes again within this time, to give away its idle lanes or to take those
     /// that other workers release.
-    pub(crate) looks_in: Option<Duration>,
+    pub(crate) recheck_in: Option<Duration>,
 }
 
 /// The lanes of one handler that this worker owns. `ALL` is the total number of lanes, or of buckets on MongoDB.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Owned<const ALL: usize = LANES> {
-    claimed: Mask,
-    leaving: Mask,
+pub(crate) struct OwnedLanes<const ALL: usize = LANES> {
+    active: LaneSet,
+    releasing: LaneSet,
     epoch: Option<i64>,
     /// The number of consecutive checks that have found the epoch unchanged, which means that no lane changed its
     /// owner.
@@ -153,76 +153,85 @@ pub(crate) struct Owned<const ALL: usize = LANES> {
     was_full: bool,
 }
 
-impl<const ALL: usize> Owned<ALL> {
+impl<const ALL: usize> OwnedLanes<ALL> {
     /// The lanes that the worker claims from: those that it owns and is not giving away.
-    pub(crate) fn claimed(&self) -> &Mask {
-        &self.claimed
+    pub(crate) fn active(&self) -> &LaneSet {
+        &self.active
     }
 
-    /// Applies the module's rules to the ownership in `seen`. Stops claiming from the lanes that the worker should give
+    /// Applies the module's rules to the ownership in `ownership`. Stops claiming from the lanes that the worker should give
     /// away, and returns what it should take and report. `busy` returns the lanes in which it has deliveries in flight.
-    pub(crate) fn look(&mut self, seen: &Seen, load: &Load, busy: impl Fn() -> Mask) -> Decision {
-        let has_new: bool = self.learn(seen);
+    pub(crate) fn rebalance(
+        &mut self,
+        ownership: &LaneOwnership,
+        load: &Load,
+        busy: impl Fn() -> LaneSet,
+    ) -> Decision {
+        let has_new: bool = self.sync_with_store(ownership);
         // If no lane has moved for two checks, a worker that still wants lanes will not reach its share. Its free slots
         // then count as spare anyway.
-        let fleet: Fleet = Fleet::of(seen, ALL, self.unchanged >= 2);
-        let left: Option<Duration> = (fleet.patience().zip(load.full_for))
-            .map(|(patience, full_for)| patience.saturating_sub(full_for));
+        let totals: PeerTotals = PeerTotals::of(ownership, ALL, self.unchanged >= 2);
+        let left: Option<Duration> = (totals.yield_delay().zip(load.full_for))
+            .map(|(yield_delay, full_for)| yield_delay.saturating_sub(full_for));
         let yields: bool = load.is_draining || left == Some(Duration::ZERO);
-        let surplus: usize = self.claimed.count().saturating_sub(fleet.share);
+        let surplus: usize = self.active.count().saturating_sub(totals.share);
         let owed: usize = surplus.min(
-            fleet
+            totals
                 .wanted
-                .saturating_sub(seen.free + self.leaving.count()),
+                .saturating_sub(ownership.free + self.releasing.count()),
         );
         if yields {
-            self.leave(self.claimed.without(busy()), ALL, Mask::default());
+            self.start_releasing(self.active.without(busy()), ALL, LaneSet::default());
         } else if owed > 0 {
-            self.leave(self.claimed, owed, busy());
+            self.start_releasing(self.active, owed, busy());
         } else if !load.declined.is_empty() {
-            let idle: Mask = self.claimed.and(load.declined).without(busy());
-            self.leave(idle, fleet.room.saturating_sub(seen.free), Mask::default());
+            let idle: LaneSet = self.active.and(load.declined).without(busy());
+            self.start_releasing(
+                idle,
+                totals.room.saturating_sub(ownership.free),
+                LaneSet::default(),
+            );
         }
-        let has_passed_on: bool = !load.declined.without(self.claimed).is_empty();
+        let has_passed_on: bool = !load.declined.without(self.active).is_empty();
         let is_stuck: bool = has_passed_on || load.full_for >= Some(YIELD_DELAY);
         let was_occupied: bool = std::mem::replace(&mut self.was_occupied, load.full_for.is_some());
         let is_full: bool = load
             .full_for
-            .is_some_and(|time| was_occupied || time >= BRIEF);
+            .is_some_and(|time| was_occupied || time >= MIN_FULL_DURATION);
         let has_slot: bool = !load.is_draining && !has_passed_on && !is_full;
-        let claimed: usize = self.claimed.count();
-        let take: usize = if yields || !self.leaving.is_empty() {
+        let active: usize = self.active.count();
+        let take: usize = if yields || !self.releasing.is_empty() {
             0
         } else if self.unchanged > 0 {
-            seen.free
+            ownership.free
         } else if is_stuck {
             0
         } else {
-            let most: usize = if has_slot {
-                fleet.level
+            let max: usize = if has_slot {
+                totals.level
             } else {
-                fleet.share + 1
+                totals.share + 1
             };
-            let unwanted: usize = seen.free.saturating_sub(fleet.wanted);
-            let due: usize = fleet.share.saturating_sub(claimed).min(seen.free);
-            due.max(most.saturating_sub(claimed).min(unwanted))
+            let unwanted: usize = ownership.free.saturating_sub(totals.wanted);
+            let due: usize = totals.share.saturating_sub(active).min(ownership.free);
+            due.max(max.saturating_sub(active).min(unwanted))
         };
-        let wants: bool = has_slot && claimed + self.leaving.count() + take < fleet.share;
+        let wants: bool = has_slot && active + self.releasing.count() + take < totals.share;
         let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
         // A wake-up for a lane without an owner reaches no worker. A worker that expects lanes therefore checks again
         // soon, so that they do not stay free for a long poll interval.
         let expects_lanes: bool =
-            wants && seen.rivals.iter().any(|rival| rival.lanes > fleet.share);
+            wants && ownership.peers.iter().any(|peer| peer.lanes > totals.share);
         Decision {
             take,
             wants,
-            is_full: !seen.rivals.is_empty() && (!has_slot || (is_unproven && !wants)),
+            is_full: !ownership.peers.is_empty() && (!has_slot || (is_unproven && !wants)),
             has_new,
-            looks_in: match yields {
-                true => (!load.is_draining).then_some(MAX_LOOK_INTERVAL),
+            recheck_in: match yields {
+                true => (!load.is_draining).then_some(MAX_CHECK_INTERVAL),
                 false => left
                     .into_iter()
-                    .chain(expects_lanes.then_some(MAX_LOOK_INTERVAL))
+                    .chain(expects_lanes.then_some(MAX_CHECK_INTERVAL))
                     .min(),
             },
         }
@@ -230,53 +239,54 @@ impl<const ALL: usize> Owned<ALL> {
 
     /// Updates the owned lanes to those that the store reports. Returns whether they include lanes that the worker was
     /// not claiming from before.
-    fn learn(&mut self, seen: &Seen) -> bool {
-        let is_same: bool = self.epoch.replace(seen.epoch) == Some(seen.epoch);
+    fn sync_with_store(&mut self, ownership: &LaneOwnership) -> bool {
+        let is_same: bool = self.epoch.replace(ownership.epoch) == Some(ownership.epoch);
         self.unchanged = if is_same {
             self.unchanged.saturating_add(1)
         } else {
             0
         };
-        self.leaving = self.leaving.and(seen.mine);
-        let before: Mask = std::mem::replace(&mut self.claimed, seen.mine.without(self.leaving));
-        !self.claimed.without(before).is_empty()
+        self.releasing = self.releasing.and(ownership.mine);
+        let before: LaneSet =
+            std::mem::replace(&mut self.active, ownership.mine.without(self.releasing));
+        !self.active.without(before).is_empty()
     }
 
     /// Stops claiming from up to `count` of `lanes`, idle ones first.
-    fn leave(&mut self, lanes: Mask, count: usize, busy: Mask) {
+    fn start_releasing(&mut self, lanes: LaneSet, count: usize, busy: LaneSet) {
         // Give away the highest lanes first. Workers take the lowest free lanes first, so this keeps those taken
         // earliest.
         let mut lanes: Vec<u8> = lanes.lanes().rev().collect();
         lanes.sort_by_key(|&lane| busy.has(lane));
         for lane in lanes.into_iter().take(count) {
-            self.leaving.add(lane);
+            self.releasing.add(lane);
         }
-        self.claimed = self.claimed.without(self.leaving);
+        self.active = self.active.without(self.releasing);
     }
 
     /// Returns the lanes that can be released: those that the worker is giving away and that have no delivery in
     /// flight.
-    pub(crate) fn idle_leaving(&self, busy: impl FnOnce() -> Mask) -> Mask {
-        if self.leaving.is_empty() {
-            return self.leaving;
+    pub(crate) fn releasable(&self, busy: impl FnOnce() -> LaneSet) -> LaneSet {
+        if self.releasing.is_empty() {
+            return self.releasing;
         }
-        self.leaving.without(busy())
+        self.releasing.without(busy())
     }
 
     /// Records that the worker has released `lanes` in the store.
-    pub(crate) fn handed_back(&mut self, lanes: Mask) {
-        self.leaving = self.leaving.without(lanes);
+    pub(crate) fn record_released(&mut self, lanes: LaneSet) {
+        self.releasing = self.releasing.without(lanes);
     }
 
     /// Records that the worker has taken lanes in the store. `mine` is the complete set that it owns afterwards.
-    pub(crate) fn took(&mut self, mine: Mask) {
-        self.claimed = mine.without(self.leaving);
+    pub(crate) fn record_taken(&mut self, mine: LaneSet) {
+        self.active = mine.without(self.releasing);
     }
 }
 
 /// The totals of a handler's other workers.
 #[derive(Debug, Default)]
-struct Fleet {
+struct PeerTotals {
     share: usize,
     /// The number of lanes that each worker with a free slot owns once the free lanes are divided evenly.
     level: usize,
@@ -288,36 +298,36 @@ struct Fleet {
     full: usize,
 }
 
-impl Fleet {
-    fn of(seen: &Seen, all: usize, is_settled: bool) -> Self {
-        let workers: usize = seen.rivals.len().max(seen.siblings) + 1;
+impl PeerTotals {
+    fn of(ownership: &LaneOwnership, all: usize, is_settled: bool) -> Self {
+        let workers: usize = ownership.peers.len().max(ownership.siblings) + 1;
         let share: usize = (all / workers).max(1);
-        let (mut fleet, mut open) = (
+        let (mut totals, mut open) = (
             Self {
                 share,
                 ..Self::default()
             },
             all,
         );
-        for rival in &seen.rivals {
-            if rival.slots == Slots::Full {
-                fleet.full += 1;
-                open = open.saturating_sub(rival.lanes);
-            } else if rival.wants {
-                fleet.wanted += share.saturating_sub(rival.lanes);
+        for peer in &ownership.peers {
+            if peer.slots == Slots::Full {
+                totals.full += 1;
+                open = open.saturating_sub(peer.lanes);
+            } else if peer.wants {
+                totals.wanted += share.saturating_sub(peer.lanes);
             }
-            if rival.slots == Slots::Free && (rival.lanes >= share || is_settled) {
-                fleet.spare += 1;
-                fleet.room += (2 * share + 1).saturating_sub(rival.lanes);
+            if peer.slots == Slots::Free && (peer.lanes >= share || is_settled) {
+                totals.spare += 1;
+                totals.room += (2 * share + 1).saturating_sub(peer.lanes);
             }
         }
-        fleet.level = open.div_ceil(workers - fleet.full);
-        fleet
+        totals.level = open.div_ceil(workers - totals.full);
+        totals
     }
 
     /// How long all of this worker's slots must be occupied before it gives away its idle lanes. Returns `None` if no
     /// other worker has a slot to spare.
-    fn patience(&self) -> Option<Duration> {
+    fn yield_delay(&self) -> Option<Duration> {
         let factor: usize = self
             .full
             .checked_div(self.spare)?
@@ -330,57 +340,57 @@ impl Fleet {
 mod tests {
     use super::*;
 
-    fn lanes(range: std::ops::Range<u8>) -> Mask {
+    fn lanes(range: std::ops::Range<u8>) -> LaneSet {
         range.collect()
     }
 
-    fn rival(lanes: usize, wants: bool) -> Rival {
-        Rival {
+    fn peer(lanes: usize, wants: bool) -> Peer {
+        Peer {
             lanes,
             wants,
             slots: Slots::Free,
         }
     }
 
-    fn seen(mine: Mask, rivals: &[Rival]) -> Seen {
-        Seen {
+    fn ownership(mine: LaneSet, peers: &[Peer]) -> LaneOwnership {
+        LaneOwnership {
             mine,
-            free: LANES - mine.count() - rivals.iter().map(|rival| rival.lanes).sum::<usize>(),
+            free: LANES - mine.count() - peers.iter().map(|peer| peer.lanes).sum::<usize>(),
             epoch: 1,
-            rivals: rivals.to_vec(),
+            peers: peers.to_vec(),
             siblings: 0,
         }
     }
 
-    fn owning(mine: Mask) -> Owned {
-        let mut owned = Owned::default();
-        owned.took(mine);
+    fn owning(mine: LaneSet) -> OwnedLanes {
+        let mut owned = OwnedLanes::default();
+        owned.record_taken(mine);
         owned
     }
 
-    fn look(owned: &mut Owned, seen: &Seen) -> Decision {
-        owned.look(seen, &Load::default(), Mask::default)
+    fn rebalance(owned: &mut OwnedLanes, ownership: &LaneOwnership) -> Decision {
+        owned.rebalance(ownership, &Load::default(), LaneSet::default)
     }
 
     #[test]
     fn free_lanes_are_divided_among_the_workers_with_free_slots() {
-        let full = Rival {
+        let full = Peer {
             slots: Slots::Full,
-            ..rival(2, false)
+            ..peer(2, false)
         };
-        let cases: [(u8, &[Rival], usize); 5] = [
+        let cases: [(u8, &[Peer], usize); 5] = [
             (0, &[], 256),
-            (0, &[rival(0, false); 2], 86),
-            (80, &[rival(38, false); 2], 6),
-            (80, &[rival(85, false), rival(6, true)], 6),
-            (85, &[rival(85, false), full], 42),
+            (0, &[peer(0, false); 2], 86),
+            (80, &[peer(38, false); 2], 6),
+            (80, &[peer(85, false), peer(6, true)], 6),
+            (85, &[peer(85, false), full], 42),
         ];
-        for (mine, rivals, take) in cases {
+        for (mine, peers, take) in cases {
             let mine = lanes(0..mine);
             assert_eq!(
-                look(&mut owning(mine), &seen(mine, rivals)).take,
+                rebalance(&mut owning(mine), &ownership(mine, peers)).take,
                 take,
-                "{rivals:?}"
+                "{peers:?}"
             );
         }
     }
@@ -388,69 +398,74 @@ mod tests {
     #[test]
     fn a_surplus_stays_unless_another_wants_more_than_is_free() {
         for (other, left) in [
-            (rival(56, false), 200),
-            (rival(56, true), 128),
-            (rival(53, true), 128),
+            (peer(56, false), 200),
+            (peer(56, true), 128),
+            (peer(53, true), 128),
         ] {
             let mut owned = owning(lanes(0..200));
-            look(&mut owned, &seen(lanes(0..200), &[other]));
-            assert_eq!(owned.claimed().count(), left, "{other:?}");
+            rebalance(&mut owned, &ownership(lanes(0..200), &[other]));
+            assert_eq!(owned.active().count(), left, "{other:?}");
         }
         let mut owned = owning(lanes(0..100));
-        look(
+        rebalance(
             &mut owned,
-            &seen(lanes(0..100), &[rival(0, true), rival(70, false)]),
+            &ownership(lanes(0..100), &[peer(0, true), peer(70, false)]),
         );
-        assert_eq!(owned.claimed().count(), 100, "the free lanes are enough");
+        assert_eq!(owned.active().count(), 100, "the free lanes are enough");
     }
 
     #[test]
-    fn idle_lanes_leave_first_and_busy_ones_when_they_are_idle() {
+    fn idle_lanes_are_released_first_and_busy_ones_once_idle() {
         let mut owned = owning(lanes(0..130));
         let busy = || lanes(1..130);
-        owned.look(
-            &seen(lanes(0..130), &[rival(126, true)]),
+        owned.rebalance(
+            &ownership(lanes(0..130), &[peer(126, true)]),
             &Load::default(),
             busy,
         );
-        assert_eq!(owned.idle_leaving(busy), lanes(0..1));
-        owned.handed_back(lanes(0..1));
-        assert!(owned.idle_leaving(busy).is_empty(), "the other one is busy");
-        assert_eq!(owned.idle_leaving(Mask::default), lanes(129..130));
-        assert!(!owned.claimed().has(129), "but claims nothing any more");
+        assert_eq!(owned.releasable(busy), lanes(0..1));
+        owned.record_released(lanes(0..1));
+        assert!(owned.releasable(busy).is_empty(), "the other one is busy");
+        assert_eq!(owned.releasable(LaneSet::default), lanes(129..130));
+        assert!(!owned.active().has(129), "but claims nothing any more");
     }
 
     #[test]
-    fn what_nobody_takes_between_two_looks_is_anybodys() {
+    fn any_worker_takes_lanes_that_stay_free_between_two_checks() {
         let mine = lanes(0..128);
-        let half_free = seen(mine, &[rival(0, false)]);
+        let half_free = ownership(mine, &[peer(0, false)]);
         let mut owned = owning(mine);
-        assert_eq!(look(&mut owned, &half_free).take, 0);
-        assert_eq!(look(&mut owned, &half_free).take, 128);
+        assert_eq!(rebalance(&mut owned, &half_free).take, 0);
+        assert_eq!(rebalance(&mut owned, &half_free).take, 128);
         let mut owned = owning(mine);
-        look(&mut owned, &half_free);
-        let others_took = Seen {
+        rebalance(&mut owned, &half_free);
+        let others_took = LaneOwnership {
             epoch: 2,
-            ..seen(mine, &[rival(28, false)])
+            ..ownership(mine, &[peer(28, false)])
         };
-        assert_eq!(look(&mut owned, &others_took).take, 0);
+        assert_eq!(rebalance(&mut owned, &others_took).take, 0);
     }
 
     #[test]
-    fn who_has_less_than_its_share_says_so() {
+    fn a_worker_below_its_share_wants_lanes() {
         let mine = lanes(0..10);
-        let wants =
-            |free: usize| look(&mut owning(mine), &seen(mine, &[rival(246 - free, false)])).wants;
+        let wants = |free: usize| {
+            rebalance(
+                &mut owning(mine),
+                &ownership(mine, &[peer(246 - free, false)]),
+            )
+            .wants
+        };
         assert!(wants(0) && wants(100) && !wants(118));
     }
 
     #[test]
-    fn lanes_that_were_lost_or_won_unseen_show_at_the_next_look() {
+    fn the_next_check_detects_lost_and_gained_lanes() {
         let mut owned = owning(lanes(0..10));
-        let moved = seen(lanes(5..20), &[rival(241, false)]);
-        assert!(look(&mut owned, &moved).has_new);
-        assert_eq!(*owned.claimed(), lanes(5..20));
-        assert!(!look(&mut owned, &moved).has_new);
+        let moved = ownership(lanes(5..20), &[peer(241, false)]);
+        assert!(rebalance(&mut owned, &moved).has_new);
+        assert_eq!(*owned.active(), lanes(5..20));
+        assert!(!rebalance(&mut owned, &moved).has_new);
     }
 
     #[test]
@@ -467,13 +482,13 @@ mod tests {
                 ..Load::default()
             };
             let mut owned = owning(mine);
-            let other = Rival {
+            let other = Peer {
                 slots,
-                ..rival(128, false)
+                ..peer(128, false)
             };
-            let decision = owned.look(&seen(mine, &[other]), &load, || lanes(7..8));
-            assert_eq!(owned.claimed().count(), left, "{slots:?}, {full_for:?}");
-            assert!(owned.claimed().has(7) && decision.is_full && !decision.wants);
+            let decision = owned.rebalance(&ownership(mine, &[other]), &load, || lanes(7..8));
+            assert_eq!(owned.active().count(), left, "{slots:?}, {full_for:?}");
+            assert!(owned.active().has(7) && decision.is_full && !decision.wants);
         }
     }
 
@@ -481,13 +496,27 @@ mod tests {
     fn a_report_ignores_one_brief_call_and_one_free_moment() {
         let (brief, mine) = (Some(Duration::ZERO), lanes(0..128));
         let mut owned = owning(mine);
-        let reports = [brief, None, brief, brief, None, Some(BRIEF), None, None].map(|full_for| {
+        let reports = [
+            brief,
+            None,
+            brief,
+            brief,
+            None,
+            Some(MIN_FULL_DURATION),
+            None,
+            None,
+        ]
+        .map(|full_for| {
             let load = Load {
                 full_for,
                 ..Load::default()
             };
             owned
-                .look(&seen(mine, &[rival(128, false)]), &load, Mask::default)
+                .rebalance(
+                    &ownership(mine, &[peer(128, false)]),
+                    &load,
+                    LaneSet::default,
+                )
                 .is_full
         });
         assert_eq!(
@@ -499,21 +528,21 @@ mod tests {
     #[test]
     fn declined_lanes_are_passed_on_until_the_others_have_twice_their_shares() {
         let mine = lanes(0..64);
-        let full = Rival {
+        let full = Peer {
             slots: Slots::Full,
-            ..rival(36, false)
+            ..peer(36, false)
         };
         let load = Load {
             declined: mine,
             ..Load::default()
         };
         let mut owned = owning(mine);
-        let decision = owned.look(
-            &seen(mine, &[rival(120, false), full, full]),
+        let decision = owned.rebalance(
+            &ownership(mine, &[peer(120, false), full, full]),
             &load,
-            Mask::default,
+            LaneSet::default,
         );
-        assert_eq!(owned.idle_leaving(Mask::default).count(), 9);
+        assert_eq!(owned.releasable(LaneSet::default).count(), 9);
         assert!(decision.is_full && !decision.wants);
     }
 }

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::Mask;
-use super::sharing::{Decision, Load, Owned, Rival, Seen, Slots};
+use super::LaneSet;
+use super::sharing::{Decision, LaneOwnership, Load, OwnedLanes, Peer, Slots};
 
 /// The simulation's time step. All times in this file are in milliseconds.
 const TICK: u64 = 50;
@@ -29,7 +29,7 @@ type Call = (u8, u64, u64);
 /// A worker with one slot.
 struct Worker<const ALL: usize> {
     release: Release,
-    owned: Owned<ALL>,
+    owned: OwnedLanes<ALL>,
     reported: Decision,
     /// Only for a worker of the previous release: the epoch at its last check, if that check found free lanes.
     free_since: Option<i64>,
@@ -68,7 +68,7 @@ impl<const ALL: usize> Fleet<ALL> {
             let sweeps_at: u64 = fleet.now + fleet.below(SWEEP);
             fleet.workers.push(Worker {
                 release,
-                owned: Owned::default(),
+                owned: OwnedLanes::default(),
                 reported: Decision::default(),
                 free_since: None,
                 call: None,
@@ -98,8 +98,8 @@ impl<const ALL: usize> Fleet<ALL> {
         });
     }
 
-    fn lanes_of(&self, index: usize) -> Mask {
-        Mask::owned(&self.owners, i16::try_from(index + 1).unwrap())
+    fn lanes_of(&self, index: usize) -> LaneSet {
+        LaneSet::owned(&self.owners, i16::try_from(index + 1).unwrap())
     }
 
     fn run(&mut self, millis: u64) {
@@ -119,18 +119,18 @@ impl<const ALL: usize> Fleet<ALL> {
         while worker.call.is_none_or(|(_, _, ends)| ends <= now) {
             worker.call = None;
             let is_own =
-                |event: &Event| !worker.is_draining && worker.owned.claimed().has(event.lane);
-            let Some(place) = self.pending.iter().position(is_own) else {
+                |event: &Event| !worker.is_draining && worker.owned.active().has(event.lane);
+            let Some(index_in_queue) = self.pending.iter().position(is_own) else {
                 return;
             };
-            let event: Event = self.pending.remove(place).unwrap();
+            let event: Event = self.pending.remove(index_in_queue).unwrap();
             assert_eq!(usize::from(self.owners[usize::from(event.lane)]), index + 1);
             self.waits.push(now - event.published);
             worker.call = Some((event.lane, now, now + event.lasts));
         }
     }
 
-    fn seen_by(&self, index: usize) -> Seen {
+    fn ownership_for(&self, index: usize) -> LaneOwnership {
         let mut counts: Vec<usize> = vec![0; self.workers.len() + 1];
         self.owners
             .iter()
@@ -140,28 +140,28 @@ impl<const ALL: usize> Fleet<ALL> {
             .iter()
             .enumerate()
             .filter(|(other, _)| *other != index);
-        let rivals = others.map(|(other, worker)| {
+        let peers = others.map(|(other, worker)| {
             let is_full = (worker.release == Release::Current).then_some(worker.reported.is_full);
-            Rival {
+            Peer {
                 lanes: counts[other + 1],
                 wants: worker.reported.wants,
                 slots: Slots::reported(is_full, worker.call.is_some()),
             }
         });
-        Seen {
+        LaneOwnership {
             mine: self.lanes_of(index),
             free: counts[0],
             epoch: self.epoch,
-            rivals: rivals.collect(),
+            peers: peers.collect(),
             siblings: 0,
         }
     }
 
     fn sweep(&mut self, index: usize) {
-        let (seen, now) = (self.seen_by(index), self.now);
+        let (ownership, now) = (self.ownership_for(index), self.now);
         let worker: &mut Worker<ALL> = &mut self.workers[index];
-        let busy: Mask = worker.call.iter().map(|call| call.0).collect();
-        let back: Mask = if worker.release == Release::Current {
+        let busy: LaneSet = worker.call.iter().map(|call| call.0).collect();
+        let released: LaneSet = if worker.release == Release::Current {
             let full_for = worker
                 .call
                 .map(|(_, began, _)| Duration::from_millis(now - began));
@@ -170,25 +170,25 @@ impl<const ALL: usize> Fleet<ALL> {
                 full_for,
                 ..Load::default()
             };
-            worker.reported = worker.owned.look(&seen, &load, || busy);
-            worker.owned.idle_leaving(|| busy)
+            worker.reported = worker.owned.rebalance(&ownership, &load, || busy);
+            worker.owned.releasable(|| busy)
         } else {
-            worker.look_as_before(&seen, busy)
+            worker.rebalance_as_0_4(&ownership, busy)
         };
-        worker.owned.handed_back(back);
+        worker.owned.record_released(released);
         let wait = worker
             .reported
-            .looks_in
+            .recheck_in
             .map(|wait| u64::try_from(wait.as_millis()).unwrap());
         worker.sweeps_at = now + wait.unwrap_or(u64::MAX).min(self.poll_interval);
         let take: usize = worker.reported.take;
-        self.owners = back.freed_in(&self.owners);
+        self.owners = released.freed_in(&self.owners);
         let free = self.owners.iter_mut().filter(|owner| **owner == 0);
         free.take(take)
             .for_each(|owner| *owner = u8::try_from(index + 1).unwrap());
-        self.epoch += i64::from(!back.is_empty() || take > 0);
-        let mine: Mask = self.lanes_of(index);
-        self.workers[index].owned.took(mine);
+        self.epoch += i64::from(!released.is_empty() || take > 0);
+        let mine: LaneSet = self.lanes_of(index);
+        self.workers[index].owned.record_taken(mine);
     }
 
     /// The p95 of the time from publishing an event to starting its handler. Pending events count as waiting forever.
@@ -208,16 +208,20 @@ impl<const ALL: usize> Fleet<ALL> {
 
 impl<const ALL: usize> Worker<ALL> {
     /// Decides which lanes to take and to release by the rules of release 0.4.0. Returns the lanes to release.
-    fn look_as_before(&mut self, seen: &Seen, busy: Mask) -> Mask {
-        let (share, own) = (ALL.div_ceil(seen.rivals.len() + 1), seen.mine.count());
-        let nobody_came: bool = self.free_since == Some(seen.epoch);
-        self.free_since = (seen.free > 0).then_some(seen.epoch);
-        let most: usize = if nobody_came { ALL } else { share };
-        self.reported.take = most.saturating_sub(own).min(seen.free);
-        self.reported.wants = own + seen.free < share;
-        let gives: bool = seen.free == 0 && seen.rivals.iter().any(|rival| rival.wants);
+    fn rebalance_as_0_4(&mut self, ownership: &LaneOwnership, busy: LaneSet) -> LaneSet {
+        let (share, own) = (
+            ALL.div_ceil(ownership.peers.len() + 1),
+            ownership.mine.count(),
+        );
+        let stayed_free: bool = self.free_since == Some(ownership.epoch);
+        self.free_since = (ownership.free > 0).then_some(ownership.epoch);
+        let max: usize = if stayed_free { ALL } else { share };
+        self.reported.take = max.saturating_sub(own).min(ownership.free);
+        self.reported.wants = own + ownership.free < share;
+        let gives: bool = ownership.free == 0 && ownership.peers.iter().any(|peer| peer.wants);
         let surplus: usize = if gives { own.saturating_sub(share) } else { 0 };
-        seen.mine
+        ownership
+            .mine
             .without(busy)
             .lanes()
             .rev()

@@ -8,10 +8,10 @@ use std::hash::Hash;
 /// every delivery without a key, and for the first delivery of each key. The later deliveries of a run start only after
 /// the first has finished.
 ///
-/// `in_hand` holds the ordering key and the sequence number of each claimed delivery that is not completed.
-pub(crate) fn may_have_started<K: Eq + Hash>(in_hand: &[(Option<K>, i64)]) -> Vec<bool> {
+/// `claimed` holds the ordering key and the sequence number of each claimed delivery that is not completed.
+pub(crate) fn may_have_started<K: Eq + Hash>(claimed: &[(Option<K>, i64)]) -> Vec<bool> {
     let mut firsts: HashMap<&K, i64> = HashMap::new();
-    for (key, sequence) in in_hand {
+    for (key, sequence) in claimed {
         if let Some(key) = key {
             let first = firsts.entry(key).or_insert(*sequence);
             *first = (*first).min(*sequence);
@@ -21,7 +21,7 @@ pub(crate) fn may_have_started<K: Eq + Hash>(in_hand: &[(Option<K>, i64)]) -> Ve
         Some(key) => firsts.get(key) == Some(sequence),
         None => true,
     };
-    in_hand.iter().map(is_first).collect()
+    claimed.iter().map(is_first).collect()
 }
 
 #[cfg(test)]
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn followers_of_a_run_never_started() {
-        let in_hand = [
+        let claimed = [
             (Some("a"), 8),
             (None, 1),
             (Some("a"), 3),
@@ -38,7 +38,7 @@ mod tests {
             (None, 2),
             (Some("a"), 5),
         ];
-        let started = may_have_started(&in_hand);
+        let started = may_have_started(&claimed);
         assert_eq!(started, [false, true, true, true, true, false]);
     }
 }

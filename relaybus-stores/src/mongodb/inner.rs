@@ -18,8 +18,8 @@ use super::connection::server::{PATIENCE, Server};
 use super::connection::transaction::{MongoTransaction, Own, Transactions};
 use super::options::{MongoOptions, with_defaults};
 use super::wakeups::Wakeups;
-use crate::background::within;
-use crate::lanes::expired_leases::Sightings;
+use crate::background::timeout;
+use crate::lanes::expired_leases::LeaseObservations;
 use crate::optional_steps::OptionalSteps;
 
 /// The strictest isolation level that the store supports. MongoDB's snapshot isolation is not serializable, because it
@@ -42,7 +42,7 @@ pub(super) struct Inner {
     pub(super) next_position: Mutex<i64>,
     /// Where an unfinished purge resumes: the storage time and the position of the last event that it examined.
     pub(super) purged_to: Mutex<Option<(i64, i64)>>,
-    pub(super) sightings: Mutex<Sightings>,
+    pub(super) lease_observations: Mutex<LeaseObservations>,
     /// The time of the last heartbeat of each session that this store lost and that no new session has replaced yet.
     pub(super) lost_after: Mutex<Vec<relaybus::clock::Timestamp>>,
     /// Set once the server has returned the keys of a per-key scan (`page` in `claim::scan`) out of order. From then
@@ -71,7 +71,7 @@ impl Inner {
             key_lines: KeyLines::default(),
             next_position: Mutex::default(),
             purged_to: Mutex::default(),
-            sightings: Mutex::default(),
+            lease_observations: Mutex::default(),
             lost_after: Mutex::default(),
             sorts_pages: AtomicBool::new(false),
             together: Arc::default(),
@@ -102,7 +102,7 @@ impl Inner {
                 lock(&own.places).extend(place);
             }
         };
-        within(asked.budget.unwrap_or(PATIENCE), take_places).await;
+        timeout(asked.budget.unwrap_or(PATIENCE), take_places).await;
         Ok(transaction)
     }
 

@@ -71,7 +71,7 @@ pub use options::{
     MongoOptions,
 };
 
-use crate::background::{detach, within};
+use crate::background::{detach, timeout};
 use crate::delegate::delegate;
 use crate::optional_steps::{Goal, require_indexes};
 use inner::Inner;
@@ -346,7 +346,7 @@ impl EventStore for MongoStore {
         self.inner.wakeups.close();
         self.inner.transactions.handler_sessions.clear();
         if self.owns_client {
-            within(CLOSE_WAIT, self.client().clone().shutdown().into_future()).await;
+            timeout(CLOSE_WAIT, self.client().clone().shutdown().into_future()).await;
         }
         self.force_close();
         Ok(())

@@ -115,7 +115,7 @@ use sql::Sql;
 use wakeups::foreign_commits::Others;
 
 use crate::delegate::delegate;
-use crate::statements::Texts;
+use crate::statements::Templates;
 
 /// The SQLite store. See the [module documentation](self) for its guarantees and limits.
 ///
@@ -242,7 +242,7 @@ impl SqliteStore {
     /// Returns the value of the pragma `name` on the store's write connection. For tests only.
     #[doc(hidden)]
     pub async fn writer_pragma(&self, name: &'static str) -> Result<i64> {
-        let texts = Texts::new(&["-- name: pragma\nPRAGMA {setting};"], Vec::new(), |_| {
+        let texts = Templates::new(&["-- name: pragma\nPRAGMA {setting};"], Vec::new(), |_| {
             name.into()
         });
         let pragma = texts.statement("pragma", &[]);

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use smallvec::SmallVec;
 
 use crate::queue_sql;
-use crate::statements::{Statement, Texts, statements};
+use crate::statements::{Statement, Templates, statements};
 
 const FILES: [&str; 15] = [
     include_str!("sql/queues.sql"),
@@ -284,7 +284,7 @@ pub(super) struct Sql {
     pub(super) operate: Operate,
     pub(super) setup: Setup,
     pub(super) queues: Queues,
-    texts: Texts,
+    texts: Templates,
     shaped: Mutex<HashMap<Shape, Statement>>,
     prefix: String,
     history: bool,
@@ -297,7 +297,7 @@ impl Sql {
             history.then_some("history"),
             scheduling.then_some("scheduling"),
         ];
-        let texts = Texts::new(
+        let texts = Templates::new(
             &FILES,
             always.into_iter().flatten().collect(),
             |word| match word {
@@ -306,7 +306,7 @@ impl Sql {
                 table => format!("{prefix}{table}"),
             },
         );
-        let texts = texts.with_plain_parameters();
+        let texts = texts.with_anonymous_parameters();
         Self {
             fixed: Fixed::new(&texts),
             operate: Operate::new(&texts),

@@ -17,9 +17,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use relaybus::registry::HandlerId;
 use relaybus::store::{SessionRequest, SessionWaker, Watchers};
 
-pub(crate) use self::targets::Targets;
+pub(crate) use self::targets::WakeTargets;
 use self::targets::hash_of;
-use crate::lanes::Mask;
+use crate::lanes::LaneSet;
 
 /// The recipients of one store's wake-ups in this process: plain callbacks (`watchers`), and sessions that are woken
 /// only for their own lanes.
@@ -34,7 +34,7 @@ pub(crate) struct Listeners {
 pub(crate) struct Listener {
     waker: SessionWaker,
     /// For each handler of the session: its id, the hash of that id, and the lanes that the session claims from.
-    lanes: Mutex<Vec<(HandlerId, u32, Mask)>>,
+    lanes: Mutex<Vec<(HandlerId, u32, LaneSet)>>,
 }
 
 impl Listeners {
@@ -51,7 +51,7 @@ impl Listeners {
 
     /// Wakes the sessions that own lanes in `targets`, and calls every watcher whose bus has no session registered
     /// here. If the targets are everything, this calls all watchers instead.
-    pub(crate) fn wake(&self, targets: &Targets) {
+    pub(crate) fn wake(&self, targets: &WakeTargets) {
         if targets.is_everything() {
             return self.watchers.wake();
         }
@@ -61,14 +61,14 @@ impl Listeners {
     }
 
     /// Wakes the sessions that own lanes in `targets`, but no watchers. Returns all registered sessions, woken or not.
-    pub(crate) fn wake_sessions(&self, targets: &Targets) -> Vec<Arc<Listener>> {
+    pub(crate) fn wake_sessions(&self, targets: &WakeTargets) -> Vec<Arc<Listener>> {
         let sessions: Vec<_> = lock(&self.sessions)
             .iter()
             .filter_map(Weak::upgrade)
             .collect();
         for session in &sessions {
             for (handler, hash, lanes) in lock(&session.lanes).iter() {
-                if targets.meets(*hash, *lanes) {
+                if targets.intersects(*hash, *lanes) {
                     session.waker.wake(handler);
                 }
             }
@@ -80,13 +80,20 @@ impl Listeners {
 impl Listener {
     /// Registers the lanes that the session claims from, and wakes it for each handler that has gained a lane. Every
     /// call must pass the handlers in the same order.
-    pub(crate) fn claims_from<'a>(&self, owned: impl Iterator<Item = (&'a HandlerId, &'a Mask)>) {
+    pub(crate) fn register_lanes<'a>(
+        &self,
+        owned: impl Iterator<Item = (&'a HandlerId, &'a LaneSet)>,
+    ) {
         let mut listed = lock(&self.lanes);
-        for (place, (handler, lanes)) in owned.enumerate() {
-            if place == listed.len() {
-                listed.push((handler.clone(), hash_of(handler.as_str()), Mask::default()));
+        for (index, (handler, lanes)) in owned.enumerate() {
+            if index == listed.len() {
+                listed.push((
+                    handler.clone(),
+                    hash_of(handler.as_str()),
+                    LaneSet::default(),
+                ));
             }
-            let before = std::mem::replace(&mut listed[place].2, *lanes);
+            let before = std::mem::replace(&mut listed[index].2, *lanes);
             if before != *lanes && !lanes.without(before).is_empty() {
                 self.waker.wake(handler);
             }

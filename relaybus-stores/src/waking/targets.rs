@@ -7,21 +7,21 @@ use relaybus::store::stable_hash;
 #[cfg(feature = "postgres")]
 use relaybus::store::{AppendBatch, AppendOutcome, NewEvent, lane_of};
 
-use crate::lanes::Mask;
+use crate::lanes::LaneSet;
 
 /// With more handlers than this, a wake-up targets everything. This keeps the serialized targets below 3 kB.
 const MAX_HANDLERS: usize = 256;
 
 /// The handlers and lanes that a wake-up is for. The default value targets nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Targets {
+pub(crate) struct WakeTargets {
     is_everything: bool,
     /// The hashes of the handlers' ids, sorted.
     handlers: Vec<u32>,
-    lanes: Mask,
+    lanes: LaneSet,
 }
 
-impl Targets {
+impl WakeTargets {
     pub(crate) fn everything() -> Self {
         Self {
             is_everything: true,
@@ -41,7 +41,7 @@ impl Targets {
         self.is_everything
     }
 
-    pub(super) fn meets(&self, handler: u32, lanes: Mask) -> bool {
+    pub(super) fn intersects(&self, handler: u32, lanes: LaneSet) -> bool {
         self.is_everything
             || (self.handlers.binary_search(&handler).is_ok() && !self.lanes.and(lanes).is_empty())
     }
@@ -50,19 +50,19 @@ impl Targets {
         match self.handlers.binary_search(&hash) {
             Ok(_) => {}
             Err(_) if self.handlers.len() == MAX_HANDLERS => self.is_everything = true,
-            Err(place) => self.handlers.insert(place, hash),
+            Err(index) => self.handlers.insert(index, hash),
         }
     }
 }
 
 #[cfg(feature = "postgres")]
-impl Targets {
+impl WakeTargets {
     /// Returns the targets for those deliveries of `batch` that are due immediately. `outcomes` holds the result of
     /// storing each event, or is empty if the results are unknown.
     pub(crate) fn of(batch: &AppendBatch, outcomes: &[AppendOutcome]) -> Self {
         let mut targets = Self::default();
-        for (place, event) in batch.events.iter().enumerate() {
-            let is_known = match outcomes.get(place) {
+        for (index, event) in batch.events.iter().enumerate() {
+            let is_known = match outcomes.get(index) {
                 _ if event.due_at > batch.now => continue,
                 Some(outcome) if outcome.deliveries() == 0 => continue,
                 Some(outcome) => matches!(outcome, AppendOutcome::Known { .. }),
@@ -139,10 +139,12 @@ mod tests {
 
     #[test]
     fn the_text_names_handlers_and_lanes() {
-        let targets = Targets::from_text("00000001ffffffff:00ff");
+        let targets = WakeTargets::from_text("00000001ffffffff:00ff");
         assert_eq!(targets.to_text(), "00000001ffffffff:00ff");
-        let meets = |handler, lane| targets.meets(handler, [lane].into_iter().collect());
-        assert!(meets(1, 255) && meets(u32::MAX, 0) && !meets(2, 0) && !meets(1, 1));
+        let intersects = |handler, lane| targets.intersects(handler, [lane].into_iter().collect());
+        assert!(
+            intersects(1, 255) && intersects(u32::MAX, 0) && !intersects(2, 0) && !intersects(1, 1)
+        );
     }
 
     #[test]
@@ -159,7 +161,7 @@ mod tests {
             "00000001:00:",
             &overlong,
         ] {
-            assert!(Targets::from_text(text).is_everything(), "{text}");
+            assert!(WakeTargets::from_text(text).is_everything(), "{text}");
         }
     }
 }

@@ -30,7 +30,7 @@ use super::connection::server::PATIENCE;
 use super::connection::transaction::{Own, Tries, abort, is_open};
 use super::error::{DUPLICATE, STORING, code_in, is_conflict, may_run_again};
 use super::inner::Inner;
-use crate::background::within;
+use crate::background::timeout;
 use crate::mongodb::encoding::documents::{LARGE, event_id};
 use crate::rejections::is_rejected_append;
 use plan::Plan;
@@ -178,7 +178,7 @@ impl Inner {
                         message: "this publish call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction".to_owned(),
                     });
                 }
-                _ if may_wait => within(
+                _ if may_wait => timeout(
                     own.budget.unwrap_or(PATIENCE),
                     self.key_lines.wait(key, &own.name),
                 )

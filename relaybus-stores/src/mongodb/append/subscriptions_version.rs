@@ -15,7 +15,7 @@ use mongodb::bson::{doc, oid::ObjectId};
 use relaybus::Result;
 use relaybus::store::{AppendBatch, stable_hash};
 
-use crate::background::{detach, instant, passed_since, pause};
+use crate::background::{detach, elapsed_since, instant, sleep};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::{Server, retry_read};
 use crate::mongodb::encoding::documents::number_at;
@@ -65,7 +65,7 @@ impl SubscriptionsVersion {
             detach(renew(Arc::downgrade(self)));
         }
         match read {
-            Some((sent, current)) if passed_since(sent) < LIFETIME => Ok(current == version),
+            Some((sent, current)) if elapsed_since(sent) < LIFETIME => Ok(current == version),
             _ => Ok(self.read().await? == version),
         }
     }
@@ -113,18 +113,18 @@ impl SubscriptionsVersion {
         commands
             .each("update", &self.server.meta, vec![update])
             .await?;
-        pause(LIFETIME + MARGIN).await;
+        sleep(LIFETIME + MARGIN).await;
         Ok(())
     }
 }
 
 async fn renew(version: Weak<SubscriptionsVersion>) {
     loop {
-        pause(RENEWAL_INTERVAL).await;
+        sleep(RENEWAL_INTERVAL).await;
         let Some(version) = version.upgrade() else {
             return;
         };
-        let is_idle = |published_at: &mut Instant| passed_since(*published_at) > IDLE;
+        let is_idle = |published_at: &mut Instant| elapsed_since(*published_at) > IDLE;
         if lock(&version.state).published_at.take_if(is_idle).is_some() {
             return;
         }

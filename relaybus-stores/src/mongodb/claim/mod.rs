@@ -28,7 +28,7 @@ use relaybus::{Error, Result};
 use super::inner::Inner;
 use super::lease::session::{Along, HeldRun, MongoSession};
 use super::wakeups::ANYTHING;
-use crate::background::{instant, passed_since};
+use crate::background::{elapsed_since, instant};
 use crate::mongodb::scan::state::Search;
 use clock::SMALL_STEP;
 use limits::Wanted;
@@ -145,12 +145,12 @@ impl Inner {
             .filter(|_| wanted.queues.is_none())
             .filter_map(|id| session.handlers.get(*id));
         turn.more |= asked
-            .filter(|own| !own.buckets.claimed().is_empty())
+            .filter(|own| !own.buckets.active().is_empty())
             .any(|own| own.search.has_more());
         turn.full = wanted.deliveries == 0;
         if let Some(listener) = &session.listener {
             let owned = session.handlers.iter();
-            listener.claims_from(owned.map(|(id, own)| (id, own.buckets.claimed())));
+            listener.register_lanes(owned.map(|(id, own)| (id, own.buckets.active())));
             turn.wakes_by_name = self.wakeups.is_prompt();
         }
         session.was_cut_off = false;
@@ -175,7 +175,7 @@ impl Inner {
             .position(|one| one.lease.owner == session.owner);
         others.swap_remove(own.ok_or(Error::SessionLost)?);
         turn.store_time = scanned.server_time;
-        let read_at: Timestamp = request.steady.after(passed_since(began));
+        let read_at: Timestamp = request.steady.after(elapsed_since(began));
         turn.taken_over = self.take_over(session, others, request, read_at).await;
         let took = self
             .share(session, others, request, &mut turn.look_again)
@@ -185,7 +185,7 @@ impl Inner {
         }
         // An event that was stored while this cycle was running does not indicate a clock jump, so allow for the time
         // that has elapsed.
-        let present = request.now.after(passed_since(began) + SMALL_STEP);
+        let present = request.now.after(elapsed_since(began) + SMALL_STEP);
         let ahead = scanned.ahead.filter(|&stored| stored > present);
         let brought = self.follow_the_clock(session, ahead, request.now).await?;
         if brought {

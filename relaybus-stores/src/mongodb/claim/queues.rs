@@ -23,8 +23,7 @@ impl Inner {
         now: i64,
     ) -> Vec<Query<'_>> {
         let handler = session.handlers.get(&claim.handler).filter(|handler| {
-            !handler.buckets.claimed().is_empty()
-                && !session.paused.set.blocks(&claim.handler, None)
+            !handler.buckets.active().is_empty() && !session.paused.set.blocks(&claim.handler, None)
         });
         let Some(handler) = handler else {
             return Vec::new();

@@ -130,7 +130,7 @@ fn next_keys<'w>(
             && let Some(candidate) = handler.search.take()
             && handler
                 .buckets
-                .claimed()
+                .active()
                 .has(bucket_of(lane_of(candidate.key.as_str())))
             && !session.paused.set.blocks(id, Some(&candidate.key))
             && !handler.held.runs.contains_key(&candidate.key)

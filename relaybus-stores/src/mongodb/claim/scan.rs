@@ -19,7 +19,7 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{Row, field, id_of, long, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::document::Peer;
+use crate::mongodb::lease::document::SessionDocument;
 use crate::mongodb::lease::paused::target_in;
 use crate::mongodb::lease::session::{Handler, MongoSession};
 use crate::mongodb::scan::state::{Candidate, Search};
@@ -41,7 +41,7 @@ pub(super) struct Scanned {
     pub(super) unkeyed: Vec<Row>,
     /// Whether a query for deliveries without a key reached its limit, so that more may be due.
     pub(super) more: bool,
-    pub(super) sessions: Vec<Peer>,
+    pub(super) sessions: Vec<SessionDocument>,
     pub(super) server_time: Option<Timestamp>,
     /// When the newest event was stored, if that time is in the future. It indicates that the clock jumped backwards.
     pub(super) ahead: Option<Timestamp>,
@@ -126,7 +126,7 @@ impl Inner {
                 Some("session") => {
                     let told = document.get_datetime("now").map_err(malformed)?;
                     scanned.server_time = Some(self.server.clock.learn(sent, told));
-                    scanned.sessions.push(Peer::read(&document));
+                    scanned.sessions.push(SessionDocument::read(&document));
                 }
                 Some("ahead") => {
                     scanned.ahead = number_at(&document, "at").map(Timestamp::from_micros)
@@ -264,7 +264,7 @@ fn groups<'w>(
         let Some(handler) = session
             .handlers
             .get_mut(id)
-            .filter(|handler| !handler.buckets.claimed().is_empty())
+            .filter(|handler| !handler.buckets.active().is_empty())
             .filter(|_| !session.paused.set.blocks(id, None))
         else {
             continue;
@@ -376,7 +376,7 @@ impl Key {
             run.ends_key_at = run
                 .ends_key_at
                 .filter(|&end| self.last == end && self.rows <= run.leases.len());
-        } else if self.due <= wanted.now && handler.buckets.claimed().has(self.bucket) {
+        } else if self.due <= wanted.now && handler.buckets.active().has(self.bucket) {
             let is_long = self.rows > wanted.run_length;
             handler.search.offer(
                 Candidate {

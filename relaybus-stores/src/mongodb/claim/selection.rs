@@ -43,7 +43,7 @@ pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &
         let own = session
             .handlers
             .get_mut(id)
-            .filter(|own| own.buckets.claimed().has(*bucket));
+            .filter(|own| own.buckets.active().has(*bucket));
         let Some(handler) = own.filter(|_| seen.insert(head.delivery_id())) else {
             return false;
         };

@@ -11,7 +11,7 @@ use mongodb::bson::DateTime;
 use relaybus::clock::Timestamp;
 
 use super::lock;
-use crate::background::{instant, passed_since};
+use crate::background::{elapsed_since, instant};
 
 /// How long a time that the server reported is extrapolated, before the server must be queried again.
 const FRESH: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ impl ServerClock {
     /// Returns the estimated server time, or `None` if there is no recent report and the server must be queried.
     pub(crate) fn now(&self) -> Option<Timestamp> {
         let (time, at) = (*lock(&self.0))?;
-        let passed = passed_since(at);
+        let passed = elapsed_since(at);
         (passed < FRESH).then(|| time.after(passed))
     }
 

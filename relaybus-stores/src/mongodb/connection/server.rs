@@ -12,7 +12,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 
 use super::clock::ServerClock;
 use super::lock;
-use crate::background::{instant, within};
+use crate::background::{instant, timeout};
 use crate::mongodb::error::{DriverError, is_interrupted, is_outage, store_error, timed_out};
 use crate::mongodb::options::PRIMARY;
 
@@ -84,7 +84,7 @@ impl Server {
         call: impl Future<Output = Result<T, DriverError>>,
     ) -> Result<T> {
         self.require_open()?;
-        let answer = within(limit, call)
+        let answer = timeout(limit, call)
             .await
             .unwrap_or_else(|| Err(timed_out()));
         self.is_down

@@ -32,7 +32,7 @@ use super::key_locks::Place;
 use super::server::{PATIENCE, Server};
 use super::transaction_number::transaction_number;
 use super::{lock, random_byte};
-use crate::background::{detach, instant, passed_since, pause, to_its_end, within};
+use crate::background::{detach, elapsed_since, instant, run_to_completion, sleep, timeout};
 use crate::mongodb::error::{
     DriverError, TOOK_TOO_LONG, code, is_transient, store_error, timed_out,
 };
@@ -229,7 +229,7 @@ pub(crate) async fn is_open(session: &mut ClientSession) -> bool {
 
 pub(crate) async fn abort(session: &mut ClientSession) {
     // Ignore the result: the driver returns an error only if there is no transaction to abort.
-    drop(within(PATIENCE, session.abort_transaction().into_future()).await);
+    drop(timeout(PATIENCE, session.abort_transaction().into_future()).await);
 }
 
 /// Exponential backoff with jitter between retries, up to a total timeout.
@@ -250,10 +250,10 @@ impl Tries {
 
     /// Sleeps before the next retry and returns `true`, or returns `false` immediately if the total timeout has passed.
     pub(crate) async fn again(&mut self) -> bool {
-        if passed_since(self.began) >= self.limit {
+        if elapsed_since(self.began) >= self.limit {
             return false;
         }
-        pause(self.longest * u32::from(random_byte()) / 255).await;
+        sleep(self.longest * u32::from(random_byte()) / 255).await;
         self.longest = (self.longest * 3 / 2).min(Duration::from_millis(100));
         true
     }
@@ -300,7 +300,7 @@ impl Ending {
             .map_or(PATIENCE, |budget| budget.min(PATIENCE));
         let (mut tries, mut overrun) = (None, None);
         loop {
-            let answer = within(PATIENCE, self.session.commit_transaction().into_future()).await;
+            let answer = timeout(PATIENCE, self.session.commit_transaction().into_future()).await;
             let error = match answer {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(error)) => error,
@@ -357,7 +357,7 @@ impl Ending {
                 false => doc! { "find": &server.keys, "filter": { "_id": 0 } },
             });
             // If this command does not reach the server, `transactionLifetimeLimitSeconds` ends the old transaction.
-            drop(within(PATIENCE, nothing.session(&mut *self.session).into_future()).await);
+            drop(timeout(PATIENCE, nothing.session(&mut *self.session).into_future()).await);
             abort(&mut self.session).await;
             self.keep_session();
         }
@@ -392,14 +392,14 @@ impl StoreTransaction for MongoTransaction {
     async fn commit(mut self) -> Result<(), CommitError> {
         let ending = self.end().ok_or_else(|| in_doubt(None))?;
         drop(self);
-        to_its_end(ending.commit())
+        run_to_completion(ending.commit())
             .await
             .unwrap_or_else(|| Err(in_doubt(None)))
     }
 
     async fn rollback(mut self) -> Result<()> {
         if let Some(ending) = self.end() {
-            within(ROLLBACK_WAIT, to_its_end(ending.roll_back())).await;
+            timeout(ROLLBACK_WAIT, run_to_completion(ending.roll_back())).await;
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::stable_hash;
 
-use crate::lanes::expired_leases::Other;
+use crate::lanes::expired_leases::PeerLease;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::encoding::documents::{Row, elements, field, handlers_in, number, number_at};
 
@@ -37,8 +37,8 @@ pub(crate) fn epoch_of(owner: &str) -> i64 {
 }
 
 #[derive(Debug)]
-pub(crate) struct Peer {
-    pub(crate) lease: Other,
+pub(crate) struct SessionDocument {
+    pub(crate) lease: PeerLease,
     pub(crate) number: i64,
     pub(crate) silence_limit: Option<Duration>,
     pub(crate) transactional: Vec<HandlerId>,
@@ -66,13 +66,13 @@ pub(crate) struct InFlight {
     pub(crate) may_have_started: bool,
 }
 
-impl Peer {
+impl SessionDocument {
     pub(crate) fn read(document: &RawDocument) -> Self {
         let array = |name| field(document, name).unwrap_or(RawBsonRef::Null);
         Self {
-            lease: Other {
+            lease: PeerLease {
                 owner: document.get_str("_id").unwrap_or_default().to_owned(),
-                ends: number_at(document, "x").unwrap_or(0),
+                expires_at: number_at(document, "x").unwrap_or(0),
                 lease: number_at(document, "ls").unwrap_or(0),
                 clock: number_at(document, "ck").unwrap_or(0),
             },

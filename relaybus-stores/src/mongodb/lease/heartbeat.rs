@@ -17,7 +17,7 @@ use std::time::Duration;
 use relaybus::clock::Timestamp;
 use relaybus::store::SessionRequest;
 
-use super::document::Peer;
+use super::document::SessionDocument;
 
 /// The minimum number of sweep intervals that must fit into the silence limit. Otherwise the session sends no
 /// heartbeats.
@@ -107,7 +107,7 @@ impl Heartbeat {
 
     /// Records the peers' heartbeats as read by a sweep that began at `now` and got its response at `read_at`. `peers`
     /// are the sessions of other buses. The time spent waiting for a slow response does not count as a peer's silence.
-    pub(crate) fn look(&mut self, peers: &[&Peer], now: Timestamp, read_at: Timestamp) {
+    pub(crate) fn look(&mut self, peers: &[&SessionDocument], now: Timestamp, read_at: Timestamp) {
         let limits = peers.iter().filter_map(|peer| peer.silence_limit);
         // A longer gap between this session's own sweeps is nearly the shortest silence limit, so this sweep counts as
         // late.
@@ -132,7 +132,7 @@ impl Heartbeat {
 
     /// Whether the peer had missed its heartbeats for its whole silence limit at the last sweep. Always `false` shortly
     /// after a failed or late sweep of this session.
-    pub(crate) fn finds_silent(&self, peer: &Peer) -> bool {
+    pub(crate) fn finds_silent(&self, peer: &SessionDocument) -> bool {
         let (Some(limit), Some((_, since))) =
             (peer.silence_limit, self.seen.get(&peer.lease.owner))
         else {

@@ -7,10 +7,10 @@ use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::TurnRequest;
 
-use super::document::{Peer, epoch_of, pair};
+use super::document::{SessionDocument, epoch_of, pair};
 use super::session::MongoSession;
-use crate::lanes::Mask;
-use crate::lanes::sharing::{Load, Rival, Seen, Slots};
+use crate::lanes::LaneSet;
+use crate::lanes::sharing::{LaneOwnership, Load, Peer, Slots};
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::encoding::documents::{BUCKETS, bucket_of};
 use crate::mongodb::error::{DUPLICATE, code_in};
@@ -31,11 +31,14 @@ impl Inner {
     }
 
     /// Reads all session documents, including their lists of claimed deliveries.
-    pub(crate) async fn peers(&self, commands: &mut Commands<'_>) -> Result<Vec<Peer>> {
+    pub(crate) async fn peers(&self, commands: &mut Commands<'_>) -> Result<Vec<SessionDocument>> {
         let all = commands
             .ask(vec![Query::on(&self.server.sessions, doc! {})])
             .await?;
-        Ok(all.iter().map(|session| Peer::read(session)).collect())
+        Ok(all
+            .iter()
+            .map(|session| SessionDocument::read(session))
+            .collect())
     }
 
     /// Rebalances buckets: decides which ones this session gives up, and acquires free ones up to its share. Returns
@@ -43,25 +46,31 @@ impl Inner {
     pub(crate) async fn share(
         &self,
         session: &mut MongoSession,
-        others: &[Peer],
+        others: &[SessionDocument],
         request: &TurnRequest<'_>,
         look_again: &mut Option<Duration>,
     ) -> Result<bool> {
         let (mut after, mut taken) = (Vec::new(), Vec::<Bson>::new());
         for (id, handler) in &mut session.handlers {
-            let (seen, free) = see(id, handler.mine, others, session.siblings);
+            let (ownership, free) = see(id, handler.mine, others, session.siblings);
             let load: Load = Load::of(request, id, bucket_of);
             let decision = handler
                 .buckets
-                .look(&seen, &load, || handler.held.buckets());
+                .rebalance(&ownership, &load, || handler.held.buckets());
             session.must_record |=
                 (handler.wants, handler.is_full) != (decision.wants, decision.is_full);
             (handler.wants, handler.is_full) = (decision.wants, decision.is_full);
-            *look_again = look_again.iter().copied().chain(decision.looks_in).min();
+            *look_again = look_again.iter().copied().chain(decision.recheck_in).min();
             // Take the lowest free buckets for every handler, because handlers with the same buckets can share a query.
-            let take: Mask = free.lanes().take(decision.take).collect();
+            let take: LaneSet = free.lanes().take(decision.take).collect();
             taken.extend(take.lanes().map(|bucket| Bson::from(pair(id, bucket))));
-            after.push(handler.mine.lanes().chain(take.lanes()).collect::<Mask>());
+            after.push(
+                handler
+                    .mine
+                    .lanes()
+                    .chain(take.lanes())
+                    .collect::<LaneSet>(),
+            );
         }
         if taken.is_empty() {
             return Ok(false);
@@ -74,7 +83,7 @@ impl Inner {
         for (handler, mine) in session.handlers.values_mut().zip(after) {
             if handler.mine != mine {
                 handler.mine = mine;
-                handler.buckets.took(mine);
+                handler.buckets.record_taken(mine);
                 handler.search = Default::default();
             }
         }
@@ -84,35 +93,40 @@ impl Inner {
 
 /// Summarizes how one handler's buckets are distributed among the sessions, as input for `lanes::sharing`. Also returns
 /// the buckets that have no owner.
-fn see(id: &HandlerId, mine: Mask, others: &[Peer], siblings: usize) -> (Seen, Mask) {
+fn see(
+    id: &HandlerId,
+    mine: LaneSet,
+    others: &[SessionDocument],
+    siblings: usize,
+) -> (LaneOwnership, LaneSet) {
     let pairs: Vec<(u8, i64)> = (0..)
         .take(BUCKETS)
         .map(|bucket| (bucket, pair(id, bucket)))
         .collect();
-    let number = |buckets: Mask| buckets.lanes().map(|bucket| 1_i64 << bucket).sum::<i64>();
-    let mut free: Mask = (0..).take(BUCKETS).collect::<Mask>().without(mine);
-    let (mut epoch, mut rivals) = (number(mine), Vec::new());
+    let number = |buckets: LaneSet| buckets.lanes().map(|bucket| 1_i64 << bucket).sum::<i64>();
+    let mut free: LaneSet = (0..).take(BUCKETS).collect::<LaneSet>().without(mine);
+    let (mut epoch, mut peers) = (number(mine), Vec::new());
     for other in others {
         let owned = pairs.iter().filter(|(_, pair)| other.pairs.contains(pair));
-        let buckets: Mask = owned.map(|(bucket, _)| *bucket).collect();
+        let buckets: LaneSet = owned.map(|(bucket, _)| *bucket).collect();
         free = free.without(buckets);
         epoch = epoch.wrapping_add(epoch_of(&other.lease.owner).wrapping_mul(number(buckets)));
         if !other.handlers.contains(id) {
             continue;
         }
         let is_full: Option<bool> = other.full.as_ref().map(|full| full.contains(id));
-        rivals.push(Rival {
+        peers.push(Peer {
             lanes: buckets.count(),
             wants: other.wants.contains(id),
             slots: Slots::reported(is_full, other.holds_deliveries),
         });
     }
     (
-        Seen {
+        LaneOwnership {
             mine,
             free: free.count(),
             epoch,
-            rivals,
+            peers,
             siblings,
         },
         free,
@@ -124,8 +138,8 @@ impl MongoSession {
     /// of the session's document frees them for other sessions.
     pub(crate) fn hand_back(&mut self) {
         for handler in self.handlers.values_mut() {
-            let idle = handler.buckets.idle_leaving(|| handler.held.buckets());
-            handler.buckets.handed_back(idle);
+            let idle = handler.buckets.releasable(|| handler.held.buckets());
+            handler.buckets.record_released(idle);
             handler.mine = handler.mine.without(idle);
             self.must_record |= !idle.is_empty();
         }

@@ -28,7 +28,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 
 use super::connection::lock;
 use super::inner::Inner;
-use document::Peer;
+use document::SessionDocument;
 use heartbeat::Heartbeat;
 use session::{HeldRun, MongoSession};
 
@@ -45,7 +45,10 @@ impl Inner {
         }
         let mut commands = self.server.to("open a session").within(session.limit());
         let others = commands.ask(vec![self.all_sessions()]).await?;
-        let others: Vec<Peer> = others.iter().map(|other| Peer::read(other)).collect();
+        let others: Vec<SessionDocument> = others
+            .iter()
+            .map(|other| SessionDocument::read(other))
+            .collect();
         let opened = DateTime::from_millis(self.server.now().await?.as_millis());
         let mut document = doc! {
             "_id": &session.owner, "t": session.number, "own": session.pairs(), "hf": [],

@@ -33,7 +33,7 @@ use relaybus::store::{DeliveryId, Lease, Settled, Turn, TurnRequest, Verdict};
 use relaybus::{Error, Result};
 
 use super::session::MongoSession;
-use crate::background::passed_since;
+use crate::background::elapsed_since;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::encoding::documents::{Row, due_field, fence, id_of, number_at};
 use crate::mongodb::error::malformed;
@@ -117,7 +117,7 @@ impl Inner {
         }
         let asked: usize = changes.len();
         let matched: usize = self.reservation_commands(session).update(changes).await?;
-        let is_late: bool = request.steady.after(passed_since(began)) >= session.ends;
+        let is_late: bool = request.steady.after(elapsed_since(began)) >= session.ends;
         // If no reservation is left but this cycle has completions, it still returns their results. The next cycle then
         // reports the session as lost.
         if matched < asked || is_late || (asked == 0 && completed.is_empty()) {

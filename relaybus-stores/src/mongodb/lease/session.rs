@@ -14,8 +14,8 @@ use relaybus::store::{AfterCrash, DeliveryId, Lease, RateLimit, SessionRequest};
 use super::document::{epoch_of, pair};
 use super::heartbeat::Heartbeat;
 use super::paused::Paused;
-use crate::lanes::Mask;
-use crate::lanes::sharing::Owned;
+use crate::lanes::LaneSet;
+use crate::lanes::sharing::OwnedLanes;
 use crate::mongodb::encoding::documents::{BUCKETS, bucket_of, id_of};
 use crate::mongodb::scan::state::Search;
 use crate::waking::Listener;
@@ -69,8 +69,8 @@ pub struct MongoSession {
 #[derive(Debug, Default)]
 pub(crate) struct Handler {
     /// The buckets that the session is certain to own, including those that it is about to give up.
-    pub(crate) mine: Mask,
-    pub(crate) buckets: Owned<BUCKETS>,
+    pub(crate) mine: LaneSet,
+    pub(crate) buckets: OwnedLanes<BUCKETS>,
     pub(crate) wants: bool,
     pub(crate) is_full: bool,
     pub(crate) held: Held,
@@ -99,7 +99,7 @@ impl Held {
             .chain(self.runs.values().flat_map(|run| &run.leases))
     }
 
-    pub(crate) fn buckets(&self) -> Mask {
+    pub(crate) fn buckets(&self) -> LaneSet {
         self.leases()
             .map(|lease| bucket_of(lease.token.lane))
             .collect()
@@ -109,7 +109,7 @@ impl Held {
 impl Handler {
     /// Returns the buckets that the session claims from, as values for a filter on the field `l`.
     pub(crate) fn claimed(&self) -> Vec<i32> {
-        self.buckets.claimed().lanes().map(i32::from).collect()
+        self.buckets.active().lanes().map(i32::from).collect()
     }
 }
 

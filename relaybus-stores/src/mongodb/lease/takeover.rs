@@ -19,10 +19,10 @@ use relaybus::__private::Escaped;
 use relaybus::store::{AfterCrash, StoreTransaction, TurnRequest, stable_hash};
 use relaybus::{Result, clock::Timestamp};
 
-use super::document::{InFlight, Peer};
+use super::document::{InFlight, SessionDocument};
 use super::session::MongoSession;
-use crate::lanes::expired_leases::Other;
-use crate::machine::clock_name_or_own;
+use crate::lanes::expired_leases::PeerLease;
+use crate::machine::clock_or_process_name;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::transaction::Tries;
@@ -35,7 +35,7 @@ use crate::mongodb::inner::Inner;
 const MOST_TAKEN: usize = 8;
 
 pub(crate) fn own_clock() -> i64 {
-    stable_hash(clock_name_or_own()).cast_signed()
+    stable_hash(clock_or_process_name()).cast_signed()
 }
 
 /// The times that a takeover needs to compute new due times. They are wall-clock times, like the due times.
@@ -59,7 +59,7 @@ impl Inner {
     pub(crate) async fn take_over(
         &self,
         session: &mut MongoSession,
-        others: &mut Vec<Peer>,
+        others: &mut Vec<SessionDocument>,
         request: &TurnRequest<'_>,
         read_at: Timestamp,
     ) -> usize {
@@ -98,26 +98,27 @@ impl Inner {
     fn find_dead(
         &self,
         session: &mut MongoSession,
-        others: &[Peer],
+        others: &[SessionDocument],
         request: &TurnRequest<'_>,
         read_at: Timestamp,
     ) -> Vec<Dead> {
-        let leases: Vec<Other> = others.iter().map(|other| other.lease.clone()).collect();
-        let (margin, mut sightings) = (self.options.takeover_margin, lock(&self.sightings));
-        let ended: Vec<Other> =
-            sightings.look(&leases, own_clock(), request.steady.as_micros(), margin);
-        let mut peers: Vec<&Peer> = others
+        let leases: Vec<PeerLease> = others.iter().map(|other| other.lease.clone()).collect();
+        let (margin, mut lease_observations) =
+            (self.options.takeover_margin, lock(&self.lease_observations));
+        let ended: Vec<PeerLease> =
+            lease_observations.observe(&leases, own_clock(), request.steady.as_micros(), margin);
+        let mut peers: Vec<&SessionDocument> = others
             .iter()
             .filter(|other| !request.living.contains(&other.lease.owner))
             .collect();
-        peers.sort_by_key(|peer| peer.lease.ends);
+        peers.sort_by_key(|peer| peer.lease.expires_at);
         if let Some(heartbeat) = &mut session.heartbeat {
             heartbeat.look(&peers, request.steady, read_at);
             session.must_record |= heartbeat.passes_probation();
         }
-        let dead = |peer: &Peer| {
+        let dead = |peer: &SessionDocument| {
             let owner: String = peer.lease.owner.clone();
-            let mut which = doc! { "_id": &owner, "x": peer.lease.ends };
+            let mut which = doc! { "_id": &owner, "x": peer.lease.expires_at };
             let mut takeover = Takeover {
                 at: request.now,
                 lease_ends: None,
@@ -128,8 +129,9 @@ impl Inner {
                     .as_ref()
                     .filter(|heartbeat| heartbeat.finds_silent(peer))?;
                 which.insert("t", peer.number);
-                let ends = Timestamp::from_micros(sightings.end_of(&peer.lease, own_clock()))
-                    .after(margin);
+                let ends =
+                    Timestamp::from_micros(lease_observations.expiry_of(&peer.lease, own_clock()))
+                        .after(margin);
                 takeover.lease_ends = Some(request.now.after(ends.since(request.steady)));
             }
             Some(Dead {
@@ -240,7 +242,7 @@ impl Inner {
         let Ok(document) = answer.get_document("value") else {
             return Ok(false);
         };
-        let ended = Peer::read(&RawDocumentBuf::try_from(document).map_err(malformed)?);
+        let ended = SessionDocument::read(&RawDocumentBuf::try_from(document).map_err(malformed)?);
         let mut held = ended.in_flight(commands).await?;
         let count: usize = held.len();
         for InFlight {
@@ -262,7 +264,7 @@ impl Inner {
 
 fn freed(
     held: InFlight,
-    session: &Peer,
+    session: &SessionDocument,
     after_crash: &AfterCrash,
     takeover: Option<Takeover>,
 ) -> (Document, Document) {

@@ -11,13 +11,13 @@ use relaybus::{Result, clock::Timestamp};
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::document::Peer;
+use crate::mongodb::lease::document::SessionDocument;
 use crate::mongodb::lease::takeover::own_clock;
 
 /// A lookup of which session holds a delivery. Each session is paired with the `_id` and claim counter of every
 /// delivery that its document lists.
 #[derive(Default)]
-pub(super) struct Holders(Vec<(Peer, HashSet<(String, i64)>)>);
+pub(super) struct Holders(Vec<(SessionDocument, HashSet<(String, i64)>)>);
 
 impl Holders {
     /// Returns the name of the session that holds this delivery, if any does.
@@ -40,11 +40,11 @@ impl Inner {
         let all = Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": fields });
         let mut sessions = Vec::new();
         for document in self.looking().ask(vec![all]).await? {
-            let Peer {
+            let SessionDocument {
                 lease, handlers, ..
-            } = Peer::read(&document);
+            } = SessionDocument::read(&document);
             let left = if lease.clock == own_clock() {
-                lease.ends.saturating_sub(steady.as_micros())
+                lease.expires_at.saturating_sub(steady.as_micros())
             } else {
                 // The session's expiry refers to another monotonic clock, so estimate the remaining lease from the
                 // server time that has passed since its last renewal.

@@ -7,7 +7,7 @@ use relaybus::Result;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
-use crate::revision::{MINIMUM_READER, Marker, REVISION};
+use crate::revision::{MINIMUM_READER, REVISION, SchemaVersion};
 
 const READING: &str = "read the schema revision";
 
@@ -17,7 +17,7 @@ impl Inner {
     ///
     /// Returns `None` if the user may not read `meta`, so that a role with privileges on each of the
     /// collections of release 0.2.0 keeps working.
-    pub(crate) async fn schema_marker(&self) -> Result<Option<Marker>> {
+    pub(crate) async fn schema_marker(&self) -> Result<Option<SchemaVersion>> {
         let query = Query::on(&self.server.meta, doc! { "_id": "schema" });
         let found = match self.server.to(READING).ask(vec![query]).await {
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(None),
@@ -25,7 +25,7 @@ impl Inner {
         };
         let field = |name: &str| number(found.first()?, name);
         let version = field("version").unwrap_or(MINIMUM_READER);
-        let marker = Marker::new(version, field("revision"));
+        let marker = SchemaVersion::new(version, field("revision"));
         let place = format!("the collections beside `{}`", self.server.meta);
         marker.require_reader(REVISION, &place)?;
         Ok(Some(marker))

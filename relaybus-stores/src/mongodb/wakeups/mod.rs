@@ -30,8 +30,8 @@ use tokio::sync::oneshot;
 use super::connection::lock;
 use super::connection::server::{PATIENCE, Server};
 use super::error::{DriverError, timed_out};
-use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
-use crate::waking::{Listeners, Targets};
+use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
+use crate::waking::{Listeners, WakeTargets};
 
 /// How long the server waits for changes before it answers a `getMore`. An idle stream costs one command per interval.
 const WAIT: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ impl Wakeups {
         };
         let (opened, is_open) = oneshot::channel();
         let listener = self.listener(server, opened);
-        within(WAIT, is_open).await;
+        timeout(WAIT, is_open).await;
         Box::new((guard, listener))
     }
 
@@ -129,21 +129,21 @@ impl Wakeups {
                 ended = self.follow(&server, opened.take()) => Some(ended),
                 () = self.starves(&server) => None,
             };
-            if self.is_listening.swap(false, Ordering::Relaxed) && passed_since(began) > WAIT {
+            if self.is_listening.swap(false, Ordering::Relaxed) && elapsed_since(began) > WAIT {
                 wait = FIRST_PAUSE;
             }
             if ended.is_none() && answers_within(&server, STARVED_AFTER / 4).await {
                 tracing::warn!(
                     "the MongoDB client's connection pool is too small for a change stream, so events from other processes are only found by polling: raise `maxPoolSize`"
                 );
-                pause(STARVED_PAUSE).await;
+                sleep(STARVED_PAUSE).await;
             } else if let (Some(Err(error)), FIRST_PAUSE) = (ended, wait) {
                 tracing::warn!(
                     error = %Escaped(&error.kind),
                     "the MongoDB change stream is unavailable: until it is restored, events from other processes are only found by polling"
                 );
             }
-            pause(wait).await;
+            sleep(wait).await;
             wait = (wait * 2).min(PATIENCE);
         }
     }
@@ -152,7 +152,7 @@ impl Wakeups {
     /// otherwise never resolves.
     async fn starves(&self, server: &Server) {
         loop {
-            pause(Duration::from_millis(100)).await;
+            sleep(Duration::from_millis(100)).await;
             if self.is_listening.load(Ordering::Relaxed) {
                 break;
             }
@@ -167,7 +167,7 @@ impl Wakeups {
         server: &Server,
         opened: Option<oneshot::Sender<()>>,
     ) -> Result<(), DriverError> {
-        let mut stream = within(PATIENCE, open(server))
+        let mut stream = timeout(PATIENCE, open(server))
             .await
             .ok_or_else(timed_out)??;
         self.is_stream_slow
@@ -180,7 +180,7 @@ impl Wakeups {
         }
         let mut last = None;
         while stream.is_alive() {
-            let Some(change) = within(PATIENCE, stream.next_if_any())
+            let Some(change) = timeout(PATIENCE, stream.next_if_any())
                 .await
                 .ok_or_else(timed_out)??
             else {
@@ -188,7 +188,7 @@ impl Wakeups {
             };
             let commit = change.get_timestamp("clusterTime").ok();
             let due = change.get_i64("due").unwrap_or(ANYTHING);
-            let targets = targets_of(&change).unwrap_or_else(Targets::everything);
+            let targets = targets_of(&change).unwrap_or_else(WakeTargets::everything);
             // A transaction's inserts arrive as separate changes. Report the due time only for the first, or if it is
             // earlier than before. For the others, it is enough to wake the sessions that own their buckets.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
@@ -202,10 +202,10 @@ impl Wakeups {
     }
 
     pub(super) fn hear(&self, due: i64) {
-        self.hear_of(due, &Targets::everything());
+        self.hear_of(due, &WakeTargets::everything());
     }
 
-    fn hear_of(&self, due: i64, targets: &Targets) {
+    fn hear_of(&self, due: i64, targets: &WakeTargets) {
         for earliest in lock(&self.heard).iter().filter_map(Weak::upgrade) {
             earliest.fetch_min(due, Ordering::SeqCst);
         }
@@ -214,13 +214,13 @@ impl Wakeups {
 }
 
 /// Returns the handler and bucket that a change names. Returns `None` for a [`bell`] document, which has no handler.
-fn targets_of(change: &Document) -> Option<Targets> {
+fn targets_of(change: &Document) -> Option<WakeTargets> {
     let bucket = u8::try_from(change.get_i32("l").ok()?).ok()?;
-    Some(Targets::one(change.get_str("h").ok()?, bucket))
+    Some(WakeTargets::one(change.get_str("h").ok()?, bucket))
 }
 
 async fn answers_within(server: &Server, limit: Duration) -> bool {
-    within(limit, server.command(doc! { "hello": 1 }).into_future())
+    timeout(limit, server.command(doc! { "hello": 1 }).into_future())
         .await
         .is_some()
 }

@@ -26,7 +26,7 @@ use super::connection::pool::is_open_on;
 use super::error::extended_code;
 use super::inner::Inner;
 use super::sql::{Frame, Sql};
-use crate::lent::is_lent;
+use crate::lent::is_store_transaction;
 use crate::rejections::{is_rejected_append, without_transaction};
 use crate::sqlite::encoding::args::{Binds, encode_id, json_list};
 use crate::statements::Statement;
@@ -95,7 +95,11 @@ impl Inner {
         connection: &mut SqliteConnection,
         batch: &AppendBatch,
     ) -> Result<()> {
-        let Some(first) = batch.events.first().filter(|_| !is_lent(connection)) else {
+        let Some(first) = batch
+            .events
+            .first()
+            .filter(|_| !is_store_transaction(connection))
+        else {
             return Ok(());
         };
         let is_open = is_open_on(connection).await;

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::neighbours::Neighbours;
-use crate::background::{instant, passed_since, pause};
+use crate::background::{elapsed_since, instant, sleep};
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
@@ -62,7 +62,7 @@ impl Breaks {
     pub(crate) fn wanted(&self) {
         let mut account = self.account();
         let since: Instant = std::mem::replace(&mut account.free_since, instant());
-        account.owed = account.owed.saturating_sub(passed_since(since) / 2);
+        account.owed = account.owed.saturating_sub(elapsed_since(since) / 2);
     }
 
     /// Records that the write lock is free again, and adds a share of `held`, the time for which a worker held it, to
@@ -85,7 +85,7 @@ impl Breaks {
             }
             if self.are_needed() {
                 let (number, written_at) = (self.account().taken, self.neighbours.written_at());
-                pause(owed).await;
+                sleep(owed).await;
                 let mut account = self.account();
                 // Several writers can join one break, and the first to return ends it.
                 if account.taken == number {

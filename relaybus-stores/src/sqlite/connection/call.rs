@@ -20,7 +20,7 @@ pub(crate) struct Call {
 impl Call {
     pub(crate) fn new(statement: &Statement, binds: Binds) -> Self {
         Self {
-            text: statement.sent_with(&binds.names),
+            text: statement.checked_sql(&binds.names),
             binds: binds.values,
         }
     }

@@ -40,7 +40,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::breaks::Breaks;
 use super::files::beside;
 use super::neighbours::Neighbours;
-use crate::background::{instant, passed_since, within};
+use crate::background::{elapsed_since, instant, timeout};
 use crate::sqlite::options::BUSY_TIMEOUT;
 
 /// How long a writer waits for the gate's file lock before it continues without it.
@@ -138,7 +138,7 @@ impl Pass {
 impl Drop for Pass {
     fn drop(&mut self) {
         self.breaks.released(match self.role {
-            Role::Handler | Role::Background => passed_since(self.since),
+            Role::Handler | Role::Background => elapsed_since(self.since),
             Role::Other => Duration::ZERO,
         });
     }
@@ -147,7 +147,7 @@ impl Drop for Pass {
 async fn acquire(turn: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     match Arc::clone(turn).try_acquire_owned() {
         Ok(permit) => Some(permit),
-        Err(_) => within(OWN_PATIENCE, Arc::clone(turn).acquire_owned())
+        Err(_) => timeout(OWN_PATIENCE, Arc::clone(turn).acquire_owned())
             .await
             .and_then(Result::ok),
     }
@@ -214,7 +214,7 @@ impl FairLock {
             let waiting = opened.files.waiting.lock();
             waiting.unwrap_or_else(PoisonError::into_inner).since
         });
-        self.breaks.are_needed() && since.is_some_and(|since| passed_since(since) < OWN_PATIENCE)
+        self.breaks.are_needed() && since.is_some_and(|since| elapsed_since(since) < OWN_PATIENCE)
     }
 
     async fn lock_file(&self) -> Option<Locked> {
@@ -245,7 +245,7 @@ impl FairLock {
             waiting.since.get_or_insert_with(instant);
             if is_first { PATIENCE } else { SHORT_PATIENCE }
         };
-        match within(patience, &mut granted).await {
+        match timeout(patience, &mut granted).await {
             Some(locked) => locked.ok(),
             // The helper thread may have delivered the lock just after the timeout.
             None => granted.try_recv().ok(),

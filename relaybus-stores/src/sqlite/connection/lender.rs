@@ -18,12 +18,12 @@ use tokio::runtime::Handle;
 use super::call::{Call, Outcome, run};
 use super::hooks::Hooks;
 use super::pool::{self, state_in};
-use crate::lent::Lent;
+use crate::lent::Registered;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::sql::Sql;
 use crate::statements::Statement;
 
-pub(super) type LentConnection = Lent<sqlx::Transaction<'static, sqlx::Sqlite>>;
+pub(super) type LentConnection = Registered<sqlx::Transaction<'static, sqlx::Sqlite>>;
 
 #[derive(Debug)]
 pub(crate) struct Lender {
@@ -54,7 +54,7 @@ impl Lender {
     pub(super) async fn begin(&self) -> sqlx::Result<LentConnection> {
         let Some((mut kept, _)) = self.kept().take() else {
             let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
-            return Ok(Lent::new(begun, Deref::deref));
+            return Ok(Registered::new(begun, Deref::deref));
         };
         run(&mut kept, Call::new(&self.begin, Binds::default())).await?;
         Ok(kept)

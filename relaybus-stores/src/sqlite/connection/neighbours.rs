@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::task::JoinHandle;
 
 use super::files::{beside, identity, thread_name};
-use crate::background::{instant, off_the_runtime, passed_since};
+use crate::background::{elapsed_since, instant, spawn_blocking};
 use crate::machine::IS_LINUX;
 
 /// The offset of the byte in SQLite's `-shm` file that a connection locks while it holds the write lock.
@@ -62,12 +62,12 @@ impl Neighbours {
             .searched_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if !IS_LINUX || searched_at.is_some_and(|at| passed_since(at) < SEARCH_INTERVAL) {
+        if !IS_LINUX || searched_at.is_some_and(|at| elapsed_since(at) < SEARCH_INTERVAL) {
             return None;
         }
         *searched_at = Some(instant());
         let this: Arc<Self> = Arc::clone(self);
-        Some(off_the_runtime(move || {
+        Some(spawn_blocking(move || {
             let found: bool = is_marked(&this.path) || has_other_connections(&this.path);
             this.has_others.store(found, Ordering::Relaxed);
         }))

@@ -29,7 +29,7 @@ use tokio::sync::Mutex;
 
 use super::call::{Call, Outcome, run};
 use super::fair_lock::{FairLock, Role};
-use crate::background::{instant, passed_since};
+use crate::background::{elapsed_since, instant};
 use crate::sqlite::error;
 
 /// A write that takes longer has probably waited for another transaction's lock.
@@ -124,7 +124,7 @@ impl Writer {
         Carried::new(async move {
             let began = instant();
             let answers = state.transact(role, calls).await;
-            state.counters.write_took(passed_since(began), &answers);
+            state.counters.write_took(elapsed_since(began), &answers);
             answers
         })
         .await

@@ -6,13 +6,13 @@ use sqlx::sqlite::SqliteArguments;
 use sqlx::{Arguments, Encode, Sqlite, Type};
 
 pub(crate) use crate::ids::{decode_id, encode_id};
-use crate::statements::{FILLER, Given};
+use crate::statements::{BoundNames, FILLER};
 
 /// The bind values of one call, in the order in which its statement expects them.
 #[derive(Debug, Default)]
 pub(crate) struct Binds {
     pub(crate) values: SqliteArguments,
-    pub(crate) names: Given,
+    pub(crate) names: BoundNames,
 }
 
 impl Binds {

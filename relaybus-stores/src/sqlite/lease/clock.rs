@@ -27,7 +27,7 @@ use relaybus::store::TurnRequest;
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
-use crate::background::passed_since;
+use crate::background::elapsed_since;
 use crate::sqlite::connection::call::rows;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
@@ -79,7 +79,7 @@ impl Inner {
         began: Instant,
     ) -> Result<()> {
         let now = request.now;
-        let soon = now.after(passed_since(began)).after(SMALL_STEP);
+        let soon = now.after(elapsed_since(began)).after(SMALL_STEP);
         let seen = *clock;
         let (newest, newest_seq) = newest.unzip();
         let jump = if seen.last > soon {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use relaybus::store::operate::{DatabaseProblem, Waiters};
 use relaybus::{Result, clock::Timestamp};
 
-use crate::background::{instant, off_the_runtime, passed_since, pause};
+use crate::background::{elapsed_since, instant, sleep, spawn_blocking};
 use crate::sqlite::connection::neighbours;
 use crate::sqlite::inner::Inner;
 
@@ -35,7 +35,7 @@ pub(super) async fn held_locks(
 async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
     let writer = async || {
         let path = Arc::clone(&store.path);
-        off_the_runtime(move || neighbours::writer(&path))
+        spawn_blocking(move || neighbours::writer(&path))
             .await
             .ok()?
     };
@@ -47,7 +47,7 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
     while let Some((id, name)) = writer().await
         && version().fetch_one(&mut *connection).await? == first
     {
-        let held: Duration = passed_since(began);
+        let held: Duration = elapsed_since(began);
         if held >= LONG_LOCK {
             let detail: String = format!(
                 "Process {id} ({name:?}) has held it for at least {} seconds without a commit. Publishers and workers wait for it, \
@@ -60,7 +60,7 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
             return Ok(Some(problem));
         }
         // The intervals double, because each read of `/proc/locks` briefly blocks all file locking on the system.
-        pause(held.max(FIRST_INTERVAL).min(LONG_LOCK - held)).await;
+        sleep(held.max(FIRST_INTERVAL).min(LONG_LOCK - held)).await;
     }
     Ok(None)
 }

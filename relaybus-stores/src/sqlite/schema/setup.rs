@@ -23,8 +23,8 @@ use sqlx::{ConnectOptions, Connection, Executor, Row};
 
 use super::tables::{Missing, Objects, accept_additions, compare, expected, found};
 use super::upgrade::{alter_tables, marker_of, upgrade_from};
-use crate::background::{instant, passed_since};
-use crate::revision::{MINIMUM_READER, Marker, REVISION};
+use crate::background::{elapsed_since, instant};
+use crate::revision::{MINIMUM_READER, REVISION, SchemaVersion};
 use crate::sqlite::connection::call::{Call, run};
 use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::files::{beside, identity, is_writable};
@@ -129,7 +129,7 @@ struct Kind {
     id: i64,
     encoding: String,
     found: Objects,
-    marker: Option<Marker>,
+    marker: Option<SchemaVersion>,
 }
 
 /// Reads the file's properties in one transaction, because another process may be upgrading the tables concurrently.
@@ -178,7 +178,7 @@ impl Inner {
         };
         // Take the write lock before reading the schema version, because another process may be upgrading the tables.
         let locked = connection.execute("BEGIN IMMEDIATE").await;
-        self.counters.write_took(passed_since(began), &locked);
+        self.counters.write_took(elapsed_since(began), &locked);
         locked?;
         let setup = &self.sql.setup;
         let mut texts = Vec::new();
@@ -279,7 +279,7 @@ async fn open_for_setup(
                     && matches!(crate::sqlite::error::extended_code(&error), Some(code) if code & 0xFF == 5) =>
             {
                 tries += 1;
-                crate::background::pause(std::time::Duration::from_millis(20)).await;
+                crate::background::sleep(std::time::Duration::from_millis(20)).await;
             }
             answer => return answer,
         }

@@ -11,8 +11,8 @@ use relaybus::store::operate::ErrorId;
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
-use crate::background::{instant, passed_since, pause};
-use crate::revision::{Marker, REVISION, of_sessions, setting};
+use crate::background::{elapsed_since, instant, sleep};
+use crate::revision::{REVISION, SchemaVersion, session_revisions, setting};
 use crate::sqlite::connection::call::{Call, Outcome, rows, run};
 use crate::sqlite::encoding::args::{Binds, JsonText, json_array};
 use crate::sqlite::inner::Inner;
@@ -23,11 +23,14 @@ const UPGRADING: &str = "upgrade the tables";
 
 /// Reads the schema version from `meta`, or returns `None` if the store's tables do not exist. It also returns `None`
 /// for another application's table with that name, which the module `tables` then rejects.
-pub(crate) async fn marker_of(connection: &mut SqliteConnection, sql: &Sql) -> Option<Marker> {
+pub(crate) async fn marker_of(
+    connection: &mut SqliteConnection,
+    sql: &Sql,
+) -> Option<SchemaVersion> {
     let call = Call::new(&sql.setup.settings, Binds::default());
     let settings = numbers(&run(connection, call).await.ok()?);
     let version = setting(&settings, "schema_version")?;
-    Some(Marker::new(version, setting(&settings, "revision")))
+    Some(SchemaVersion::new(version, setting(&settings, "revision")))
 }
 
 /// The rows of `meta` whose value is a number.
@@ -41,7 +44,7 @@ fn numbers(outcomes: &[Outcome]) -> Vec<(String, i64)> {
 }
 
 /// Returns the upgrade script for tables of this revision, or `None` if they need no script.
-pub(crate) fn upgrade_from(sql: &Sql, marker: Marker) -> Option<&Statement> {
+pub(crate) fn upgrade_from(sql: &Sql, marker: SchemaVersion) -> Option<&Statement> {
     match marker.revision {
         1 => Some(&sql.setup.upgrade_from_1),
         2 => Some(&sql.setup.upgrade_from_2),
@@ -54,7 +57,7 @@ pub(crate) fn upgrade_from(sql: &Sql, marker: Marker) -> Option<&Statement> {
 pub(crate) async fn alter_tables(
     connection: &mut SqliteConnection,
     sql: &Sql,
-    marker: Marker,
+    marker: SchemaVersion,
 ) -> sqlx::Result<()> {
     if let Some(statement) = upgrade_from(sql, marker) {
         let text = sqlx::raw_sql(AssertSqlSafe(statement.text().to_owned()));
@@ -134,14 +137,14 @@ impl Inner {
             let began = instant();
             let binds = Binds::default().with("rows", json_array(rows.iter()));
             self.write_one(UPGRADING, statement, binds).await?;
-            pause(passed_since(began)).await;
+            sleep(elapsed_since(began)).await;
         }
         Ok(())
     }
 
     /// The revision that each session has recorded, by owner.
     pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        self.settings().await.map(of_sessions)
+        self.settings().await.map(session_revisions)
     }
 
     pub(crate) async fn raise_minimum_reader(&self) -> Result<()> {

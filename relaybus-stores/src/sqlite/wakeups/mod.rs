@@ -24,7 +24,7 @@ use relaybus::store::{WakeUp, WatchGuard, Watchers};
 use tokio::sync::Notify;
 
 use self::foreign_commits::Others;
-use crate::background::{AbortOnDrop, instant, passed_since, pause, spawn, within};
+use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
 use crate::machine::IS_LINUX;
 
 /// File system notifications within this interval are combined into one check for commits.
@@ -92,7 +92,7 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
             signal.notify_one();
             // While this thread sleeps, the system merges the events of further writes. It then passes on the queued
             // events without sleeping again.
-            if passed_since(rested_at) > MERGE / 10 {
+            if elapsed_since(rested_at) > MERGE / 10 {
                 #[allow(clippy::disallowed_methods, reason = "the watcher's own thread")]
                 std::thread::sleep(MERGE);
                 rested_at = instant();
@@ -105,8 +105,8 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
         let mut quiet = LATE.len();
         loop {
             let change = match LATE.get(quiet) {
-                _ if !IS_LINUX => within(UNREPORTED, changed.notified()).await,
-                Some(&time) => within(time, changed.notified()).await,
+                _ if !IS_LINUX => timeout(UNREPORTED, changed.notified()).await,
+                Some(&time) => timeout(time, changed.notified()).await,
                 None => {
                     changed.notified().await;
                     Some(())
@@ -114,7 +114,7 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
             };
             quiet = change.map_or(quiet + 1, |()| 0);
             others.wake(&wake).await;
-            pause(MERGE).await;
+            sleep(MERGE).await;
         }
     });
     Some(FolderWatch {

@@ -2,9 +2,9 @@
 
 /// A set of lanes, stored as a bitmap with one bit for each of the 256 lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mask([u8; 32]);
+pub(crate) struct LaneSet([u8; 32]);
 
-impl Mask {
+impl LaneSet {
     pub(crate) fn has(&self, lane: u8) -> bool {
         self.0[usize::from(lane / 8)] & (1 << (lane % 8)) != 0
     }
@@ -60,11 +60,11 @@ impl Mask {
     }
 }
 
-impl FromIterator<u8> for Mask {
+impl FromIterator<u8> for LaneSet {
     fn from_iter<I: IntoIterator<Item = u8>>(lanes: I) -> Self {
-        let mut mask = Self::default();
-        lanes.into_iter().for_each(|lane| mask.add(lane));
-        mask
+        let mut set = Self::default();
+        lanes.into_iter().for_each(|lane| set.add(lane));
+        set
     }
 }
 
@@ -73,21 +73,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masks_count_their_lanes() {
-        let mask: Mask = [255, 0, 8, 7].into_iter().collect();
-        assert_eq!(mask.count(), 4);
-        assert_eq!(mask.lanes().collect::<Vec<_>>(), [0, 7, 8, 255]);
-        let some: Mask = [7, 9].into_iter().collect();
-        assert_eq!(mask.without(some).lanes().collect::<Vec<_>>(), [0, 8, 255]);
-        assert_eq!(mask.and(some).lanes().collect::<Vec<_>>(), [7]);
-        assert!(Mask::default().is_empty() && !mask.is_empty());
+    fn a_set_counts_its_lanes() {
+        let set: LaneSet = [255, 0, 8, 7].into_iter().collect();
+        assert_eq!(set.count(), 4);
+        assert_eq!(set.lanes().collect::<Vec<_>>(), [0, 7, 8, 255]);
+        let some: LaneSet = [7, 9].into_iter().collect();
+        assert_eq!(set.without(some).lanes().collect::<Vec<_>>(), [0, 8, 255]);
+        assert_eq!(set.and(some).lanes().collect::<Vec<_>>(), [7]);
+        assert!(LaneSet::default().is_empty() && !set.is_empty());
     }
 
     #[test]
-    fn a_table_tells_who_owns_a_lane() {
+    fn owned_and_freed_lanes_follow_the_owner_table() {
         let mut owners = vec![0; 256];
         (owners[3], owners[4], owners[5]) = (200, 7, 200);
-        let mine = Mask::owned(&owners, 200);
+        let mine = LaneSet::owned(&owners, 200);
         assert_eq!(mine.lanes().collect::<Vec<_>>(), [3, 5]);
         let left = mine.freed_in(&owners);
         assert_eq!((left[3], left[4], left[5]), (0, 7, 0));
