@@ -37,7 +37,6 @@ pub(super) const STORING: &str = "store events";
 pub(super) const BAD_VALUE: i32 = 2;
 pub(super) const UNAUTHORIZED: i32 = 13;
 pub(super) const NO_COLLECTION: i32 = 26;
-pub(super) const NO_INDEX: i32 = 27;
 pub(super) const TOOK_TOO_LONG: i32 = 50;
 const WRITE_CONCERN_FAILED: i32 = 64;
 pub(super) const DUPLICATE: i32 = 11_000;

@@ -3,7 +3,7 @@
 use mongodb::bson::doc;
 use mongodb::options::{ReadConcern, ReadPreference, TransactionOptions, WriteConcern};
 use relaybus::Error;
-use relaybus::store::operate::{Change, Count, ErrorId, EventSearch};
+use relaybus::store::operate::EventSearch;
 use relaybus::store::{EventStore, SessionRequest};
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
@@ -139,40 +139,6 @@ async fn the_defaults_of_the_applications_client_do_not_count_and_it_stays_open(
     let store = MongoStore::new(mongodb::Client::with_options(options).unwrap()).unwrap();
     crate::clones::a_bus_that_stops_leaves_the_others(store.clone()).await;
     store.db().run_command(doc! { "ping": 1 }).await.unwrap();
-}
-
-#[tokio::test]
-async fn dead_letters_of_the_first_layout_get_their_error_ids() {
-    let place = Place::new();
-    let store = place.options().connect(url()).await.unwrap();
-    let index = |name, due: &str| {
-        doc! { "name": name, "key": { "h": 1, due: 1, "l": 1 }, "partialFilterExpression": { due: { "$exists": true } } }
-    };
-    let old = doc! { "createIndexes": "relaybus_outbox", "indexes": [index("due", "u"), index("due_keyed", "d")] };
-    store.db().run_command(old).await.unwrap();
-    let outbox = collection(&store, "relaybus_outbox");
-    let dead = (0..1_100)
-        .map(|n| doc! { "_id": format!("e{n}"), "n": n, "h": "h", "x": n / 700, "err": "no" });
-    outbox.insert_many(dead).await.unwrap();
-    says(&store.verify().await.unwrap_err(), "`setup`");
-    let action = step(Change::Discard(Vec::new()));
-    says(
-        &store.operate().unwrap().step(&action).await.unwrap_err(),
-        "`setup`",
-    );
-
-    tokio::try_join!(store.setup(), store.setup()).unwrap();
-    store.verify().await.unwrap();
-    let groups = store
-        .operate()
-        .unwrap()
-        .dead_groups(None, 5_000, 5)
-        .await
-        .unwrap();
-    assert_eq!(groups[0].error_id, ErrorId::of(&handler("h"), "no"));
-    assert_eq!(groups[0].count, Count::Exact(1_100));
-    let indexes = outbox.list_index_names().await.unwrap();
-    assert!(!indexes.iter().any(|name| name.starts_with("due")));
 }
 
 #[tokio::test]

@@ -37,14 +37,6 @@ impl Inner {
         }
         self.check_collections_without_indexes().await?;
         let is_newer = marker.is_some_and(|marker| marker.revision > REVISION);
-        let outdated = if is_newer {
-            Vec::new()
-        } else {
-            self.outdated_indexes().await?
-        };
-        if !outdated.is_empty() {
-            self.add_error_ids().await?;
-        }
         let (mut deferred, mut names) = (Vec::new(), Vec::new());
         for (collection, mut wanted) in self.layout() {
             let found = self.indexes(collection).await?;
@@ -63,7 +55,6 @@ impl Inner {
             }
             self.create_indexes(collection, wanted).await?;
         }
-        self.drop_indexes(outdated).await?;
         if marker.is_some_and(|marker| marker.revision < REVISION) {
             match self.raise_marker(MINIMUM_READER).await {
                 // The user may not write `meta`. The collections are usable without the revision: see `schema_marker`.

@@ -10,7 +10,6 @@
 //! - *A document has an unexpected format.* The migration stops with an error that names it. No document is skipped.
 
 mod convert;
-mod first_layout;
 mod json;
 
 use std::time::Duration;
