@@ -46,7 +46,7 @@ const YIELD_DELAY: Duration = Duration::from_millis(1_500);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A worker whose slots have all been occupied for less than this does not count as full, unless its previous check
 /// also found no free slot.
-const MIN_FULL_DURATION: Duration = Duration::from_millis(250);
+const MIN_FULL: Duration = Duration::from_millis(250);
 /// The largest factor by which [`YIELD_DELAY`] is multiplied when full workers outnumber those with a spare slot.
 const MAX_YIELD_DELAY_FACTOR: usize = 4;
 
@@ -159,7 +159,7 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         &self.active
     }
 
-    /// Applies the module's rules to the ownership in `ownership`. Stops claiming from the lanes that the worker should give
+    /// Applies the module's rules to `ownership`. Stops claiming from the lanes that the worker should give
     /// away, and returns what it should take and report. `busy` returns the lanes in which it has deliveries in flight.
     pub(crate) fn rebalance(
         &mut self,
@@ -197,7 +197,7 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         let was_occupied: bool = std::mem::replace(&mut self.was_occupied, load.full_for.is_some());
         let is_full: bool = load
             .full_for
-            .is_some_and(|time| was_occupied || time >= MIN_FULL_DURATION);
+            .is_some_and(|time| was_occupied || time >= MIN_FULL);
         let has_slot: bool = !load.is_draining && !has_passed_on && !is_full;
         let active: usize = self.active.count();
         let take: usize = if yields || !self.releasing.is_empty() {
@@ -496,29 +496,20 @@ mod tests {
     fn a_report_ignores_one_brief_call_and_one_free_moment() {
         let (brief, mine) = (Some(Duration::ZERO), lanes(0..128));
         let mut owned = owning(mine);
-        let reports = [
-            brief,
-            None,
-            brief,
-            brief,
-            None,
-            Some(MIN_FULL_DURATION),
-            None,
-            None,
-        ]
-        .map(|full_for| {
-            let load = Load {
-                full_for,
-                ..Load::default()
-            };
-            owned
-                .rebalance(
-                    &ownership(mine, &[peer(128, false)]),
-                    &load,
-                    LaneSet::default,
-                )
-                .is_full
-        });
+        let reports =
+            [brief, None, brief, brief, None, Some(MIN_FULL), None, None].map(|full_for| {
+                let load = Load {
+                    full_for,
+                    ..Load::default()
+                };
+                owned
+                    .rebalance(
+                        &ownership(mine, &[peer(128, false)]),
+                        &load,
+                        LaneSet::default,
+                    )
+                    .is_full
+            });
         assert_eq!(
             reports,
             [false, false, false, true, true, true, true, false]

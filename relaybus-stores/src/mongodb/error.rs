@@ -37,7 +37,7 @@ pub(super) const STORING: &str = "store events";
 pub(super) const BAD_VALUE: i32 = 2;
 pub(super) const UNAUTHORIZED: i32 = 13;
 pub(super) const NO_COLLECTION: i32 = 26;
-pub(super) const TOOK_TOO_LONG: i32 = 50;
+pub(super) const MAX_TIME_EXPIRED: i32 = 50;
 const WRITE_CONCERN_FAILED: i32 = 64;
 pub(super) const DUPLICATE: i32 = 11_000;
 
@@ -84,7 +84,9 @@ pub(super) fn is_aborted(error: &DriverError) -> bool {
 }
 
 /// Classifies a driver error by its message, because a wrapper such as `anyhow::Error` leaves nothing else of it.
-pub(super) fn hidden_fault(error: &dyn std::error::Error) -> Option<relaybus::store::StoreFault> {
+pub(super) fn fault_from_message(
+    error: &dyn std::error::Error,
+) -> Option<relaybus::store::StoreFault> {
     use relaybus::store::StoreFault;
     let message: String = error.to_string();
     let (kind, rest) = message.strip_prefix("Kind: ")?.split_once(", labels: {")?;
@@ -111,7 +113,7 @@ pub(super) fn hidden_fault(error: &dyn std::error::Error) -> Option<relaybus::st
 
 /// Whether a relaybus error is a conflict or a transient transaction error, so that the whole transaction may be
 /// retried.
-pub(super) fn may_run_again(error: &Error) -> bool {
+pub(super) fn can_retry_transaction(error: &Error) -> bool {
     is_conflict(error) || cause(error).is_some_and(is_transient)
 }
 
@@ -151,18 +153,18 @@ pub(super) fn timed_out() -> DriverError {
 
 /// Turns a `writeConcernError` or the first of the `writeErrors` in a response into an `Err`. The server responds with
 /// `ok: 1` even if a command's writes failed or were not acknowledged by a majority.
-pub(super) fn checked(answer: Document) -> Result<Document, DriverError> {
-    let refused = answer
+pub(super) fn check_write_errors(result: Document) -> Result<Document, DriverError> {
+    let rejected = result
         .get("writeErrors")
         .and_then(|all| all.as_array()?.first());
-    let failure = match (answer.get("writeConcernError"), refused) {
+    let failure = match (result.get("writeConcernError"), rejected) {
         (Some(error), _) => WriteFailure::WriteConcernError(Deserialize::deserialize(
             bson::Deserializer::new(error.clone()),
         )?),
         (None, Some(error)) => WriteFailure::WriteError(Deserialize::deserialize(
             bson::Deserializer::new(error.clone()),
         )?),
-        (None, None) => return Ok(answer),
+        (None, None) => return Ok(result),
     };
     Err(ErrorKind::Write(failure).into())
 }
@@ -175,11 +177,11 @@ pub(super) fn store_error(what: &str, error: DriverError) -> Error {
                 source: Some(error.into()),
             };
         }
-        (Some(TOOK_TOO_LONG | WRITE_CONCERN_FAILED), _) if is_unconfirmed(&error) => (
+        (Some(MAX_TIME_EXPIRED | WRITE_CONCERN_FAILED), _) if is_unconfirmed(&error) => (
             true,
             "because no majority of the replica set confirmed the write in time: check that the secondaries are running and replicating",
         ),
-        (Some(TOOK_TOO_LONG), _) => (
+        (Some(MAX_TIME_EXPIRED), _) => (
             true,
             "because the command timed out: check for long-running transactions, and try again",
         ),

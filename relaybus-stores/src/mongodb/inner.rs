@@ -10,12 +10,12 @@ use relaybus::store::{IsolationLevel, Share, TransactionOptions};
 use relaybus::{Error, Result};
 use tokio::sync::Semaphore;
 
-use super::append::insert_batcher::Together;
+use super::append::insert_batcher::InsertBatcher;
 use super::append::subscriptions_version::SubscriptionsVersion;
-use super::connection::key_locks::{KeyLines, Place};
+use super::connection::key_locks::{KeyLockGuard, KeyLocks};
 use super::connection::lock;
-use super::connection::server::{PATIENCE, Server};
-use super::connection::transaction::{MongoTransaction, Own, Transactions};
+use super::connection::server::{Server, TIMEOUT};
+use super::connection::transaction::{MongoTransaction, TransactionState, Transactions};
 use super::options::{MongoOptions, with_defaults};
 use super::wakeups::Wakeups;
 use crate::background::timeout;
@@ -28,28 +28,28 @@ pub(super) const STRICTEST: Option<IsolationLevel> = Some(IsolationLevel::Repeat
 
 /// The maximum number of concurrent admin queries. Each occupies a connection, and the driver's default pool has only
 /// ten.
-const QUESTIONS: usize = 4;
+const MAX_ADMIN_QUERIES: usize = 4;
 
 pub(super) struct Inner {
     pub(super) options: MongoOptions,
     pub(super) server: Arc<Server>,
     pub(super) wakeups: Arc<Wakeups>,
     pub(super) transactions: Arc<Transactions>,
-    pub(super) key_lines: KeyLines,
+    pub(super) key_locks: KeyLocks,
     pub(super) subscriptions_version: Arc<SubscriptionsVersion>,
     /// The lowest event position that this store has not assigned yet. It keeps positions increasing if the clock does
     /// not.
     pub(super) next_position: Mutex<i64>,
     /// Where an unfinished purge resumes: the storage time and the position of the last event that it examined.
-    pub(super) purged_to: Mutex<Option<(i64, i64)>>,
+    pub(super) purge_cursor: Mutex<Option<(i64, i64)>>,
     pub(super) lease_observations: Mutex<LeaseObservations>,
     /// The time of the last heartbeat of each session that this store lost and that no new session has replaced yet.
-    pub(super) lost_after: Mutex<Vec<relaybus::clock::Timestamp>>,
+    pub(super) lost_heartbeats: Mutex<Vec<relaybus::clock::Timestamp>>,
     /// Set once the server has returned the keys of a per-key scan (`page` in `claim::scan`) out of order. From then
     /// on, that query sorts its results explicitly.
-    pub(super) sorts_pages: AtomicBool,
-    pub(super) together: Arc<Together>,
-    pub(super) questions: Semaphore,
+    pub(super) heads_need_sort: AtomicBool,
+    pub(super) insert_batcher: Arc<InsertBatcher>,
+    pub(super) admin_query_permits: Semaphore,
     pub(super) share: Share,
     pub(super) optional_steps: OptionalSteps,
 }
@@ -68,51 +68,54 @@ impl Inner {
             options,
             server,
             wakeups,
-            key_lines: KeyLines::default(),
+            key_locks: KeyLocks::default(),
             next_position: Mutex::default(),
-            purged_to: Mutex::default(),
+            purge_cursor: Mutex::default(),
             lease_observations: Mutex::default(),
-            lost_after: Mutex::default(),
-            sorts_pages: AtomicBool::new(false),
-            together: Arc::default(),
-            questions: Semaphore::new(QUESTIONS),
+            lost_heartbeats: Mutex::default(),
+            heads_need_sort: AtomicBool::new(false),
+            insert_batcher: Arc::default(),
+            admin_query_permits: Semaphore::new(MAX_ADMIN_QUERIES),
             share: Share::default(),
             optional_steps: OptionalSteps::default(),
         })
     }
 
-    pub(super) async fn begin(&self, asked: &TransactionOptions) -> Result<MongoTransaction> {
-        if asked.isolation > STRICTEST {
+    pub(super) async fn begin(&self, requested: &TransactionOptions) -> Result<MongoTransaction> {
+        if requested.isolation > STRICTEST {
             return Err(Error::configuration(
                 "MongoDB has no isolation level above `repeatable read`: request `repeatable read` instead",
             ));
         }
         let mut options = self.options.transactions.clone();
-        if asked.isolation == STRICTEST {
+        if requested.isolation == STRICTEST {
             options.read_concern = Some(ReadConcern::snapshot());
         }
-        if asked.completes {
+        if requested.completes {
             options.write_concern = Some(WriteConcern::majority());
         }
-        let transaction: MongoTransaction = self.transactions.begin(options, asked).await?;
-        let own: &Own = transaction.own();
-        let take_places = async {
-            for &key in &asked.contended_keys {
-                let place: Option<Place> = self.key_lines.wait(key, &own.name).await;
-                lock(&own.places).extend(place);
+        let transaction: MongoTransaction = self.transactions.begin(options, requested).await?;
+        let state: &TransactionState = transaction.state();
+        let lock_keys = async {
+            for &key in &requested.contended_keys {
+                let guard: Option<KeyLockGuard> = self.key_locks.wait(key, &state.name).await;
+                lock(&state.key_locks).extend(guard);
             }
         };
-        timeout(asked.budget.unwrap_or(PATIENCE), take_places).await;
+        timeout(requested.budget.unwrap_or(TIMEOUT), lock_keys).await;
         Ok(transaction)
     }
 
     /// Begins a transaction for the store's internal work. It ignores the user's `transaction_options`, and always uses
     /// snapshot read concern and majority write concern.
-    pub(super) async fn begin_own(&self, budget: Option<Duration>) -> Result<MongoTransaction> {
-        let mut asked: TransactionOptions = TransactionOptions::default();
-        asked.budget = budget;
+    pub(super) async fn begin_internal(
+        &self,
+        budget: Option<Duration>,
+    ) -> Result<MongoTransaction> {
+        let mut requested: TransactionOptions = TransactionOptions::default();
+        requested.budget = budget;
         self.transactions
-            .begin(with_defaults(Default::default()), &asked)
+            .begin(with_defaults(Default::default()), &requested)
             .await
     }
 }

@@ -30,9 +30,9 @@
 //! - `lease`: delayed commands, lost responses, bucket ownership and takeover.
 //! - `connection`: failover, commits with an unknown outcome, and abandoned transactions.
 //! - `operate`: admin actions that run concurrently with workers, publishers or each other.
-//! - `settle`, `purge`, `upgrade` and `wakeups`: the races of the operation with that name.
+//! - `settle`, `retention::purge`, `schema::upgrade` and `wakeups`: the races of the operation with that name.
 //!
-//! The `documents` module defines the document layout.
+//! The `encoding::documents` module defines the document layout.
 
 mod append;
 mod claim;
@@ -80,7 +80,7 @@ use inner::Inner;
 /// occupies a connection while it waits for a majority.
 const CONNECTIONS: u32 = 100;
 /// How long `close` waits for the driver sessions and cursors of the store's own client to end.
-const CLOSE_WAIT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The MongoDB store. See the [module documentation](self) for its guarantees.
 ///
@@ -250,14 +250,14 @@ impl EventStore for MongoStore {
 
     fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         error.downcast_ref().map_or_else(
-            || error::hidden_fault(error).is_some_and(|fault| fault != StoreFault::Broken),
+            || error::fault_from_message(error).is_some_and(|fault| fault != StoreFault::Broken),
             error::is_transient,
         )
     }
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
         let Some(error) = error.downcast_ref() else {
-            return error::hidden_fault(error);
+            return error::fault_from_message(error);
         };
         let is_outage = error::is_outage(error);
         if is_outage && self.inner.server.is_down() {
@@ -295,7 +295,7 @@ impl EventStore for MongoStore {
 
     async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {
         let turn = self.inner.turn(session, request).boxed().await;
-        self.inner.noting_loss(session, turn)
+        self.inner.track_session_loss(session, turn)
     }
 
     async fn complete_in(
@@ -346,7 +346,11 @@ impl EventStore for MongoStore {
         self.inner.wakeups.close();
         self.inner.transactions.handler_sessions.clear();
         if self.owns_client {
-            timeout(CLOSE_WAIT, self.client().clone().shutdown().into_future()).await;
+            timeout(
+                CLOSE_TIMEOUT,
+                self.client().clone().shutdown().into_future(),
+            )
+            .await;
         }
         self.force_close();
         Ok(())

@@ -17,7 +17,7 @@ pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 /// The default time that a worker may be silent before other workers take over its deliveries.
 pub const DEFAULT_SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
-const MOST_PURGED: usize = 10_000;
+const MAX_PURGE_BATCH: usize = 10_000;
 
 /// The options of a [`MongoStore`](super::MongoStore). Call [`connect`](Self::connect) or
 /// [`with_client`](Self::with_client) to create the store.
@@ -151,9 +151,9 @@ impl MongoOptions {
                 "`collection_prefix` is `{}`, expected up to 63 letters, digits, `_` and `-`",
                 self.prefix
             )
-        } else if !(1..=MOST_PURGED).contains(&self.purge_batch) {
+        } else if !(1..=MAX_PURGE_BATCH).contains(&self.purge_batch) {
             format!(
-                "`purge_batch_size` is `{}`, expected 1 to {MOST_PURGED}",
+                "`purge_batch_size` is `{}`, expected 1 to {MAX_PURGE_BATCH}",
                 self.purge_batch
             )
         } else if w == Some(&Acknowledgment::Nodes(0)) {

@@ -42,7 +42,7 @@ impl std::error::Error for WaitsForItself {}
 
 /// Rejects a new write transaction if the caller is already inside a transaction on the same file, because it would
 /// deadlock. Call this before waiting for any lock.
-pub(super) fn refuse_inside(database: &Database) -> Result<(), sqlx::Error> {
+pub(super) fn reject_nested_write(database: &Database) -> Result<(), sqlx::Error> {
     if database.is_around() {
         Err(sqlx::Error::Configuration(Box::new(WaitsForItself)))
     } else {
@@ -93,22 +93,22 @@ pub(super) fn fault_in(error: &(dyn sqlx::error::DatabaseError + 'static)) -> Op
 }
 
 /// Whether a completion matched no delivery. The trigger of the view `completions` in `schema.sql` raises this error.
-pub(super) fn is_missed(error: &sqlx::Error) -> bool {
+pub(super) fn is_unmatched(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(CONSTRAINT_TRIGGER)
 }
 
 /// Whether the error is the generic `SQLITE_ERROR`, which SQLite uses when no more specific code applies.
-pub(super) fn is_plain(error: &sqlx::Error) -> bool {
+pub(super) fn is_generic_error(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(PLAIN)
 }
 
 /// Whether a commit, rollback or savepoint statement failed because the transaction had already ended. SQLite has no
 /// specific code for that, so the message is checked.
-fn is_over(error: &sqlx::Error) -> bool {
+fn is_transaction_ended(error: &sqlx::Error) -> bool {
     let over = |text: &str| {
         text.contains("no such savepoint") || text.contains("no transaction is active")
     };
-    is_plain(error)
+    is_generic_error(error)
         && error
             .as_database_error()
             .is_some_and(|error| over(error.message()))
@@ -131,7 +131,7 @@ pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error 
     let Some(extended) = extended_code(&error) else {
         return without_code(path, what, error);
     };
-    if extended == CONSTRAINT_COMMITHOOK || is_over(&error) {
+    if extended == CONSTRAINT_COMMITHOOK || is_transaction_ended(&error) {
         return Error::transaction_ended(Some(Box::new(error)));
     }
     if extended == BUSY_SNAPSHOT {

@@ -11,16 +11,16 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteRow};
 
 use super::connection::call::{Call, Outcome, rows, run};
 use super::connection::fair_lock::{FairLock, Role};
-use super::connection::lender::Lender;
 use super::connection::neighbours::Neighbours;
+use super::connection::transaction_pool::TransactionPool;
 use super::connection::writer::{Counters, Writer};
 use super::encoding::args::Binds;
 use super::error::store_error;
 use super::lease::held::HeldLeases;
-use super::lease::liveness_lock::Signs;
+use super::lease::liveness_lock::LivenessLocks;
 use super::options::SqliteStoreBuilder;
 use super::sql::Sql;
-use super::wakeups::foreign_commits::Own;
+use super::wakeups::foreign_commits::OwnCommits;
 use crate::statements::Statement;
 
 #[derive(Debug)]
@@ -35,17 +35,17 @@ pub(super) struct Inner {
     /// The connection pool for the store's own reads.
     pub(super) readers: SqlitePool,
     /// A separate connection pool for admin queries, so that a slow admin query never delays a worker.
-    pub(super) operators: SqlitePool,
+    pub(super) admin_pool: SqlitePool,
     /// The pool of read-only connections that `SqliteStore::reader` gives to the application.
-    pub(super) lent_readers: SqlitePool,
-    pub(super) lender: Arc<Lender>,
+    pub(super) application_readers: SqlitePool,
+    pub(super) transactions: Arc<TransactionPool>,
     pub(super) neighbours: Arc<Neighbours>,
     pub(super) watchers: Watchers,
-    pub(super) own: Arc<Own>,
+    pub(super) own_commits: Arc<OwnCommits>,
     pub(super) can_watch: bool,
     pub(super) share: Share,
     pub(super) held: Mutex<HeldLeases>,
-    pub(super) signs: Signs,
+    pub(super) liveness_locks: LivenessLocks,
     pub(super) counters: Arc<Counters>,
     /// The event sequence number after which the next purge continues its scan.
     pub(super) purge_cursor: AtomicI64,
@@ -89,8 +89,8 @@ impl Inner {
     /// Runs `calls` in order on the write connection, and returns the results of each. The first call must begin a
     /// transaction, and the last must commit it.
     pub(super) async fn write(&self, what: &str, calls: Vec<Call>) -> Result<Vec<Vec<Outcome>>> {
-        let answers = self.writer.run(Role::Background, calls).await;
-        answers.map_err(|error| self.error(what, error))
+        let results = self.writer.run(Role::Background, calls).await;
+        results.map_err(|error| self.error(what, error))
     }
 
     /// Runs one SQL script on the write connection. The script must be a complete transaction.
@@ -100,8 +100,8 @@ impl Inner {
         statement: &Statement,
         binds: Binds,
     ) -> Result<Vec<Outcome>> {
-        let answers = self.write(what, vec![Call::new(statement, binds)]).await?;
-        Ok(answers.into_iter().next().unwrap_or_default())
+        let results = self.write(what, vec![Call::new(statement, binds)]).await?;
+        Ok(results.into_iter().next().unwrap_or_default())
     }
 
     /// Runs `calls` on the write connection between `BEGIN IMMEDIATE` and `COMMIT`, and returns the results of each.
@@ -114,9 +114,9 @@ impl Inner {
         let mut all = vec![bare(&self.sql.fixed.begin)];
         all.extend(calls);
         all.push(bare(&self.sql.fixed.commit));
-        let mut answers = self.write(what, all).await?;
-        answers.pop();
-        answers.remove(0);
-        Ok(answers)
+        let mut results = self.write(what, all).await?;
+        results.pop();
+        results.remove(0);
+        Ok(results)
     }
 }

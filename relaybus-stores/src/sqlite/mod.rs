@@ -63,8 +63,8 @@
 //!
 //! Each race condition is documented in the private module that handles it: `clock` (clock jumps), `claim` (lost
 //! results and stale completions), `lease` (takeover), `lease/liveness_lock` (detecting dead processes), `settle`,
-//! `purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`, `lender`, `fair_lock`
-//! and `writer` in `connection`.
+//! `retention/purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`,
+//! `transaction_pool`, `fair_lock` and `writer` in `connection`.
 
 mod append;
 mod claim;
@@ -104,15 +104,15 @@ pub use options::{DEFAULT_TABLE_PREFIX, Durability, SqliteStoreBuilder};
 
 use connection::call::rows;
 use connection::fair_lock::FairLock;
-use connection::lender::Lender;
 use connection::neighbours::Neighbours;
 use connection::pool;
+use connection::transaction_pool::TransactionPool;
 use connection::writer::{Counters, Writer};
 use encoding::args::Binds;
 use inner::Inner;
-use lease::liveness_lock::Signs;
+use lease::liveness_lock::LivenessLocks;
 use sql::Sql;
-use wakeups::foreign_commits::Others;
+use wakeups::foreign_commits::ForeignCommits;
 
 use crate::delegate::delegate;
 use crate::statements::Templates;
@@ -184,7 +184,7 @@ impl SqliteStore {
     /// Dropping the future does not leak any resources.
     pub async fn reader(&self) -> Result<PoolConnection<sqlx::Sqlite>> {
         self.inner
-            .lent_readers
+            .application_readers
             .acquire()
             .await
             .map_err(|error| self.inner.error("open a connection", error))
@@ -236,7 +236,7 @@ impl SqliteStore {
     #[doc(hidden)]
     #[must_use]
     pub fn operators_pools(&self) -> [&sqlx::SqlitePool; 2] {
-        [&self.inner.operators, &self.inner.lender.pool]
+        [&self.inner.admin_pool, &self.inner.transactions.pool]
     }
 
     /// Returns the value of the pragma `name` on the store's write connection. For tests only.
@@ -276,12 +276,15 @@ impl SqliteStore {
                 database.clone(),
             ),
             readers: pool::readers(reader_options.clone()),
-            operators: pool::readers(reader_options.clone()),
-            lent_readers: pool::lent_readers(builder.lent_reader(&path), state),
-            lender: Arc::new(Lender::new(options, &sql)),
+            admin_pool: pool::readers(reader_options.clone()),
+            application_readers: pool::application_readers(
+                builder.application_reader(&path),
+                state,
+            ),
+            transactions: Arc::new(TransactionPool::new(options, &sql)),
             neighbours,
             can_watch: wakeups::can_watch(&path),
-            signs: Signs::new(&path),
+            liveness_locks: LivenessLocks::new(&path),
             path,
             sql,
             database,
@@ -289,7 +292,7 @@ impl SqliteStore {
             gate,
             reader_options,
             watchers: Watchers::default(),
-            own: Arc::default(),
+            own_commits: Arc::default(),
             share: store::Share::default(),
             held: Mutex::default(),
             counters,
@@ -391,7 +394,7 @@ impl EventStore for SqliteStore {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
         self.inner.require_open(handle, batch).await?;
         let appended = self.inner.append_in(handle, batch).await?;
-        self.inner.own.wrote(batch, &appended);
+        self.inner.own_commits.wrote(batch, &appended);
         Ok(appended)
     }
 
@@ -401,9 +404,9 @@ impl EventStore for SqliteStore {
             return Ok(Appended::default());
         }
         self.inner.recheck_file()?;
-        if !append::may_be_refused_midway(batch) {
+        if !append::needs_savepoint(batch) {
             let events = i64::try_from(batch.events.len()).unwrap_or(i64::MAX);
-            let commit = self.inner.own.storing(events);
+            let commit = self.inner.own_commits.storing(events);
             if let Some(appended) = self.inner.append_at_once(batch).await? {
                 commit.stored(&appended);
                 if wakeups::foreign_commits::is_due(batch, &appended) {
@@ -414,7 +417,7 @@ impl EventStore for SqliteStore {
         }
         let mut transaction = self.inner.begin(&TransactionOptions::default()).await?;
         let appended = self.inner.append_in(&mut transaction, batch).await?;
-        self.inner.own.wrote(batch, &appended);
+        self.inner.own_commits.wrote(batch, &appended);
         transaction.commit().await?;
         Ok(appended)
     }
@@ -465,18 +468,18 @@ impl EventStore for SqliteStore {
         let Inner {
             sql,
             readers,
-            own,
+            own_commits,
             watchers,
             path,
             ..
         } = &*self.inner;
-        let others = Others::new(
+        let detector = ForeignCommits::new(
             readers.clone(),
-            sql.fixed.look_at_others.clone(),
-            Arc::clone(own),
+            sql.fixed.commit_counters.clone(),
+            Arc::clone(own_commits),
         )
         .await;
-        Ok(Some(wakeups::watch(watchers, path, wake, others)))
+        Ok(Some(wakeups::watch(watchers, path, wake, detector)))
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
@@ -487,11 +490,11 @@ impl EventStore for SqliteStore {
     async fn close(&self) -> Result<()> {
         // The read-only connections close first, because the last connection to close checkpoints the write-ahead log
         // into the database file, and a read-only connection cannot do that.
-        self.inner.lent_readers.close().await;
+        self.inner.application_readers.close().await;
         self.inner.writer.close().await;
-        self.inner.lender.close().await;
+        self.inner.transactions.close().await;
         self.inner.readers.close().await;
-        self.inner.operators.close().await;
+        self.inner.admin_pool.close().await;
         Ok(())
     }
 
@@ -499,9 +502,9 @@ impl EventStore for SqliteStore {
         self.inner.writer.force_close();
         // `close` marks a pool as closed immediately, so its future need not be awaited. Statements that are still
         // running finish in the background.
-        drop(self.inner.lender.close());
+        drop(self.inner.transactions.close());
         drop(self.inner.readers.close());
-        drop(self.inner.lent_readers.close());
-        drop(self.inner.operators.close());
+        drop(self.inner.application_readers.close());
+        drop(self.inner.admin_pool.close());
     }
 }

@@ -15,7 +15,7 @@ const MAX_PREFIX: usize = 40;
 /// SQLite's busy timeout: how long a statement waits while another connection holds the write lock.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a caller waits for a free connection from a pool.
-pub(super) const CONNECTION_WAIT: Duration = Duration::from_secs(5);
+pub(super) const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many result rows sqlx's connection thread can buffer before it must wait for the async task that reads them. A
 /// claim's results fit, so the thread never waits for a task while it holds the write lock.
 const ROW_BUFFER: usize = 1024;
@@ -163,7 +163,7 @@ impl SqliteStoreBuilder {
 
     /// Returns the options of the read connections for the application. They use read-only mode, because `query_only`
     /// would reject `VACUUM INTO`, which applications use for backups.
-    pub(super) fn lent_reader(&self, path: &Path) -> SqliteConnectOptions {
+    pub(super) fn application_reader(&self, path: &Path) -> SqliteConnectOptions {
         self.common(path).read_only(true)
     }
 
@@ -256,7 +256,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
             "`{shown}` is a pipe, a device or a socket: use the path of a regular file, which does not have to exist yet"
         ))),
         Ok(metadata) => {
-            refuse_hard_link(path, &metadata)?;
+            reject_hard_link(path, &metadata)?;
             absolute
                 .canonicalize()
                 .map_err(|error| no_folder(path, &error))
@@ -286,7 +286,7 @@ fn no_folder(path: &Path, error: &std::io::Error) -> Error {
 /// Rejects a file with several hard links. SQLite derives the name of the write-ahead log from the file's name, so two
 /// names would give one database two logs, which corrupts it.
 #[cfg(unix)]
-fn refuse_hard_link(path: &Path, metadata: &std::fs::Metadata) -> Result<()> {
+fn reject_hard_link(path: &Path, metadata: &std::fs::Metadata) -> Result<()> {
     use std::os::unix::fs::MetadataExt as _;
     if metadata.nlink() > 1 {
         return Err(Error::configuration(format!(
@@ -299,7 +299,7 @@ fn refuse_hard_link(path: &Path, metadata: &std::fs::Metadata) -> Result<()> {
 }
 
 #[cfg(not(unix))]
-fn refuse_hard_link(_path: &Path, _metadata: &std::fs::Metadata) -> Result<()> {
+fn reject_hard_link(_path: &Path, _metadata: &std::fs::Metadata) -> Result<()> {
     Ok(())
 }
 
@@ -329,7 +329,7 @@ mod tests {
         let intended: &str = "statement_cache_capacity log_settings pragmas row_channel_size";
         assert_eq!(differences(builder.connection(path, false)), intended);
         assert_eq!(
-            differences(builder.lent_reader(path)),
+            differences(builder.application_reader(path)),
             format!("read_only {intended}")
         );
     }

@@ -54,7 +54,7 @@ statements! {
         locate;
         locate_moved;
         look_around;
-        look_at_others;
+        commit_counters;
         open_session;
         orphans;
         mark_followers;
@@ -98,11 +98,11 @@ statements! {
         count_completed;
         count_dead;
         count_retries;
-        sessions_with;
+        sessions_of_handler;
         count_heads;
         dead_groups;
         dead_groups_of_handler = dead_groups + of_handler;
-        dead_kinds;
+        dead_error_groups;
         delete_reports;
         deliver;
         discard;
@@ -160,7 +160,7 @@ statements! {
 
 /// A call's position within its transaction, which determines whether the call includes `BEGIN` or `COMMIT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub(super) enum CallPosition {
     /// The transaction's only call, which includes both `BEGIN` and `COMMIT`.
     Whole,
     First,
@@ -168,7 +168,7 @@ pub(super) enum Frame {
     Last,
 }
 
-impl Frame {
+impl CallPosition {
     /// Returns the position of the call `index` in a transaction of `calls` calls.
     pub(super) fn of(index: usize, calls: usize) -> Self {
         match (index == 0, index + 1 >= calls) {
@@ -197,7 +197,7 @@ impl Frame {
 type Part = (&'static str, usize);
 
 /// A template's name and its parts, which together identify one generated statement in the cache.
-type Shape = (&'static str, SmallVec<[Part; 10]>);
+type VariantKey = (&'static str, SmallVec<[Part; 10]>);
 
 /// An example's name, the name of its SQL template, and the parts to include.
 type Example = (&'static str, &'static str, &'static [Part]);
@@ -285,7 +285,7 @@ pub(super) struct Sql {
     pub(super) setup: Setup,
     pub(super) queues: Queues,
     texts: Templates,
-    shaped: Mutex<HashMap<Shape, Statement>>,
+    variant: Mutex<HashMap<VariantKey, Statement>>,
     prefix: String,
     history: bool,
     scheduling: bool,
@@ -314,7 +314,7 @@ impl Sql {
             queues: Queues::new(&texts),
             scheduling,
             texts,
-            shaped: Mutex::default(),
+            variant: Mutex::default(),
             prefix: prefix.to_owned(),
             history,
         }
@@ -329,11 +329,11 @@ impl Sql {
     }
 
     /// Returns the statement for the template `name` with these parts. It is generated at first use, and then cached.
-    pub(super) fn shaped(&self, name: &'static str, parts: &[Part]) -> Statement {
-        let mut shaped = self.shaped.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn variant(&self, name: &'static str, parts: &[Part]) -> Statement {
+        let mut variant = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
         let make = || self.texts.statement(name, parts);
-        let shape = (name, SmallVec::from_slice(parts));
-        shaped.entry(shape).or_insert_with(make).clone()
+        let key = (name, SmallVec::from_slice(parts));
+        variant.entry(key).or_insert_with(make).clone()
     }
 
     /// Returns the fixed statements and representative generated ones, with their names, for tests. The setup
@@ -343,7 +343,9 @@ impl Sql {
         let mut all: Vec<(String, Statement)> = fixed
             .map(|(name, statement)| (name.to_owned(), statement.clone()))
             .collect();
-        all.extend(EXAMPLES.map(|(name, text, parts)| (name.to_owned(), self.shaped(text, parts))));
+        all.extend(
+            EXAMPLES.map(|(name, text, parts)| (name.to_owned(), self.variant(text, parts))),
+        );
         if self.scheduling {
             let queues = self.queues.all().into_iter();
             all.extend(queues.map(|(name, statement)| (name.to_owned(), statement.clone())));
@@ -353,7 +355,7 @@ impl Sql {
                 ("queued", 1),
                 ("reads", 2),
             ];
-            all.push(("claim_queued".to_owned(), self.shaped("turn", &parts)));
+            all.push(("claim_queued".to_owned(), self.variant("turn", &parts)));
         }
         for status in ["pending", "processing", "completed", "dead", "all"] {
             let name = match status {
@@ -363,7 +365,7 @@ impl Sql {
             for (suffix, by_handler) in [("", 0), ("_of_handler", 1)] {
                 let mut parts = statuses(status).to_vec();
                 parts.push(("by_handler", by_handler));
-                all.push((format!("{name}{suffix}"), self.shaped("list", &parts)));
+                all.push((format!("{name}{suffix}"), self.variant("list", &parts)));
             }
         }
         all
@@ -381,7 +383,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_text_is_used() {
+    fn every_template_is_used() {
         let sql = Sql::new("relaybus_", true, true);
         let mut used: Vec<Statement> = sql.examples().into_iter().map(|(_, sent)| sent).collect();
         used.extend(sql.setup.all().into_iter().map(|(_, sent)| sent.clone()));
@@ -396,10 +398,17 @@ mod tests {
     fn calls_of_a_transaction_begin_once_and_commit_once() {
         let frames = |calls| {
             (0..calls)
-                .map(|index| Frame::of(index, calls))
+                .map(|index| CallPosition::of(index, calls))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(frames(1), [Frame::Whole]);
-        assert_eq!(frames(3), [Frame::First, Frame::Middle, Frame::Last]);
+        assert_eq!(frames(1), [CallPosition::Whole]);
+        assert_eq!(
+            frames(3),
+            [
+                CallPosition::First,
+                CallPosition::Middle,
+                CallPosition::Last
+            ]
+        );
     }
 }

@@ -18,24 +18,24 @@ use crate::mongodb::error::{DUPLICATE, STORING, cause, is_outage, store_error};
 
 /// The maximum number of concurrent insert commands. Each waits for a majority acknowledgement, so with a limit of one,
 /// a publish would wait for two of them: that of the running insert, and then its own.
-const WAYS: usize = 4;
+const MAX_CONCURRENT_INSERTS: usize = 4;
 
 #[derive(Debug)]
-pub(crate) struct Together {
+pub(crate) struct InsertBatcher {
     waiting: Mutex<Vec<(RawDocumentBuf, oneshot::Sender<Result<bool>>)>>,
-    ways: Semaphore,
+    permits: Semaphore,
 }
 
-impl Default for Together {
+impl Default for InsertBatcher {
     fn default() -> Self {
         Self {
             waiting: Mutex::default(),
-            ways: Semaphore::new(WAYS),
+            permits: Semaphore::new(MAX_CONCURRENT_INSERTS),
         }
     }
 }
 
-impl Together {
+impl InsertBatcher {
     /// Inserts the document, possibly together with those of other publishers. Returns `false` if its id already
     /// exists.
     pub(super) async fn insert(
@@ -43,10 +43,10 @@ impl Together {
         server: &Arc<Server>,
         document: RawDocumentBuf,
     ) -> Result<bool> {
-        let (tell, answer) = oneshot::channel();
-        lock(&self.waiting).push((document, tell));
+        let (sender, receiver) = oneshot::channel();
+        lock(&self.waiting).push((document, sender));
         detach(Arc::clone(self).send(Arc::clone(server)));
-        answer.await.unwrap_or_else(|_| {
+        receiver.await.unwrap_or_else(|_| {
             Err(Error::store(
                 "the Tokio runtime shut down while an event was being stored",
                 None,
@@ -55,34 +55,34 @@ impl Together {
     }
 
     async fn send(self: Arc<Self>, server: Arc<Server>) {
-        let _way = self.ways.acquire().await;
+        let _permit = self.permits.acquire().await;
         let (documents, callers): (Vec<_>, Vec<_>) = std::mem::take(&mut *lock(&self.waiting))
             .into_iter()
             .unzip();
-        let failure = server.to(STORING).insert(&documents).await.err();
-        for (place, caller) in callers.into_iter().enumerate() {
+        let failure = server.commands(STORING).insert(&documents).await.err();
+        for (index, caller) in callers.into_iter().enumerate() {
             drop(
                 caller.send(
                     failure
                         .as_ref()
-                        .map_or(Ok(true), |error| answer(error, place)),
+                        .map_or(Ok(true), |error| result_at(error, index)),
                 ),
             );
         }
     }
 }
 
-fn answer(error: &Error, place: usize) -> Result<bool> {
+fn result_at(error: &Error, index: usize) -> Result<bool> {
     let Some(cause) = cause(error) else {
         return Err(Error::store(error.to_string(), None));
     };
     match &*cause.kind {
         ErrorKind::InsertMany(InsertManyError {
-            write_errors: Some(refused),
+            write_errors: Some(rejected),
             write_concern_error: None,
             ..
-        }) if refused.iter().all(|one| one.code == DUPLICATE) => {
-            Ok(refused.iter().all(|one| one.index != place))
+        }) if rejected.iter().all(|one| one.code == DUPLICATE) => {
+            Ok(rejected.iter().all(|one| one.index != index))
         }
         _ if is_outage(cause) => Err(Error::store_retryable(
             "it is not known whether the event was stored, because a majority of the replica set has not acknowledged the write: set your own event id, so that a retry is deduplicated",

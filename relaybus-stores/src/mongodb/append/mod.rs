@@ -26,12 +26,12 @@ use relaybus::{Error, Result, clock::Timestamp};
 
 use super::connection::commands::{Commands, rows};
 use super::connection::lock;
-use super::connection::server::PATIENCE;
-use super::connection::transaction::{Own, Tries, abort, is_open};
-use super::error::{DUPLICATE, STORING, code_in, is_conflict, may_run_again};
+use super::connection::server::TIMEOUT;
+use super::connection::transaction::{Backoff, TransactionState, abort, is_open};
+use super::error::{DUPLICATE, STORING, can_retry_transaction, code_in, is_conflict};
 use super::inner::Inner;
 use crate::background::timeout;
-use crate::mongodb::encoding::documents::{LARGE, event_id};
+use crate::mongodb::encoding::documents::{MAX_INLINE_BYTES, event_id};
 use crate::rejections::is_rejected_append;
 use plan::Plan;
 
@@ -42,8 +42,8 @@ pub const MAX_EVENT_BYTES: usize = (16 << 20) - (256 << 10);
 /// Selects the event ids that are checked for duplicates before the insert. Normally these are only the ids that the
 /// caller supplied.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Doubt {
-    GivenIds,
+enum DuplicateCheck {
+    SuppliedIds,
     /// Also check the ids that the bus generated, because an insert has failed with a duplicate key error.
     AllIds,
 }
@@ -58,7 +58,7 @@ impl Inner {
             return Ok(Appended::default());
         };
         let now = self.admit(batch).await?;
-        let Some(own) = self.transactions.own(session) else {
+        let Some(state) = self.transactions.state(session) else {
             if !is_open(session).await {
                 return Err(Error::TransactionRequired {
                     message: format!(
@@ -68,29 +68,33 @@ impl Inner {
                 });
             }
             self.check_subscriptions(batch, None).await?;
-            let commands = self.server.to(STORING).inside(session);
-            let appended = self.write(commands, batch, now, Doubt::GivenIds).await?;
+            let commands = self.server.commands(STORING).inside(session);
+            let appended = self
+                .write(commands, batch, now, DuplicateCheck::SuppliedIds)
+                .await?;
             self.check_subscriptions(batch, Some(&appended)).await?;
             return Ok(appended);
         };
-        own.check_open(session).await?;
-        self.stand_in_line(session, &own, batch).await?;
+        state.check_open(session).await?;
+        self.lock_keys(session, &state, batch).await?;
         self.check_subscriptions(batch, None).await?;
-        let was_torn = own.is_torn.swap(true, Ordering::Relaxed);
-        let answer = self.write_or_begin_anew(session, &own, batch, now).await;
-        if answer.as_ref().is_err_and(is_conflict) {
-            lock(&own.contended_keys).extend(lines_of(batch));
+        let was_partial = state.has_partial_publish.swap(true, Ordering::Relaxed);
+        let result = self.write_or_restart(session, &state, batch, now).await;
+        if result.as_ref().is_err_and(is_conflict) {
+            lock(&state.contended_keys).extend(lock_hashes(batch));
         }
-        if answer.as_ref().err().is_none_or(is_rejected_append) {
-            own.is_torn.store(was_torn, Ordering::Relaxed);
+        if result.as_ref().err().is_none_or(is_rejected_append) {
+            state
+                .has_partial_publish
+                .store(was_partial, Ordering::Relaxed);
         }
-        own.has_due.fetch_or(
-            answer
+        state.has_due.fetch_or(
+            result
                 .as_ref()
                 .is_ok_and(|appended| has_due(batch, appended)),
             Ordering::Relaxed,
         );
-        let appended = answer?;
+        let appended = result?;
         self.check_subscriptions(batch, Some(&appended)).await?;
         Ok(appended)
     }
@@ -117,10 +121,10 @@ impl Inner {
             let now = self.admit(batch).await?;
             self.check_subscriptions(batch, None).await?;
             let mut plan = Plan::new(batch, Vec::new(), now)?;
-            self.draw_positions(&mut self.server.to(STORING), &mut plan, now)
+            self.assign_positions(&mut self.server.commands(STORING), &mut plan, now)
                 .await?;
             if let Some(document) = plan.documents().pop()
-                && self.together.insert(&self.server, document).await?
+                && self.insert_batcher.insert(&self.server, document).await?
             {
                 let appended = Appended {
                     outcomes: plan.outcomes,
@@ -133,9 +137,9 @@ impl Inner {
             }
         }
         batch.refuse_larger(MAX_EVENT_BYTES)?;
-        let mut tries = Tries::within(PATIENCE);
+        let mut backoff = Backoff::new(TIMEOUT);
         loop {
-            let mut transaction = self.begin_own(None).await?;
+            let mut transaction = self.begin_internal(None).await?;
             let appended = match self.append(&mut transaction, batch).await {
                 // This transaction is rolled back, so the error must not list any event as stored.
                 Err(Error::SubscriptionsChanged { .. }) => {
@@ -146,7 +150,7 @@ impl Inner {
             match transaction.commit().await {
                 Ok(()) => return Ok(appended),
                 Err(CommitError::RolledBack(error))
-                    if may_run_again(&error) && tries.again().await => {}
+                    if can_retry_transaction(&error) && backoff.wait().await => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -155,7 +159,7 @@ impl Inner {
     /// Rejects oversized events and unsupported servers. Returns the time to record as the batch's storage time.
     async fn admit(&self, batch: &AppendBatch) -> Result<Timestamp> {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
-        self.server.require_fit().await?;
+        self.server.require_supported().await?;
         if batch.by_store_clock {
             self.server.now().await
         } else {
@@ -163,74 +167,80 @@ impl Inner {
         }
     }
 
-    async fn stand_in_line(
+    async fn lock_keys(
         &self,
         session: &mut ClientSession,
-        own: &Own,
+        state: &TransactionState,
         batch: &AppendBatch,
     ) -> Result<()> {
-        let mut may_wait: bool = session.operation_time().is_none() && lock(&own.places).is_empty();
-        for key in lines_of(batch) {
-            let place = match self.key_lines.holder(key) {
-                Some(holder) if holder == own.name => continue,
+        let mut may_wait: bool =
+            session.operation_time().is_none() && lock(&state.key_locks).is_empty();
+        for key in lock_hashes(batch) {
+            let guard = match self.key_locks.holder(key) {
+                Some(holder) if holder == state.name => continue,
                 Some(holder) if holder.is_around() => {
                     return Err(Error::TransactionRequired {
                         message: "this publish call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction".to_owned(),
                     });
                 }
                 _ if may_wait => timeout(
-                    own.budget.unwrap_or(PATIENCE),
-                    self.key_lines.wait(key, &own.name),
+                    state.budget.unwrap_or(TIMEOUT),
+                    self.key_locks.wait(key, &state.name),
                 )
                 .await
                 .flatten(),
-                _ => self.key_lines.take(key, &own.name),
+                _ => self.key_locks.try_lock(key, &state.name),
             };
-            if place.is_none() && own.may_rerun {
+            if guard.is_none() && state.may_rerun {
                 // Another transaction holds this key's in-process lock. As after a write conflict on the server, this
                 // transaction must not be able to commit without its event.
-                own.is_torn.store(true, Ordering::Relaxed);
-                lock(&own.contended_keys).extend(lines_of(batch));
+                state.has_partial_publish.store(true, Ordering::Relaxed);
+                lock(&state.contended_keys).extend(lock_hashes(batch));
                 return Err(Error::SerializationFailure { source: None });
             }
-            may_wait &= place.is_some();
-            lock(&own.places).extend(place);
+            may_wait &= guard.is_some();
+            lock(&state.key_locks).extend(guard);
         }
         Ok(())
     }
 
-    async fn write_or_begin_anew(
+    async fn write_or_restart(
         &self,
         session: &mut ClientSession,
-        own: &Own,
+        state: &TransactionState,
         batch: &AppendBatch,
         now: Timestamp,
     ) -> Result<Appended> {
         // Every server response sets the session's operation time, so a session without one has sent no command yet. A
         // reused handler session already has one, so its transaction is never restarted here.
         let is_first = session.operation_time().is_none();
-        let (mut tries, mut doubt) = (
-            Tries::within(own.budget.unwrap_or(PATIENCE)),
-            Doubt::GivenIds,
+        let (mut backoff, mut check) = (
+            Backoff::new(state.budget.unwrap_or(TIMEOUT)),
+            DuplicateCheck::SuppliedIds,
         );
         loop {
             let error = match self
-                .write(self.server.to(STORING).inside(session), batch, now, doubt)
+                .write(
+                    self.server.commands(STORING).inside(session),
+                    batch,
+                    now,
+                    check,
+                )
                 .await
             {
                 Err(error) if is_first => error,
-                answer => return answer,
+                result => return result,
             };
-            if code_in(&error) == Some(DUPLICATE) && doubt == Doubt::GivenIds {
-                doubt = Doubt::AllIds;
-            } else if !may_run_again(&error) {
+            if code_in(&error) == Some(DUPLICATE) && check == DuplicateCheck::SuppliedIds {
+                check = DuplicateCheck::AllIds;
+            } else if !can_retry_transaction(&error) {
                 return Err(error);
             }
-            if !tries.again().await {
+            if !backoff.wait().await {
                 return Err(error);
             }
             abort(session).await;
-            own.start(session).await?;
+            state.start(session).await?;
         }
     }
 
@@ -239,17 +249,18 @@ impl Inner {
         mut commands: Commands<'_>,
         batch: &AppendBatch,
         now: Timestamp,
-        doubt: Doubt,
+        check: DuplicateCheck,
     ) -> Result<Appended> {
-        let doubted = batch
+        let checked_events = batch
             .events
             .iter()
-            .filter(|event| doubt == Doubt::AllIds || !event.fresh_id);
-        let ids = doubted.flat_map(|event| std::iter::once(&event.envelope.id).chain(&event.alias));
+            .filter(|event| check == DuplicateCheck::AllIds || !event.fresh_id);
+        let ids = checked_events
+            .flat_map(|event| std::iter::once(&event.envelope.id).chain(&event.alias));
         let (outbox, ids) = (self.server.outbox.name(), ids.map(event_id).collect());
         let known = rows(commands.by_ids(outbox, ids, doc! {}).await?)?;
         let mut plan = Plan::new(batch, known, now)?;
-        self.draw_positions(&mut commands, &mut plan, now).await?;
+        self.assign_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;
         // Add the new handlers to the existing events. A concurrent purge that has not seen the new deliveries then no
         // longer matches those events.
@@ -260,9 +271,9 @@ impl Inner {
     }
 }
 
-/// Returns the hashes of the in-process locks (see `key_lines`) that a publisher of this batch needs: one for each
+/// Returns the hashes of the in-process locks (see `key_locks`) that a publisher of this batch needs: one for each
 /// ordering key and one for each event id that the caller supplied.
-fn lines_of(batch: &AppendBatch) -> BTreeSet<u64> {
+fn lock_hashes(batch: &AppendBatch) -> BTreeSet<u64> {
     let keys = batch.events.iter().filter_map(NewEvent::order_key);
     // Two transactions that store the same id also conflict. The hash is inverted so that an id does not share its lock
     // with an equal ordering key.
@@ -277,7 +288,7 @@ fn lines_of(batch: &AppendBatch) -> BTreeSet<u64> {
 fn is_one_document(event: &NewEvent) -> bool {
     event.fresh_id
         && event.order_key().is_none()
-        && event.handlers.len() <= usize::from(event.size() <= LARGE)
+        && event.handlers.len() <= usize::from(event.size() <= MAX_INLINE_BYTES)
 }
 
 fn has_due(batch: &AppendBatch, appended: &Appended) -> bool {

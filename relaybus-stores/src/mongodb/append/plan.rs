@@ -15,16 +15,16 @@ use relaybus::{Result, clock::Timestamp};
 
 use crate::ids::uuid_bytes;
 use crate::mongodb::encoding::documents::{
-    LARGE, Row, bucket_of, event_id, lane, long, queue_fields,
+    MAX_INLINE_BYTES, Row, bucket_of, event_id, lane, long, queue_fields,
 };
 
 pub(super) struct Plan<'b> {
     /// One entry for each distinct event id in the batch.
     pub(super) events: Vec<Planned<'b>>,
     pub(super) outcomes: Vec<AppendOutcome>,
-    /// `given` is the batch's time on the publisher's clock. `now` is the storage time, which may come from the
-    /// server's clock.
-    given: Timestamp,
+    /// `publisher_time` is the batch's time on the publisher's clock. `now` is the storage time, which may come from
+    /// the server's clock.
+    publisher_time: Timestamp,
     now: Timestamp,
 }
 
@@ -36,10 +36,10 @@ pub(super) struct Planned<'b> {
     is_erased: bool,
     pub(super) position: i64,
     pub(super) key: Option<OrderingKey>,
-    loose_key: Option<OrderingKey>,
+    unordered_key: Option<OrderingKey>,
     event_type: EventType,
     bytes: usize,
-    had: Vec<HandlerId>,
+    existing_handlers: Vec<HandlerId>,
     added: Vec<(&'b HandlerId, Timestamp)>,
 }
 
@@ -49,17 +49,17 @@ impl<'b> Plan<'b> {
             .into_iter()
             .filter_map(|row| Some((row.event_id.clone()?, row)))
             .collect();
-        batch.check_ids(|id| known.get(id)?.copy())?;
-        let mut places = HashMap::with_capacity(batch.events.len());
+        batch.check_ids(|id| known.get(id)?.stored_copy())?;
+        let mut indexes = HashMap::with_capacity(batch.events.len());
         let (mut events, mut outcomes) = (Vec::new(), Vec::new());
         for event in &batch.events {
-            let place = places.entry(&event.envelope.id);
-            let is_first = matches!(place, Entry::Vacant(_));
-            let place = *place.or_insert(events.len());
+            let index = indexes.entry(&event.envelope.id);
+            let is_first = matches!(index, Entry::Vacant(_));
+            let index = *index.or_insert(events.len());
             if is_first {
                 events.push(Planned::new(event, known.remove(&event.envelope.id)));
             }
-            let planned = &mut events[place];
+            let planned = &mut events[index];
             if let Some(conflict) = event.conflict_with(&planned.event_type) {
                 return Err(conflict);
             }
@@ -73,7 +73,7 @@ impl<'b> Plan<'b> {
         Ok(Self {
             events,
             outcomes,
-            given: batch.now,
+            publisher_time: batch.now,
             now,
         })
     }
@@ -93,10 +93,10 @@ impl<'b> Plan<'b> {
             if planned.is_new {
                 let mut document = planned.document(id);
                 planned.write_event(&mut document, self.now);
-                if planned.event.due_at > self.given {
+                if planned.event.due_at > self.publisher_time {
                     document.append(cstr!("da"), self.by_store_clock(planned.event.due_at));
                 }
-                if planned.bytes <= LARGE
+                if planned.bytes <= MAX_INLINE_BYTES
                     && let Some(first) = deliveries.next()
                 {
                     self.write_delivery(&mut document, planned, *first);
@@ -104,10 +104,10 @@ impl<'b> Plan<'b> {
                 documents.push(document);
             }
             for delivery in deliveries {
-                let mut apart = RawDocumentBuf::new();
-                append_id(&mut apart, cstr!("e"), id);
-                apart.append(cstr!("h"), delivery.0.as_str());
-                let mut document = planned.document(RawBsonRef::Document(&apart));
+                let mut separate = RawDocumentBuf::new();
+                append_id(&mut separate, cstr!("e"), id);
+                separate.append(cstr!("h"), delivery.0.as_str());
+                let mut document = planned.document(RawBsonRef::Document(&separate));
                 self.write_delivery(&mut document, planned, *delivery);
                 documents.push(document);
             }
@@ -141,14 +141,17 @@ impl<'b> Plan<'b> {
                 }
             }
         }
-        if due_at > self.given {
+        if due_at > self.publisher_time {
             document.append(cstr!("y"), true);
         }
     }
 
     /// Converts a time from the publisher's clock to the clock of the storage time, in microseconds.
     fn by_store_clock(&self, at: Timestamp) -> i64 {
-        let shift = self.now.as_micros().saturating_sub(self.given.as_micros());
+        let shift = self
+            .now
+            .as_micros()
+            .saturating_sub(self.publisher_time.as_micros());
         at.as_micros().saturating_add(shift)
     }
 
@@ -178,10 +181,10 @@ impl<'b> Planned<'b> {
             is_erased: false,
             position: 0,
             key: event.order_key().cloned(),
-            loose_key: event.envelope.key.clone().filter(|_| event.is_unordered),
+            unordered_key: event.envelope.key.clone().filter(|_| event.is_unordered),
             event_type: event.envelope.event_type.clone(),
             bytes: event.size(),
-            had: Vec::new(),
+            existing_handlers: Vec::new(),
             added: Vec::new(),
         };
         let Some(row) = known else {
@@ -192,10 +195,10 @@ impl<'b> Planned<'b> {
             is_erased: row.is_erased(),
             position: row.position,
             key: row.key,
-            loose_key: row.loose_key,
+            unordered_key: row.unordered_key,
             event_type: EventType::stored(row.event_type),
             bytes: row.bytes,
-            had: row.handlers,
+            existing_handlers: row.handlers,
             ..new
         }
     }
@@ -205,7 +208,8 @@ impl<'b> Planned<'b> {
     fn add(&mut self, copy: &'b NewEvent) -> usize {
         let before = self.added.len();
         for handler in copy.handlers.iter().filter(|_| !self.is_erased) {
-            if !self.had.contains(handler) && self.added.iter().all(|(added, _)| *added != handler)
+            if !self.existing_handlers.contains(handler)
+                && self.added.iter().all(|(added, _)| *added != handler)
             {
                 self.added.push((handler, copy.due_at));
             }
@@ -223,12 +227,12 @@ impl<'b> Planned<'b> {
         append_id(&mut document, cstr!("_id"), id);
         document.append(cstr!("n"), self.position);
         document.append(cstr!("t"), self.event_type.as_str());
-        for (name, key) in [(cstr!("k"), &self.key), (cstr!("ko"), &self.loose_key)] {
+        for (name, key) in [(cstr!("k"), &self.key), (cstr!("ko"), &self.unordered_key)] {
             if let Some(key) = key {
                 document.append(name, key.as_str());
             }
         }
-        if self.bytes > LARGE {
+        if self.bytes > MAX_INLINE_BYTES {
             document.append(cstr!("b"), long(self.bytes));
         }
         document

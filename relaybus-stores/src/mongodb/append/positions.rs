@@ -26,7 +26,7 @@ struct Span {
 }
 
 impl Inner {
-    pub(super) async fn draw_positions(
+    pub(super) async fn assign_positions(
         &self,
         commands: &mut Commands<'_>,
         plan: &mut Plan<'_>,
@@ -54,9 +54,9 @@ impl Inner {
             }
         }
         if spans.len() > 1 {
-            self.count_many(commands, &mut spans).await?;
+            self.advance_counters(commands, &mut spans).await?;
         } else if let Some((key, span)) = spans.iter_mut().next() {
-            self.count_one(commands, key, span).await?;
+            self.advance_counter(commands, key, span).await?;
         }
         for event in plan.events.iter_mut().filter(|event| event.is_new) {
             event.position += event
@@ -75,7 +75,7 @@ impl Inner {
         first
     }
 
-    async fn count_one(
+    async fn advance_counter(
         &self,
         commands: &mut Commands<'_>,
         key: &OrderingKey,
@@ -86,15 +86,15 @@ impl Inner {
             "findAndModify": &self.server.keys, "query": { "_id": key.as_str() },
             "update": [{ "$set": { "n": last, "x": "$$NOW" } }], "upsert": true, "new": true,
         };
-        let answer = commands.write(count).await?;
-        let last = answer
+        let result = commands.write(count).await?;
+        let last = result
             .get_document("value")
             .and_then(|counter| counter.get_i64("n"));
         span.raise = last.map_err(malformed)? - span.last;
         Ok(())
     }
 
-    async fn count_many(
+    async fn advance_counters(
         &self,
         commands: &mut Commands<'_>,
         spans: &mut BTreeMap<OrderingKey, Span>,

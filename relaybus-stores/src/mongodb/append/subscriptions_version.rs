@@ -76,7 +76,7 @@ impl SubscriptionsVersion {
 
     async fn read_once(&self) -> Result<i64> {
         let sent = instant();
-        let mut commands = self.server.to("read the subscriptions");
+        let mut commands = self.server.commands("read the subscriptions");
         let found = commands.by_ids(&self.server.meta, vec![ID.into()], doc! {});
         let version: i64 = match found.await {
             Ok(found) => found
@@ -109,9 +109,9 @@ impl SubscriptionsVersion {
         let version = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
         let update =
             doc! { "q": { "_id": ID }, "u": { "$set": { "version": version } }, "upsert": true };
-        let mut commands = self.server.to("change the subscriptions");
+        let mut commands = self.server.commands("change the subscriptions");
         commands
-            .each("update", &self.server.meta, vec![update])
+            .write_all("update", &self.server.meta, vec![update])
             .await?;
         sleep(LIFETIME + MARGIN).await;
         Ok(())

@@ -17,39 +17,39 @@ use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 
 /// A backward clock jump of at most this size is not corrected. The deliveries simply wait.
-pub(super) const SMALL_STEP: Duration = Duration::from_millis(500);
+pub(super) const JUMP_TOLERANCE: Duration = Duration::from_millis(500);
 /// The maximum number of due times that one dispatch cycle resets per handler. It applies separately to deliveries with
 /// and without a key.
-const MOST: usize = 2_000;
+const MAX_CORRECTED: usize = 2_000;
 
 impl Inner {
-    pub(super) fn stored_ahead(&self, now: Timestamp) -> Query<'_> {
+    pub(super) fn newest_future_event(&self, now: Timestamp) -> Query<'_> {
         self.server
-            .query(doc! { "at": { "$gt": now.after(SMALL_STEP).as_micros() } })
-            .first(1, doc! { "at": -1 })
+            .query(doc! { "at": { "$gt": now.after(JUMP_TOLERANCE).as_micros() } })
+            .top(1, doc! { "at": -1 })
             .then(doc! { "$project": { "_id": 0, "is": "ahead", "at": 1 } })
     }
 
     /// Resets due times that are in the future because the clock jumped backwards, and returns whether it changed any.
     /// `ahead` is the storage time of the newest event, if that is in the future.
-    pub(super) async fn follow_the_clock(
+    pub(super) async fn handle_clock_jump(
         &self,
         session: &mut MongoSession,
         ahead: Option<Timestamp>,
         now: Timestamp,
     ) -> Result<bool> {
         let latest = ahead.unwrap_or(now).max(session.latest_now);
-        if latest <= now.after(SMALL_STEP) {
+        if latest <= now.after(JUMP_TOLERANCE) {
             return Ok(false);
         }
         let mut commands = self
             .server
-            .to("adjust due times after a clock jump")
-            .within(session.limit());
+            .commands("adjust due times after a clock jump")
+            .with_timeout(session.timeout());
         let mut changes = Vec::new();
         for due in ["u", "d"] {
             let queries = self.waiting(session, due, latest, now);
-            let found = rows(commands.ask(queries).await?)?;
+            let found = rows(commands.fetch(queries).await?)?;
             changes.extend(found.into_iter().map(|row| {
                 (
                     doc! { "_id": row.id, due: row.due },
@@ -57,11 +57,11 @@ impl Inner {
                 )
             }));
         }
-        let brought = commands.update(changes).await?;
-        if brought < MOST {
+        let corrected = commands.update(changes).await?;
+        if corrected < MAX_CORRECTED {
             session.last_now = now;
         }
-        Ok(brought > 0)
+        Ok(corrected > 0)
     }
 
     fn waiting(
@@ -71,7 +71,7 @@ impl Inner {
         latest: Timestamp,
         now: Timestamp,
     ) -> Vec<Query<'_>> {
-        let waits = if session.last_now > now.after(SMALL_STEP) {
+        let waits = if session.last_now > now.after(JUMP_TOLERANCE) {
             let was_due =
                 doc! { "$expr": { "$lte": [format!("${due}"), session.last_now.as_micros()] } };
             doc! { due: { "$gt": now.as_micros(), "$ne": PARKED }, "$or": [{ "y": null }, { "c": { "$gt": 0 } }, was_due] }
@@ -82,12 +82,12 @@ impl Inner {
         for (id, handler) in &session.handlers {
             // Skip claimed deliveries: writing one would conflict with its handler's transaction.
             let held: Vec<Bson> = handler.held.leases().map(id_of).collect();
-            let mut filter = doc! { "h": id.as_str(), "l": { "$in": handler.claimed() }, "_id": { "$nin": held } };
+            let mut filter = doc! { "h": id.as_str(), "l": { "$in": handler.active_buckets() }, "_id": { "$nin": held } };
             filter.extend(waits.clone());
             queries.push(
                 self.server
                     .query(filter)
-                    .first(MOST, doc! { due: 1 })
+                    .top(MAX_CORRECTED, doc! { due: 1 })
                     .then(doc! { "$project": { due: 1 } }),
             );
         }

@@ -8,10 +8,10 @@ use relaybus::store::{ClaimRequest, TurnRequest};
 
 /// The maximum number of deliveries that a session holds. Its document lists them all, with ids of up to 1.3 kB each,
 /// and is rewritten by every claim.
-const MOST_HELD: usize = 4_000;
+const MAX_HELD: usize = 4_000;
 
 #[derive(Clone, Debug)]
-pub(super) struct Wanted<'r> {
+pub(super) struct ClaimLimits<'r> {
     pub(super) now: i64,
     pub(super) sweeps: bool,
     /// `slots` is the maximum number of runs for each handler that may claim any. `runs` is the maximum for all
@@ -25,10 +25,10 @@ pub(super) struct Wanted<'r> {
     pub(super) searches: &'r [QueueSearch],
 }
 
-impl<'r> Wanted<'r> {
+impl<'r> ClaimLimits<'r> {
     pub(super) fn new(request: &TurnRequest<'r>, held: usize) -> Self {
         let claim = request.claim.unwrap_or(ClaimRequest::new(&[], 0, 0));
-        let deliveries = MOST_HELD.saturating_sub(held);
+        let deliveries = MAX_HELD.saturating_sub(held);
         let runs = claim.limit.min(deliveries);
         let slots = claim
             .handlers
@@ -39,7 +39,7 @@ impl<'r> Wanted<'r> {
             sweeps: request.sweep,
             slots: slots.filter(|&(_, limit)| limit > 0).collect(),
             runs,
-            run_length: claim.run_length.clamp(1, MOST_HELD),
+            run_length: claim.run_length.clamp(1, MAX_HELD),
             deliveries,
             bytes: claim.bytes.max(1),
             queues: claim.queues.filter(|_| runs > 0),

@@ -26,17 +26,17 @@ use relaybus::store::{Settled, Turn, TurnRequest};
 use relaybus::{Error, Result};
 
 use super::inner::Inner;
-use super::lease::session::{Along, HeldRun, MongoSession};
-use super::wakeups::ANYTHING;
+use super::lease::session::{AlsoUntrack, HeldRun, MongoSession};
+use super::wakeups::RESCAN_ALL;
 use crate::background::{elapsed_since, instant};
-use crate::mongodb::scan::state::Search;
-use clock::SMALL_STEP;
-use limits::Wanted;
-use runs::Found;
+use crate::mongodb::scan::state::Scanner;
+use clock::JUMP_TOLERANCE;
+use limits::ClaimLimits;
+use runs::CandidateRun;
 use scan::Scanned;
 
 /// How soon a session tries again to acquire buckets, after another session took one of them first.
-const AFTER_A_RACE: Duration = Duration::from_millis(20);
+const RECHECK_AFTER_RACE: Duration = Duration::from_millis(20);
 
 impl Inner {
     pub(super) async fn turn(
@@ -45,12 +45,15 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         let began = instant();
-        let renews_first = session.was_cut_off && request.renew.is_some();
+        let renews_first = session.was_interrupted && request.renew.is_some();
         let sweeps = prepare(session, request);
         if renews_first && session.reserved.is_empty() {
             // The previous cycle was interrupted, so renew before reading. Otherwise a read that fails in every cycle
             // would let the lease expire.
-            match self.record(session, &[], Vec::new(), request.renew).await {
+            match self
+                .write_session(session, &[], Vec::new(), request.renew)
+                .await
+            {
                 Err(Error::SessionLost) if self.find_reservations(session).await? => {}
                 recorded => recorded?,
             }
@@ -86,13 +89,13 @@ impl Inner {
         has_renewed: bool,
     ) -> Result<Turn> {
         let mut turn = Turn::default();
-        let mut wanted = Wanted::new(request, session.held());
+        let mut limits = ClaimLimits::new(request, session.held());
         let reads_pauses = !session.paused.is_current;
         let mut scanned = if sweeps {
-            self.sweep(session, request, began, &wanted, &mut turn)
+            self.sweep(session, request, began, &limits, &mut turn)
                 .await?
         } else {
-            self.scan(session, &wanted, Vec::new()).await?
+            self.scan(session, &limits, Vec::new()).await?
         };
         turn.paused = reads_pauses.then(|| session.paused.set.targets());
         turn.rate_limits = session.rate_limits.take();
@@ -102,14 +105,14 @@ impl Inner {
                 *found = self.first_of_queues(session, search, after).await?;
             }
         }
-        let found = self.find(session, &mut wanted, scanned, &mut turn).await?;
+        let found = self.find(session, &mut limits, scanned, &mut turn).await?;
         let held;
         let chosen = found.len();
         (turn.runs, held) = self
-            .with_events(session, found, wanted.queues.is_some(), request.now)
+            .load_events(session, found, limits.queues.is_some(), request.now)
             .await?;
-        turn.more |= wanted.queues.is_some() && turn.runs.len() < chosen;
-        session.hand_back();
+        turn.more |= limits.queues.is_some() && turn.runs.len() < chosen;
+        session.release_idle_buckets();
         // An empty request is the dispatcher's check that the session still exists, so it must write the document.
         let is_bare = request.claim.is_none()
             && request.completed.is_empty()
@@ -125,8 +128,10 @@ impl Inner {
             .or(beats.then(|| request.steady.after(session.lease)));
         // Writes are slow just after an election, so a cycle that has already renewed the lease does not write again
         // only to renew it.
-        if !held.is_empty() || session.must_record || renew.is_some() && !has_renewed || is_bare {
-            self.record(session, &held, Vec::new(), renew).await?;
+        if !held.is_empty() || session.document_dirty || renew.is_some() && !has_renewed || is_bare
+        {
+            self.write_session(session, &held, Vec::new(), renew)
+                .await?;
         }
         if let (Some(heartbeat), Some(_)) = (&mut session.heartbeat, renew) {
             heartbeat.sent(request.steady);
@@ -139,21 +144,21 @@ impl Inner {
             .collect();
         turn.lanes = lanes.len();
         held.into_iter().for_each(|run| hold(session, run));
-        let asked = wanted
+        let requested = limits
             .slots
             .keys()
-            .filter(|_| wanted.queues.is_none())
+            .filter(|_| limits.queues.is_none())
             .filter_map(|id| session.handlers.get(*id));
-        turn.more |= asked
+        turn.more |= requested
             .filter(|own| !own.buckets.active().is_empty())
-            .any(|own| own.search.has_more());
-        turn.full = wanted.deliveries == 0;
+            .any(|own| own.scanner.has_more());
+        turn.full = limits.deliveries == 0;
         if let Some(listener) = &session.listener {
             let owned = session.handlers.iter();
             listener.register_lanes(owned.map(|(id, own)| (id, own.buckets.active())));
             turn.wakes_by_name = self.wakeups.is_prompt();
         }
-        session.was_cut_off = false;
+        session.was_interrupted = false;
         Ok(turn)
     }
 
@@ -164,11 +169,11 @@ impl Inner {
         session: &mut MongoSession,
         request: &TurnRequest<'_>,
         began: Instant,
-        wanted: &Wanted<'_>,
+        limits: &ClaimLimits<'_>,
         turn: &mut Turn,
     ) -> Result<Scanned> {
-        let looks = vec![self.all_sessions(), self.stored_ahead(request.now)];
-        let mut scanned = self.scan(session, wanted, looks).await?;
+        let sweep_queries = vec![self.all_sessions(), self.newest_future_event(request.now)];
+        let mut scanned = self.scan(session, limits, sweep_queries).await?;
         let others = &mut scanned.sessions;
         let own = others
             .iter()
@@ -178,17 +183,17 @@ impl Inner {
         let read_at: Timestamp = request.steady.after(elapsed_since(began));
         turn.taken_over = self.take_over(session, others, request, read_at).await;
         let took = self
-            .share(session, others, request, &mut turn.look_again)
+            .rebalance(session, others, request, &mut turn.look_again)
             .await?;
-        if took && session.must_record {
-            turn.look_again = Some(AFTER_A_RACE);
+        if took && session.document_dirty {
+            turn.look_again = Some(RECHECK_AFTER_RACE);
         }
         // An event that was stored while this cycle was running does not indicate a clock jump, so allow for the time
         // that has elapsed.
-        let present = request.now.after(elapsed_since(began) + SMALL_STEP);
+        let present = request.now.after(elapsed_since(began) + JUMP_TOLERANCE);
         let ahead = scanned.ahead.filter(|&stored| stored > present);
-        let brought = self.follow_the_clock(session, ahead, request.now).await?;
-        if brought {
+        let corrected = self.handle_clock_jump(session, ahead, request.now).await?;
+        if corrected {
             turn.look_again = Some(Duration::ZERO);
         } else if !took {
             return Ok(scanned);
@@ -196,34 +201,34 @@ impl Inner {
         session
             .handlers
             .values_mut()
-            .for_each(|handler| handler.search = Search::default());
-        self.scan(session, wanted, Vec::new()).await
+            .for_each(|handler| handler.scanner = Scanner::default());
+        self.scan(session, limits, Vec::new()).await
     }
 
     /// Reads the runs of the candidate keys, adds the scanned deliveries without a key, and returns those that fit the
-    /// claim's limits. Subtracts them from `wanted`.
+    /// claim's limits. Subtracts them from `limits`.
     async fn find(
         &self,
         session: &mut MongoSession,
-        wanted: &mut Wanted<'_>,
+        limits: &mut ClaimLimits<'_>,
         scanned: Scanned,
         turn: &mut Turn,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<CandidateRun>> {
         let mut unkeyed = scanned.unkeyed;
-        let mut found: Vec<Found> = Vec::new();
-        if wanted.queues.is_none() {
+        let mut found: Vec<CandidateRun> = Vec::new();
+        if limits.queues.is_none() {
             unkeyed.sort_by_key(|row| row.due);
-            let last = unkeyed.get(wanted.runs.saturating_sub(1));
+            let last = unkeyed.get(limits.runs.saturating_sub(1));
             let before = last.map_or(i64::MAX, |row| row.due);
-            found = self.read_runs(session, wanted, before).await?;
+            found = self.read_runs(session, limits, before).await?;
         }
-        found.extend(unkeyed.into_iter().map(|row| Found {
+        found.extend(unkeyed.into_iter().map(|row| CandidateRun {
             rows: vec![row],
-            is_all: true,
+            exhausts_key: true,
         }));
         let read = found.len();
-        selection::choose(session, wanted, &mut found);
-        turn.more = scanned.more || found.len() < read || (read > 0 && wanted.runs == 0);
+        selection::choose(session, limits, &mut found);
+        turn.more = scanned.more || found.len() < read || (read > 0 && limits.runs == 0);
         Ok(found)
     }
 }
@@ -231,31 +236,31 @@ impl Inner {
 /// Updates the session with what has happened since the last dispatch cycle: wake-ups, finished deliveries, a clock
 /// jump or an interrupted cycle. Returns whether this cycle must sweep.
 fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
-    let was_cut_off = std::mem::replace(&mut session.was_cut_off, true);
+    let was_interrupted = std::mem::replace(&mut session.was_interrupted, true);
     let soon = request.steady.after(session.lease / 3);
-    if was_cut_off && soon >= session.ends {
-        session.patient_until = Some(soon.after(session.limit()));
+    if was_interrupted && soon >= session.expires_at {
+        session.takeover_backoff = Some(soon.after(session.timeout()));
     }
-    if let (true, Some(heartbeat)) = (was_cut_off, &mut session.heartbeat) {
-        heartbeat.had_trouble(request.steady);
+    if let (true, Some(heartbeat)) = (was_interrupted, &mut session.heartbeat) {
+        heartbeat.record_failure(request.steady);
     }
-    let went_back = session.last_now > request.now.after(SMALL_STEP);
+    let went_back = session.last_now > request.now.after(JUMP_TOLERANCE);
     session.last_now = session.last_now.max(request.now);
     session.latest_now = session.latest_now.max(request.now);
-    let heard = session.earliest_heard.swap(i64::MAX, Ordering::SeqCst);
+    let notified = session.earliest_notified.swap(i64::MAX, Ordering::SeqCst);
     for handler in session.handlers.values_mut() {
-        if was_cut_off || went_back {
-            handler.search = Search::default();
-        } else if request.sweep || heard == ANYTHING {
-            handler.search.sweep();
+        if was_interrupted || went_back {
+            handler.scanner = Scanner::default();
+        } else if request.sweep || notified == RESCAN_ALL {
+            handler.scanner.sweep();
         }
-        handler.search.go_back_to(heard);
+        handler.scanner.rewind_to(notified);
     }
     for lease in request.finished {
-        session.forget(lease, Along::Nothing);
+        session.untrack(lease, AlsoUntrack::Nothing);
     }
-    let sweeps = request.sweep || was_cut_off;
-    session.paused.is_current &= !sweeps && heard != ANYTHING;
+    let sweeps = request.sweep || was_interrupted;
+    session.paused.is_current &= !sweeps && notified != RESCAN_ALL;
     sweeps
 }
 

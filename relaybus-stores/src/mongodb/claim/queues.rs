@@ -40,7 +40,7 @@ impl Inner {
                     .map_or(i64::MIN, |(due_at, _)| due_at.as_micros());
                 let mut filter = doc! {
                     "h": claim.handler.as_str(), "q": queue, "u": { "$gte": from, "$lte": now },
-                    "l": { "$in": handler.claimed() }, "n": { "$gte": i64::MIN },
+                    "l": { "$in": handler.active_buckets() }, "n": { "$gte": i64::MIN },
                 };
                 if !held.is_empty() {
                     filter.insert("_id", doc! { "$nin": &held });
@@ -50,18 +50,18 @@ impl Inner {
                 }
                 self.server
                     .query(filter)
-                    .first(read.limit, doc! { "h": 1, "q": 1, "u": 1 })
+                    .top(read.limit, doc! { "h": 1, "q": 1, "u": 1 })
             });
         reads.collect()
     }
 
-    /// Builds the query for a handler's oldest due deliveries without a key. Each result is tagged with `place`, the
+    /// Builds the query for a handler's oldest due deliveries without a key. Each result is tagged with `index`, the
     /// index of the search in the request, because several searches share one command.
-    pub(super) fn oldest_queued(&self, search: &QueueSearch, place: usize, now: i64) -> Query<'_> {
-        let fields = doc! { "_id": 0, "is": "queued", "search": { "$literal": long(place) }, "q": 1, "u": 1 };
+    pub(super) fn oldest_queued(&self, search: &QueueSearch, index: usize, now: i64) -> Query<'_> {
+        let fields = doc! { "_id": 0, "is": "queued", "search": { "$literal": long(index) }, "q": 1, "u": 1 };
         self.server
             .query(doc! { "h": search.handler.as_str(), "u": { "$lte": now } })
-            .first(SEARCH_STEP, doc! { "u": 1 })
+            .top(SEARCH_STEP, doc! { "u": 1 })
             .then(doc! { "$project": fields })
     }
 
@@ -73,7 +73,10 @@ impl Inner {
         search: &QueueSearch,
         after: &QueueId,
     ) -> Result<Vec<QueueEntry>> {
-        let mut commands = self.server.to("claim deliveries").within(session.limit());
+        let mut commands = self
+            .server
+            .commands("claim deliveries")
+            .with_timeout(session.timeout());
         let of = |queue: Bson| {
             let any = doc! { "$gte": i64::MIN };
             let filter = doc! { "h": search.handler.as_str(), "q": queue, "u": &any, "n": any };
@@ -83,15 +86,15 @@ impl Inner {
         };
         let named = of(doc! { "$gt": after.as_str() }.into())
             .then(doc! { "$group": { "_id": "$q", "u": { "$first": "$u" } } })
-            .first(SEARCH_STEP, doc! { "_id": 1 })
+            .top(SEARCH_STEP, doc! { "_id": 1 })
             .then(doc! { "$project": { "q": "$_id", "u": 1 } });
-        let mut found = commands.ask_by("queued", named).await?;
+        let mut found = commands.fetch_hinted("queued", named).await?;
         // Deliveries in the default queue have no field `q`, so they need their own query.
         if *after < QueueId::default() {
             let first = of(Bson::Null)
                 .then(doc! { "$limit": 1 })
                 .then(doc! { "$project": { "u": 1 } });
-            found.extend(commands.ask_by("queued", first).await?);
+            found.extend(commands.fetch_hinted("queued", first).await?);
         }
         let mut entries: Vec<QueueEntry> = found.iter().filter_map(|one| entry_in(one)).collect();
         entries.sort_by(|one, other| one.queue.cmp(&other.queue));

@@ -9,27 +9,27 @@ use relaybus::event::OrderingKey;
 use relaybus::registry::HandlerId;
 use relaybus::store::lane_of;
 
-use super::limits::Wanted;
+use super::limits::ClaimLimits;
 use crate::mongodb::connection::commands::{Query, rows};
 use crate::mongodb::encoding::documents::{Row, bucket_of};
 use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::session::{Handler, MongoSession};
+use crate::mongodb::lease::session::{MongoSession, SessionHandler};
 use crate::mongodb::scan::state::Candidate;
 
 /// The maximum number of ordering keys in one query. It bounds the command's size, because a key can be 64 KiB long.
-const KEYS_OF_A_QUERY: usize = 100;
+const KEYS_PER_QUERY: usize = 100;
 
 /// Deliveries that can be claimed together as one run. `rows` is never empty.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct CandidateRun {
     pub(super) rows: Vec<Row>,
     /// Whether `rows` contains all unfinished deliveries of the handler and key.
-    pub(super) is_all: bool,
+    pub(super) exhausts_key: bool,
 }
 
 /// The keys of one handler that are read by one query, in index order. `limit` bounds the documents for all keys
 /// together.
-struct Probe<'w> {
+struct RunQuery<'w> {
     handler: &'w HandlerId,
     keys: Vec<Candidate>,
     limit: usize,
@@ -41,32 +41,35 @@ impl Inner {
     pub(super) async fn read_runs(
         &self,
         session: &mut MongoSession,
-        wanted: &Wanted<'_>,
+        limits: &ClaimLimits<'_>,
         before: i64,
-    ) -> Result<Vec<Found>> {
-        let probes = probes(next_keys(session, wanted.clone(), before), wanted);
-        let queries = probes.iter().map(|probe| self.runs_of(probe)).collect();
-        let answer = self
+    ) -> Result<Vec<CandidateRun>> {
+        let run_queries = run_queries(next_keys(session, limits.clone(), before), limits);
+        let queries = run_queries
+            .iter()
+            .map(|query| self.runs_of(query))
+            .collect();
+        let result = self
             .server
-            .to("claim deliveries")
-            .within(session.limit())
+            .commands("claim deliveries")
+            .with_timeout(session.timeout())
             .in_one_snapshot()
-            .ask(queries)
+            .fetch(queries)
             .await?;
         let mut read = HashMap::<(HandlerId, OrderingKey), Vec<Row>>::new();
-        for row in rows(answer)? {
+        for row in rows(result)? {
             if let Some(name) = row.handler.clone().zip(row.key.clone()) {
                 read.entry(name).or_default().push(row);
             }
         }
         let mut found = Vec::new();
-        for Probe {
+        for RunQuery {
             handler,
             keys,
             mut limit,
-        } in probes
+        } in run_queries
         {
-            let Some(Handler { search, .. }) = session.handlers.get_mut(handler) else {
+            let Some(SessionHandler { scanner, .. }) = session.handlers.get_mut(handler) else {
                 continue;
             };
             for Candidate { key, due, .. } in keys {
@@ -76,15 +79,15 @@ impl Inner {
                 rows.sort_by_key(|row| row.position);
                 limit = limit.saturating_sub(rows.len());
                 match rows.first() {
-                    Some(head) if head.due > wanted.now => search.block(key, head.due),
+                    Some(head) if head.due > limits.now => scanner.block(key, head.due),
                     Some(_) => {
-                        let length = run_length(&rows, wanted);
-                        let is_all = limit > 0 && length == rows.len();
+                        let length = run_length(&rows, limits);
+                        let exhausts_key = limit > 0 && length == rows.len();
                         rows.truncate(length);
-                        found.push(Found { rows, is_all });
+                        found.push(CandidateRun { rows, exhausts_key });
                     }
                     // Earlier keys used up the query's limit, so this key was not read. Keep it for the next claim.
-                    None if limit == 0 => search.put_back(key, due),
+                    None if limit == 0 => scanner.put_back(key, due),
                     None => {}
                 }
             }
@@ -92,42 +95,42 @@ impl Inner {
         Ok(found)
     }
 
-    fn runs_of(&self, probe: &Probe<'_>) -> Query<'_> {
-        let keys: Vec<&str> = probe.keys.iter().map(|one| one.key.as_str()).collect();
-        let filter = doc! { "h": probe.handler.as_str(), "k": { "$in": keys }, "l": { "$gte": 0 } };
+    fn runs_of(&self, query: &RunQuery<'_>) -> Query<'_> {
+        let keys: Vec<&str> = query.keys.iter().map(|one| one.key.as_str()).collect();
+        let filter = doc! { "h": query.handler.as_str(), "k": { "$in": keys }, "l": { "$gte": 0 } };
         self.server
             .query(filter)
-            .first(probe.limit, doc! { "k": 1, "n": 1 })
+            .top(query.limit, doc! { "k": 1, "n": 1 })
     }
 }
 
 /// Returns how many of a key's deliveries form the run. A run ends before a delivery that is not due or has a different
 /// claim counter than the head. A delivery that was claimed before runs alone, so that no other delivery uses up an
 /// attempt if it crashes its worker again. The exceptions are released runs, which `settle` marks with `rj`.
-fn run_length(rows: &[Row], wanted: &Wanted<'_>) -> usize {
+fn run_length(rows: &[Row], limits: &ClaimLimits<'_>) -> usize {
     let fresh = rows.iter().take_while(|row| {
         let may_join = row.claims == row.rejoins_at && row.attempts == 0;
-        may_join && row.claims == rows[0].claims && row.due <= wanted.now
+        may_join && row.claims == rows[0].claims && row.due <= limits.now
     });
-    fresh.count().clamp(1, wanted.run_length)
+    fresh.count().clamp(1, limits.run_length)
 }
 
 fn next_keys<'w>(
     session: &mut MongoSession,
-    mut left: Wanted<'w>,
+    mut left: ClaimLimits<'w>,
     before: i64,
 ) -> BTreeMap<&'w HandlerId, Vec<Candidate>> {
     let mut next = BTreeMap::<_, Vec<_>>::new();
     while left.deliveries > 0 {
         let open = left.slots.keys().copied().filter(|id| left.runs_of(id) > 0);
         let oldest = open
-            .filter_map(|id| Some((session.handlers.get(id)?.search.next_due()?, id)))
+            .filter_map(|id| Some((session.handlers.get(id)?.scanner.next_due()?, id)))
             .min();
         let Some((_, id)) = oldest.filter(|&(due, _)| due <= before) else {
             break;
         };
         if let Some(handler) = session.handlers.get_mut(id)
-            && let Some(candidate) = handler.search.take()
+            && let Some(candidate) = handler.scanner.take()
             && handler
                 .buckets
                 .active()
@@ -149,30 +152,30 @@ fn next_keys<'w>(
 
 /// Groups the candidate keys into queries. Planning each query costs the server time, so keys that probably have few
 /// deliveries share one.
-fn probes<'w>(
+fn run_queries<'w>(
     next: BTreeMap<&'w HandlerId, Vec<Candidate>>,
-    wanted: &Wanted<'_>,
-) -> Vec<Probe<'w>> {
+    limits: &ClaimLimits<'_>,
+) -> Vec<RunQuery<'w>> {
     let count = next.values().map(Vec::len).sum::<usize>().max(1);
-    let each = wanted.run_length.min(wanted.deliveries.div_ceil(count));
-    let mut probes = Vec::new();
+    let each = limits.run_length.min(limits.deliveries.div_ceil(count));
+    let mut run_queries = Vec::new();
     for (handler, keys) in next {
         let (long, mut short): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| key.is_long);
         // Read one extra delivery, to learn whether the key has more after this run.
-        probes.extend(long.into_iter().map(|key| Probe {
+        run_queries.extend(long.into_iter().map(|key| RunQuery {
             handler,
             keys: vec![key],
-            limit: wanted.run_length + 1,
+            limit: limits.run_length + 1,
         }));
         short.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
         while !short.is_empty() {
-            let keys = short.split_off(short.len().saturating_sub(KEYS_OF_A_QUERY));
-            probes.push(Probe {
+            let keys = short.split_off(short.len().saturating_sub(KEYS_PER_QUERY));
+            run_queries.push(RunQuery {
                 handler,
                 limit: keys.len() * each + 1,
                 keys,
             });
         }
     }
-    probes
+    run_queries
 }

@@ -12,7 +12,7 @@ use relaybus::store::queues::QueueEntry;
 use relaybus::store::{PauseSet, RateLimit};
 use relaybus::{Result, clock::Timestamp};
 
-use super::limits::Wanted;
+use super::limits::ClaimLimits;
 use super::queues::entry_in;
 use crate::background::instant;
 use crate::mongodb::connection::commands::Query;
@@ -21,8 +21,8 @@ use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::SessionDocument;
 use crate::mongodb::lease::paused::target_in;
-use crate::mongodb::lease::session::{Handler, MongoSession};
-use crate::mongodb::scan::state::{Candidate, Search};
+use crate::mongodb::lease::session::{MongoSession, SessionHandler};
+use crate::mongodb::scan::state::{Candidate, Scanner};
 use crate::mongodb::settle::rate_limits::rate_limit_in;
 
 /// `WINDOW` is the number of oldest due deliveries that one scan reads to discover keys. `PAGE` is the number of keys
@@ -31,10 +31,10 @@ const WINDOW: usize = 256;
 const PAGE: usize = 1_000;
 /// The maximum number of handlers that share one query. Each adds an index range, and the server merges at most 200
 /// ranges without an in-memory sort.
-const MERGED: usize = 64;
+const MAX_HANDLERS_PER_QUERY: usize = 64;
 /// How far before the present the next scan starts after a scan has caught up, in microseconds. The overlap finds
 /// deliveries that committed late and that no change stream reported.
-const LOOK_BACK: i64 = 1_000_000;
+const SCAN_OVERLAP: i64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Scanned {
@@ -53,13 +53,13 @@ pub(super) struct Scanned {
 }
 
 /// The handlers that share one query for deliveries without a key, and that query's limit.
-type Group<'w> = (Vec<&'w HandlerId>, usize);
+type Handlers<'w> = (Vec<&'w HandlerId>, usize);
 
 impl Inner {
     pub(super) async fn scan(
         &self,
         session: &mut MongoSession,
-        wanted: &Wanted<'_>,
+        limits: &ClaimLimits<'_>,
         mut queries: Vec<Query<'_>>,
     ) -> Result<Scanned> {
         let reads_pauses = !std::mem::replace(&mut session.paused.is_current, true);
@@ -72,7 +72,7 @@ impl Inner {
         }
         let reads_limits = reads_pauses && self.options.scheduling;
         queries.extend(reads_limits.then(|| self.all_rate_limits()));
-        let mut scanned = self.scan_once(session, wanted, queries).await?;
+        let mut scanned = self.scan_once(session, limits, queries).await?;
         if reads_limits {
             session.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
         }
@@ -81,10 +81,10 @@ impl Inner {
             // again.
             session.paused.set = std::mem::take(&mut scanned.paused);
             for handler in session.handlers.values_mut() {
-                handler.search = Search::default();
+                handler.scanner = Scanner::default();
             }
-            let anew = self.scan_once(session, wanted, Vec::new()).await?;
-            (scanned.unkeyed, scanned.more) = (anew.unkeyed, anew.more);
+            let rescanned = self.scan_once(session, limits, Vec::new()).await?;
+            (scanned.unkeyed, scanned.more) = (rescanned.unkeyed, rescanned.more);
         }
         Ok(scanned)
     }
@@ -92,40 +92,43 @@ impl Inner {
     async fn scan_once(
         &self,
         session: &mut MongoSession,
-        wanted: &Wanted<'_>,
+        limits: &ClaimLimits<'_>,
         mut queries: Vec<Query<'_>>,
     ) -> Result<Scanned> {
-        let (groups, keyed) = match wanted.queues {
+        let (groups, keyed) = match limits.queues {
             Some(claim) => {
-                queries.extend(self.queue_reads(session, claim, wanted.now));
+                queries.extend(self.queue_reads(session, claim, limits.now));
                 (Vec::new(), Vec::new())
             }
-            None => groups(session, wanted),
+            None => groups(session, limits),
         };
-        let oldest = wanted
+        let oldest = limits
             .searches
             .iter()
             .enumerate()
             .filter(|(_, search)| search.after.is_none());
-        queries.extend(oldest.map(|(place, search)| self.oldest_queued(search, place, wanted.now)));
+        queries.extend(oldest.map(|(index, search)| self.oldest_queued(search, index, limits.now)));
         queries.extend(
             groups
                 .iter()
-                .map(|group| self.unkeyed(session, group, wanted.now)),
+                .map(|group| self.unkeyed(session, group, limits.now)),
         );
         queries.extend(
             keyed
-                .chunks(MERGED)
-                .map(|ids| self.window(session, ids, wanted.now)),
+                .chunks(MAX_HANDLERS_PER_QUERY)
+                .map(|ids| self.keyed_query(session, ids, limits.now)),
         );
-        let mut commands = self.server.to("claim deliveries").within(session.limit());
+        let mut commands = self
+            .server
+            .commands("claim deliveries")
+            .with_timeout(session.timeout());
         let (mut scanned, mut keys, sent) = (Scanned::default(), Vec::new(), instant());
-        scanned.found.resize(wanted.searches.len(), Vec::new());
-        for document in commands.ask(queries).await? {
+        scanned.found.resize(limits.searches.len(), Vec::new());
+        for document in commands.fetch(queries).await? {
             match field(&document, "is").and_then(|is| is.as_str()) {
                 Some("session") => {
-                    let told = document.get_datetime("now").map_err(malformed)?;
-                    scanned.server_time = Some(self.server.clock.learn(sent, told));
+                    let server_time = document.get_datetime("now").map_err(malformed)?;
+                    scanned.server_time = Some(self.server.clock.update(sent, server_time));
                     scanned.sessions.push(SessionDocument::read(&document));
                 }
                 Some("ahead") => {
@@ -134,8 +137,8 @@ impl Inner {
                 Some("pause") => scanned.paused.extend(target_in(&document)),
                 Some("limit") => scanned.rate_limits.extend(rate_limit_in(&document)),
                 Some("queued") => {
-                    let place: Option<usize> = number_at(&document, "search");
-                    if let Some(found) = place.and_then(|place| scanned.found.get_mut(place)) {
+                    let index: Option<usize> = number_at(&document, "search");
+                    if let Some(found) = index.and_then(|index| scanned.found.get_mut(index)) {
                         found.extend(entry_in(&document));
                     }
                 }
@@ -146,77 +149,87 @@ impl Inner {
             }
         }
         for group in &groups {
-            scanned.more |= move_on(session, group, &scanned.unkeyed, wanted.now);
+            scanned.more |= advance_unkeyed(session, group, &scanned.unkeyed, limits.now);
         }
-        for ids in keyed.chunks(MERGED) {
-            take_in_window(session, ids, &keys, wanted);
+        for ids in keyed.chunks(MAX_HANDLERS_PER_QUERY) {
+            advance_keyed(session, ids, &keys, limits);
         }
-        self.walk(session, wanted, keyed).await?;
+        self.scan_heads(session, limits, keyed).await?;
         Ok(scanned)
     }
 
     /// Reads the next page of keys for each handler with a key-by-key scan (a walk) in progress, if the handler still
     /// needs candidate keys or this cycle is a sweep.
-    async fn walk(
+    async fn scan_heads(
         &self,
         session: &mut MongoSession,
-        wanted: &Wanted<'_>,
+        limits: &ClaimLimits<'_>,
         keyed: Vec<&HandlerId>,
     ) -> Result<()> {
-        let mut commands = self.server.to("claim deliveries").within(session.limit());
-        let mut walks = Vec::new();
+        let mut commands = self
+            .server
+            .commands("claim deliveries")
+            .with_timeout(session.timeout());
+        let mut head_scans = Vec::new();
         for id in keyed {
-            if let Some(Handler { search, .. }) = session.handlers.get_mut(id)
-                && (wanted.sweeps || search.needs_keys(wanted.runs_of(id)))
+            if let Some(SessionHandler { scanner, .. }) = session.handlers.get_mut(id)
+                && (limits.sweeps || scanner.needs_keys(limits.runs_of(id)))
             {
-                walks.extend(search.walk.as_ref().map(|after| (id, self.page(id, after))));
+                head_scans.extend(
+                    scanner
+                        .head_cursor
+                        .as_ref()
+                        .map(|after| (id, self.heads_query(id, after))),
+                );
             }
         }
-        let (walking, pages): (Vec<_>, _) = walks.into_iter().unzip();
-        let heads = commands.ask(pages).await?;
+        let (scanning, pages): (Vec<_>, _) = head_scans.into_iter().unzip();
+        let heads = commands.fetch(pages).await?;
         for (id, handler) in session
             .handlers
             .iter_mut()
-            .filter(|(id, _)| walking.contains(id))
+            .filter(|(id, _)| scanning.contains(id))
         {
             let heads = of_handler(&heads, id);
             if heads.len() == PAGE && !heads.is_sorted_by_key(|head| head.key.as_str()) {
                 // The server did not skip through the index in key order, so this page may be an arbitrary subset of
                 // the keys. The next cycle reads it again with an explicit sort.
-                self.sorts_pages.store(true, Ordering::Relaxed);
+                self.heads_need_sort.store(true, Ordering::Relaxed);
                 continue;
             }
             let last = heads.iter().map(|head| head.key.as_str()).max();
-            handler.search.walk = last.filter(|_| heads.len() == PAGE).map(str::to_owned);
-            offer(heads, handler, wanted);
+            handler.scanner.head_cursor = last.filter(|_| heads.len() == PAGE).map(str::to_owned);
+            offer(heads, handler, limits);
         }
         Ok(())
     }
 
-    fn unkeyed(&self, session: &MongoSession, (ids, limit): &Group<'_>, now: i64) -> Query<'_> {
+    fn unkeyed(&self, session: &MongoSession, (ids, limit): &Handlers<'_>, now: i64) -> Query<'_> {
         let handlers = || ids.iter().filter_map(|id| session.handlers.get(*id));
-        let from = handlers().map(|handler| handler.search.unkeyed_from).min();
+        let from = handlers()
+            .map(|handler| handler.scanner.unkeyed_low_water_mark)
+            .min();
         let held: Vec<Bson> = handlers()
             .flat_map(|handler| handler.held.unkeyed.values())
             .map(id_of)
             .collect();
         let mut filter = doc! {
             "h": any_of(ids), "u": { "$gte": from, "$lte": now },
-            "l": { "$in": handlers().next().map(Handler::claimed) },
+            "l": { "$in": handlers().next().map(SessionHandler::active_buckets) },
         };
         if !held.is_empty() {
             filter.insert("_id", doc! { "$nin": held });
         }
-        self.server.query(filter).first(*limit, doc! { "u": 1 })
+        self.server.query(filter).top(*limit, doc! { "u": 1 })
     }
 
     /// Builds the query that reads the oldest due deliveries with a key, at most `WINDOW` of them, and groups them by
     /// key. It does not filter by bucket or key, so that the limit bounds the number of index entries that the server
     /// examines.
-    fn window(&self, session: &MongoSession, ids: &[&HandlerId], now: i64) -> Query<'_> {
+    fn keyed_query(&self, session: &MongoSession, ids: &[&HandlerId], now: i64) -> Query<'_> {
         let from = ids
             .iter()
-            .filter_map(|id| Some(session.handlers.get(*id)?.search.keyed_from))
+            .filter_map(|id| Some(session.handlers.get(*id)?.scanner.keyed_low_water_mark))
             .min();
         let keys = doc! {
             "_id": { "h": "$h", "k": "$k" }, "l": { "$first": "$l" },
@@ -225,7 +238,7 @@ impl Inner {
         };
         self.server
             .query(doc! { "h": any_of(ids), "d": { "$gte": from, "$lte": now } })
-            .first(WINDOW, doc! { "d": 1 })
+            .top(WINDOW, doc! { "d": 1 })
             .then(doc! { "$group": keys })
             .then(doc! { "$set": { "is": "key", "h": "$_id.h", "_id": "$_id.k" } })
     }
@@ -233,15 +246,15 @@ impl Inner {
     /// Builds the query for the heads of the next `PAGE` keys after `after`. The server can skip from key to key in the
     /// index only if the index alone evaluates the whole filter, which rules out `$exists`, and if the `$group` uses
     /// only `$first`.
-    fn page(&self, id: &HandlerId, after: &str) -> Query<'_> {
+    fn heads_query(&self, id: &HandlerId, after: &str) -> Query<'_> {
         let first = doc! { "_id": "$k", "h": { "$first": "$h" }, "l": { "$first": "$l" }, "d": { "$first": "$d" } };
         let heads = self
             .server
             .query(doc! { "h": id.as_str(), "k": { "$gt": after }, "l": { "$gte": 0 } })
             .then(doc! { "$sort": { "h": 1, "k": 1, "n": 1 } })
             .then(doc! { "$group": first });
-        if self.sorts_pages.load(Ordering::Relaxed) {
-            heads.first(PAGE, doc! { "_id": 1 })
+        if self.heads_need_sort.load(Ordering::Relaxed) {
+            heads.top(PAGE, doc! { "_id": 1 })
         } else {
             heads.then(doc! { "$limit": long(PAGE) })
         }
@@ -257,10 +270,10 @@ fn any_of(ids: &[&HandlerId]) -> Document {
 /// backlog could fill the shared result and hide the other handlers' deliveries.
 fn groups<'w>(
     session: &mut MongoSession,
-    wanted: &Wanted<'w>,
-) -> (Vec<Group<'w>>, Vec<&'w HandlerId>) {
+    limits: &ClaimLimits<'w>,
+) -> (Vec<Handlers<'w>>, Vec<&'w HandlerId>) {
     let (mut groups, mut keyed, mut alike) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
-    for (&id, &limit) in &wanted.slots {
+    for (&id, &limit) in &limits.slots {
         let Some(handler) = session
             .handlers
             .get_mut(id)
@@ -271,27 +284,32 @@ fn groups<'w>(
         };
         if session.scheduled.contains(id) {
             // This handler's deliveries without a key are claimed through queues, so only its keys are scanned here.
-        } else if limit < wanted.runs {
+        } else if limit < limits.runs {
             groups.push((vec![id], limit));
         } else {
-            alike.entry(handler.claimed()).or_default().push(id);
+            alike.entry(handler.active_buckets()).or_default().push(id);
         }
-        if handler.search.needs_keys(limit) {
+        if handler.scanner.needs_keys(limit) {
             keyed.push(id);
         }
     }
     groups.extend(
         alike
             .values()
-            .flat_map(|ids| ids.chunks(MERGED))
-            .map(|ids| (ids.to_vec(), wanted.runs)),
+            .flat_map(|ids| ids.chunks(MAX_HANDLERS_PER_QUERY))
+            .map(|ids| (ids.to_vec(), limits.runs)),
     );
     (groups, keyed)
 }
 
 /// Advances the due time at which the group's next scan for deliveries without a key starts. Returns whether the
 /// group's query reached its limit.
-fn move_on(session: &mut MongoSession, (ids, limit): &Group<'_>, rows: &[Row], now: i64) -> bool {
+fn advance_unkeyed(
+    session: &mut MongoSession,
+    (ids, limit): &Handlers<'_>,
+    rows: &[Row],
+    now: i64,
+) -> bool {
     let mut rows = rows
         .iter()
         .filter(|row| row.handler.as_ref().is_some_and(|id| ids.contains(&id)));
@@ -301,18 +319,18 @@ fn move_on(session: &mut MongoSession, (ids, limit): &Group<'_>, rows: &[Row], n
         .iter_mut()
         .filter(|(id, _)| ids.contains(id))
     {
-        handler.search.unkeyed_from = last.unwrap_or(now.saturating_sub(LOOK_BACK));
+        handler.scanner.unkeyed_low_water_mark = last.unwrap_or(now.saturating_sub(SCAN_OVERLAP));
     }
     last.is_some()
 }
 
-fn take_in_window(
+fn advance_keyed(
     session: &mut MongoSession,
     ids: &[&HandlerId],
     keys: &[RawDocumentBuf],
-    wanted: &Wanted<'_>,
+    limits: &ClaimLimits<'_>,
 ) {
-    let keys: Vec<Vec<Key>> = ids.iter().map(|id| of_handler(keys, id)).collect();
+    let keys: Vec<Vec<ScannedKey>> = ids.iter().map(|id| of_handler(keys, id)).collect();
     let is_full = keys.iter().flatten().map(|key| key.rows).sum::<usize>() >= WINDOW;
     let end = keys.iter().flatten().map(|key| key.last_due).max();
     for (id, keys) in ids.iter().zip(keys) {
@@ -322,19 +340,20 @@ fn take_in_window(
         // A key-by-key scan (a walk) in progress may already have passed keys whose deliveries lie beyond this window
         // of due deliveries, and it can last as long as the backlog. So the window keeps advancing during the walk, by
         // one window per scan.
-        let recent = wanted.now.saturating_sub(LOOK_BACK);
-        let end = end.filter(|_| is_full && handler.search.walk.is_some());
-        handler.search.keyed_from = end.map_or(recent, |end| end.saturating_add(1).min(recent));
+        let recent = limits.now.saturating_sub(SCAN_OVERLAP);
+        let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
+        handler.scanner.keyed_low_water_mark =
+            end.map_or(recent, |end| end.saturating_add(1).min(recent));
         if is_full {
-            handler.search.walk.get_or_insert_default();
+            handler.scanner.head_cursor.get_or_insert_default();
         }
-        offer(keys, handler, wanted);
+        offer(keys, handler, limits);
     }
 }
 
 /// What a scan has found out about one ordering key, either from the oldest due deliveries (the window) or from the
 /// key's head (the walk).
-struct Key {
+struct ScannedKey {
     key: OrderingKey,
     bucket: u8,
     due: i64,
@@ -344,22 +363,22 @@ struct Key {
     rows: usize,
 }
 
-fn of_handler(keys: &[RawDocumentBuf], id: &HandlerId) -> Vec<Key> {
+fn of_handler(keys: &[RawDocumentBuf], id: &HandlerId) -> Vec<ScannedKey> {
     let keys = keys
         .iter()
         .filter(|key| key.get_str("h").ok() == Some(id.as_str()));
-    keys.filter_map(|key| Key::read(key)).collect()
+    keys.filter_map(|key| ScannedKey::read(key)).collect()
 }
 
 /// Offers the scanned keys to the handler's queue of candidate keys, earliest due time first.
-fn offer(mut keys: Vec<Key>, handler: &mut Handler, wanted: &Wanted<'_>) {
+fn offer(mut keys: Vec<ScannedKey>, handler: &mut SessionHandler, limits: &ClaimLimits<'_>) {
     keys.sort_by_key(|key| (key.due, key.last));
     for key in keys {
-        key.offer_to(handler, wanted);
+        key.offer_to(handler, limits);
     }
 }
 
-impl Key {
+impl ScannedKey {
     fn read(document: &RawDocument) -> Option<Self> {
         Some(Self {
             key: OrderingKey::stored(document.get_str("_id").ok()?.to_owned()),
@@ -371,21 +390,21 @@ impl Key {
         })
     }
 
-    fn offer_to(self, handler: &mut Handler, wanted: &Wanted<'_>) {
+    fn offer_to(self, handler: &mut SessionHandler, limits: &ClaimLimits<'_>) {
         if let Some(run) = handler.held.runs.get_mut(&self.key) {
-            run.ends_key_at = run
-                .ends_key_at
+            run.last_of_key = run
+                .last_of_key
                 .filter(|&end| self.last == end && self.rows <= run.leases.len());
-        } else if self.due <= wanted.now && handler.buckets.active().has(self.bucket) {
-            let is_long = self.rows > wanted.run_length;
-            handler.search.offer(
+        } else if self.due <= limits.now && handler.buckets.active().has(self.bucket) {
+            let is_long = self.rows > limits.run_length;
+            handler.scanner.offer(
                 Candidate {
                     key: self.key,
                     due: self.due,
                     is_long,
-                    goes_on: false,
+                    is_continued: false,
                 },
-                wanted.now,
+                limits.now,
             );
         }
     }

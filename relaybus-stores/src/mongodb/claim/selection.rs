@@ -8,27 +8,31 @@ use relaybus::event::{EventId, RawPayload};
 use relaybus::store::{Claimed, Run};
 use relaybus::{Envelope, Error, Result, clock::Timestamp, observe::ErrorInfo};
 
-use super::limits::Wanted;
-use super::runs::Found;
+use super::limits::ClaimLimits;
+use super::runs::CandidateRun;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{Row, due_field, event_id, fence};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::{HeldRun, MongoSession};
-use crate::mongodb::settle::{burial, parking};
+use crate::mongodb::settle::{dead_letter_update, park_update};
 
-const BROKEN: &str = "the event of this delivery cannot be read, because another program deleted or changed it: publish it again";
+const UNREADABLE: &str = "the event of this delivery cannot be read, because another program deleted or changed it: publish it again";
 
 type Events = HashMap<EventId, (Arc<Envelope<RawPayload>>, Timestamp)>;
 
 /// Keeps in `found` the runs that fit the limits in `left`, earliest due time first. A claim from queues keeps the
 /// order of its reads instead. The next claim finds the dropped runs again.
-pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &mut Vec<Found>) {
+pub(super) fn choose(
+    session: &mut MongoSession,
+    left: &mut ClaimLimits<'_>,
+    found: &mut Vec<CandidateRun>,
+) {
     if left.queues.is_none() {
         found.sort_by_key(|run| run.rows.first().map(|row| (row.due, row.position)));
     }
     // A query that yields on the server can return the same document twice.
     let mut seen = HashSet::new();
-    found.retain_mut(|Found { rows, is_all }| {
+    found.retain_mut(|CandidateRun { rows, exhausts_key }| {
         let Some(
             head @ Row {
                 handler: Some(id),
@@ -53,11 +57,14 @@ pub(super) fn choose(session: &mut MongoSession, left: &mut Wanted<'_>, found: &
             .take_while(|row| has_slot && left.take_delivery(row.bytes))
             .count();
         match (length, &head.key) {
-            (0, Some(key)) => handler.search.put_back(key.clone(), head.due),
-            (0, None) => handler.search.unkeyed_from = handler.search.unkeyed_from.min(head.due),
+            (0, Some(key)) => handler.scanner.put_back(key.clone(), head.due),
+            (0, None) => {
+                handler.scanner.unkeyed_low_water_mark =
+                    handler.scanner.unkeyed_low_water_mark.min(head.due)
+            }
             _ => left.take_run(id),
         }
-        *is_all &= length == rows.len();
+        *exhausts_key &= length == rows.len();
         rows.truncate(length);
         length > 0
     });
@@ -67,17 +74,17 @@ impl Inner {
     /// Loads the events of the chosen runs. Returns the runs twice: for the dispatcher, and as the session tracks them.
     /// If a run's first delivery has a missing or incomplete event, it is dead-lettered, because every later claim
     /// would find it first again.
-    pub(super) async fn with_events(
+    pub(super) async fn load_events(
         &self,
         session: &mut MongoSession,
-        mut found: Vec<Found>,
+        mut found: Vec<CandidateRun>,
         is_queued: bool,
         now: Timestamp,
     ) -> Result<(Vec<Run>, Vec<HeldRun>)> {
         let mut commands = self
             .server
-            .to("read events")
-            .within(session.limit())
+            .commands("read events")
+            .with_timeout(session.timeout())
             .in_one_snapshot();
         let mut events = Events::new();
         take_events(&mut events, found.iter_mut().flat_map(|run| &mut run.rows));
@@ -86,8 +93,8 @@ impl Inner {
             .by_ids(self.server.outbox.name(), missing, doc! {})
             .await?;
         take_events(&mut events, &mut rows(read)?);
-        let (mut runs, mut held, mut burials) = (Vec::new(), Vec::new(), Vec::new());
-        for Found { rows, is_all } in found {
+        let (mut runs, mut held, mut dead_letters) = (Vec::new(), Vec::new(), Vec::new());
+        for CandidateRun { rows, exhausts_key } in found {
             let mut run = Run {
                 deliveries: rows
                     .iter()
@@ -98,28 +105,28 @@ impl Inner {
                 head.queue = Some(row.queue.clone().unwrap_or_default());
             }
             if !run.deliveries.is_empty() {
-                let is_all = is_all && run.deliveries.len() == rows.len();
+                let exhausts_key = exhausts_key && run.deliveries.len() == rows.len();
                 held.push(HeldRun {
                     leases: run.deliveries.iter().map(|one| one.lease.clone()).collect(),
-                    ends_key_at: rows.last().filter(|_| is_all).map(|row| row.position),
+                    last_of_key: rows.last().filter(|_| exhausts_key).map(|row| row.position),
                 });
                 runs.push(run);
             } else if let Some(row) = rows.into_iter().next()
                 && let Some(id) = row.handler
             {
-                let error = ErrorInfo::of(&Error::store(BROKEN, None)).to_json();
-                let burial = if session.parks(&id, row.key.as_ref()) {
-                    parking(&id, row.due, &error, now)
+                let error = ErrorInfo::of(&Error::store(UNREADABLE, None)).to_json();
+                let dead_letter_update = if session.parks(&id, row.key.as_ref()) {
+                    park_update(&id, row.due, &error, now)
                 } else {
-                    burial(&id, due_field(row.key.as_ref()), &error, now)
+                    dead_letter_update(&id, due_field(row.key.as_ref()), &error, now)
                 };
-                burials.push((fence(vec![row.id], row.claims), burial));
+                dead_letters.push((fence(vec![row.id], row.claims), dead_letter_update));
                 if let Some((handler, key)) = session.handlers.get_mut(&id).zip(row.key) {
-                    handler.search.go_on_with(key, row.due);
+                    handler.scanner.continue_key(key, row.due);
                 }
             }
         }
-        commands.update(burials).await?;
+        commands.update(dead_letters).await?;
         Ok((runs, held))
     }
 }
@@ -132,7 +139,7 @@ fn take_events<'r>(events: &mut Events, rows: impl IntoIterator<Item = &'r mut R
     }
 }
 
-fn missing<'f>(found: &'f [Found], events: &Events) -> HashSet<&'f EventId> {
+fn missing<'f>(found: &'f [CandidateRun], events: &Events) -> HashSet<&'f EventId> {
     let ids = found
         .iter()
         .flat_map(|run| &run.rows)

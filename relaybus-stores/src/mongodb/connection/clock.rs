@@ -14,7 +14,7 @@ use super::lock;
 use crate::background::{elapsed_since, instant};
 
 /// How long a time that the server reported is extrapolated, before the server must be queried again.
-const FRESH: Duration = Duration::from_secs(10);
+const MAX_ESTIMATE_AGE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct ServerClock(Mutex<Option<(Timestamp, Instant)>>);
@@ -23,21 +23,19 @@ impl ServerClock {
     /// Returns the estimated server time, or `None` if there is no recent report and the server must be queried.
     pub(crate) fn now(&self) -> Option<Timestamp> {
         let (time, at) = (*lock(&self.0))?;
-        let passed = elapsed_since(at);
-        (passed < FRESH).then(|| time.after(passed))
+        let elapsed = elapsed_since(at);
+        (elapsed < MAX_ESTIMATE_AGE).then(|| time.after(elapsed))
     }
 
-    /// Updates the estimate with `told`, the time that the server reported for a request sent at `sent`. Returns the
-    /// new estimate.
-    pub(crate) fn learn(&self, sent: Instant, told: DateTime) -> Timestamp {
+    /// Updates the estimate with `server_time`, the time that the server reported for a request sent at `sent`. Returns
+    /// the new estimate.
+    pub(crate) fn update(&self, sent: Instant, server_time: DateTime) -> Timestamp {
         let mut known = lock(&self.0);
-        let answered = instant();
-        let least = Timestamp::from_micros(told.timestamp_millis().saturating_mul(1_000));
-        let most = least.after(answered - sent + Duration::from_millis(1));
-        let now = known.map_or(least, |(time, at)| {
-            time.after(answered - at).clamp(least, most)
-        });
-        *known = Some((now, answered));
+        let received = instant();
+        let min = Timestamp::from_micros(server_time.timestamp_millis().saturating_mul(1_000));
+        let max = min.after(received - sent + Duration::from_millis(1));
+        let now = known.map_or(min, |(time, at)| time.after(received - at).clamp(min, max));
+        *known = Some((now, received));
         now
     }
 }
@@ -47,12 +45,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_of_the_servers_clock_counts_with_the_next_answer() {
+    fn a_jump_of_the_servers_clock_applies_with_the_next_response() {
         const HOUR: i64 = 3_600_000;
         let clock = ServerClock::default();
         assert_eq!(clock.now(), None);
         for hour in [5, 9, 2] {
-            let now = clock.learn(instant(), DateTime::from_millis(hour * HOUR));
+            let now = clock.update(instant(), DateTime::from_millis(hour * HOUR));
             assert_eq!(now.as_millis() / HOUR, hour);
         }
     }

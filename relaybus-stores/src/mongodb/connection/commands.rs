@@ -19,16 +19,16 @@ use mongodb::options::WriteConcern;
 use mongodb::raw_batch_cursor::RawBatch;
 use relaybus::Result;
 
-use super::server::{PATIENCE, Server};
+use super::server::{Server, TIMEOUT};
 use crate::mongodb::encoding::documents::{Row, long};
-use crate::mongodb::error::{BAD_VALUE, DriverError, checked, code_in, malformed};
+use crate::mongodb::error::{BAD_VALUE, DriverError, check_write_errors, code_in, malformed};
 use crate::mongodb::options::PRIMARY;
 
 const PART_BYTES: usize = 6 << 20;
 const PART_LENGTH: usize = 20_000;
 /// The maximum number of queries that are combined into one command. Each adds a `$unionWith` stage to the first query,
 /// and small Atlas clusters allow only 50 stages in a pipeline.
-const MOST_QUERIES: usize = 40;
+const MAX_QUERIES: usize = 40;
 
 /// An aggregation pipeline, and the collection that it runs on.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl<'a> Query<'a> {
         Self { collection, stages }
     }
 
-    pub(crate) fn first(self, limit: usize, order: Document) -> Self {
+    pub(crate) fn top(self, limit: usize, order: Document) -> Self {
         self.then(doc! { "$sort": order })
             .then(doc! { "$limit": long(limit) })
     }
@@ -61,19 +61,19 @@ impl<'a> Query<'a> {
 /// Sends the commands of one store operation, with a timeout for each command and optionally inside a transaction.
 pub(crate) struct Commands<'a> {
     server: &'a Server,
-    what: &'static str,
+    operation: &'static str,
     limit: Duration,
     transaction: Option<&'a mut ClientSession>,
     read_concern: &'static str,
 }
 
 impl Server {
-    /// Returns a command sender for one operation. `what` names the operation in error messages: "could not ...".
-    pub(crate) fn to(&self, what: &'static str) -> Commands<'_> {
+    /// Returns a command sender for `operation`, which error messages name: "could not ...".
+    pub(crate) fn commands(&self, operation: &'static str) -> Commands<'_> {
         Commands {
             server: self,
-            what,
-            limit: PATIENCE,
+            operation,
+            limit: TIMEOUT,
             transaction: None,
             read_concern: "majority",
         }
@@ -86,7 +86,7 @@ impl Server {
 }
 
 impl<'a> Commands<'a> {
-    pub(crate) fn within(mut self, limit: Duration) -> Self {
+    pub(crate) fn with_timeout(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
@@ -114,16 +114,18 @@ impl<'a> Commands<'a> {
 
     /// Returns the client-side timeout. It is slightly longer than `maxTimeMS`, so that the server's own timeout error
     /// can arrive first.
-    fn patience(&self) -> Duration {
+    fn client_timeout(&self) -> Duration {
         self.limit.saturating_add(Duration::from_millis(250))
     }
 
     pub(crate) async fn write(&mut self, mut command: Document) -> Result<Document> {
-        let (server, patience) = (self.server, self.patience());
+        let (server, client_timeout) = (self.server, self.client_timeout());
         if let Some(session) = self.transaction.as_deref_mut() {
             let sent = server.command(command).session(session);
             return server
-                .call(self.what, patience, async { checked(sent.await?) })
+                .call(self.operation, client_timeout, async {
+                    check_write_errors(sent.await?)
+                })
                 .await;
         }
         command.insert("maxTimeMS", self.millis());
@@ -132,11 +134,13 @@ impl<'a> Commands<'a> {
             doc! { "w": "majority", "wtimeout": self.millis() },
         );
         let sent = server.command(command);
-        let answer = server
-            .call(self.what, patience, async { checked(sent.await?) })
+        let result = server
+            .call(self.operation, client_timeout, async {
+                check_write_errors(sent.await?)
+            })
             .await?;
-        server.wrote(answer.get_timestamp("operationTime").ok());
-        Ok(answer)
+        server.record_write_time(result.get_timestamp("operationTime").ok());
+        Ok(result)
     }
 
     /// Inserts documents into the outbox. The driver splits them into batches and may retry a batch, which the server
@@ -145,7 +149,10 @@ impl<'a> Commands<'a> {
         if documents.is_empty() {
             return Ok(());
         }
-        let (insert, patience) = (self.server.outbox.insert_many(documents), self.patience());
+        let (insert, client_timeout) = (
+            self.server.outbox.insert_many(documents),
+            self.client_timeout(),
+        );
         let is_ordered = self.can_afford_order();
         let insert = match self.transaction.as_deref_mut() {
             Some(session) => insert.ordered(is_ordered).session(session),
@@ -154,7 +161,7 @@ impl<'a> Commands<'a> {
                 .write_concern(WriteConcern::majority()),
         };
         self.server
-            .call(self.what, patience, insert.into_future())
+            .call(self.operation, client_timeout, insert.into_future())
             .await
             .map(drop)
     }
@@ -185,7 +192,7 @@ impl<'a> Commands<'a> {
         let statements = changes
             .into_iter()
             .map(|(filter, change)| doc! { "q": filter, "u": change, "multi": true });
-        self.each("update", self.server.outbox.name(), statements.collect())
+        self.write_all("update", self.server.outbox.name(), statements.collect())
             .await
     }
 
@@ -194,11 +201,11 @@ impl<'a> Commands<'a> {
         let statements = filters
             .into_iter()
             .map(|filter| doc! { "q": filter, "limit": 0 });
-        self.each("delete", self.server.outbox.name(), statements.collect())
+        self.write_all("delete", self.server.outbox.name(), statements.collect())
             .await
     }
 
-    pub(crate) async fn each(
+    pub(crate) async fn write_all(
         &mut self,
         verb: &str,
         collection: &str,
@@ -206,17 +213,17 @@ impl<'a> Commands<'a> {
     ) -> Result<usize> {
         let mut matched = 0;
         for part in parts(statements, PART_LENGTH, size_of_document) {
-            let answer = self
+            let result = self
                 .write(doc! { verb: collection, format!("{verb}s"): part })
                 .await?;
-            matched += usize::try_from(answer.get_i32("n").map_err(malformed)?).unwrap_or(0);
+            matched += usize::try_from(result.get_i32("n").map_err(malformed)?).unwrap_or(0);
         }
         Ok(matched)
     }
 
     /// Reads the outbox documents with these ids, without their payloads and headers. Ids that do not exist are
     /// skipped.
-    pub(crate) async fn states(&mut self, ids: Vec<Bson>) -> Result<Vec<Row>> {
+    pub(crate) async fn row_states(&mut self, ids: Vec<Bson>) -> Result<Vec<Row>> {
         rows(
             self.by_ids(self.server.outbox.name(), ids, doc! { "p": 0, "hd": 0 })
                 .await?,
@@ -239,9 +246,9 @@ impl<'a> Commands<'a> {
 
     /// Runs the queries and returns their concatenated results. They are combined with `$unionWith` into as few
     /// commands as possible.
-    pub(crate) async fn ask(&mut self, queries: Vec<Query<'_>>) -> Result<Vec<RawDocumentBuf>> {
+    pub(crate) async fn fetch(&mut self, queries: Vec<Query<'_>>) -> Result<Vec<RawDocumentBuf>> {
         let mut found = Vec::new();
-        for part in parts(queries, MOST_QUERIES, |query| {
+        for part in parts(queries, MAX_QUERIES, |query| {
             query.stages.iter().map(size_of_document).sum()
         }) {
             let joined = part.into_iter().reduce(|all, next| {
@@ -258,7 +265,7 @@ impl<'a> Commands<'a> {
 
     /// Runs a query with a hint for `index`, because several indexes could serve it. Outside a transaction, it repeats
     /// the query without the hint if that index is missing.
-    pub(crate) async fn ask_by(
+    pub(crate) async fn fetch_hinted(
         &mut self,
         index: &str,
         query: Query<'_>,
@@ -268,45 +275,48 @@ impl<'a> Commands<'a> {
             Err(error) if code_in(&error) == Some(BAD_VALUE) && self.transaction.is_none() => {
                 self.read(command).await
             }
-            answer => answer,
+            result => result,
         }
     }
 
-    /// Counts the outbox documents that match `filter`, using `index` and stopping at `most`. The `count` command is
+    /// Counts the outbox documents that match `filter`, using `index` and stopping at `max`. The `count` command is
     /// several times faster than a pipeline, but is not allowed in a transaction.
-    pub(crate) async fn count(&self, index: &str, filter: Document, most: u64) -> Result<u64> {
+    pub(crate) async fn count(&self, index: &str, filter: Document, max: u64) -> Result<u64> {
         // The server would interpret a limit of 0 as unlimited.
-        if most == 0 {
+        if max == 0 {
             return Ok(0);
         }
-        let limit = i64::try_from(most).unwrap_or(0);
+        let limit = i64::try_from(max).unwrap_or(0);
         let count = doc! { "count": self.server.outbox.name(), "query": filter, "limit": limit };
         let send = |count| {
             let sent = self.server.command(self.as_read(count)).into_future();
-            self.server.call(self.what, self.patience(), sent)
+            self.server
+                .call(self.operation, self.client_timeout(), sent)
         };
-        let answer = match send(hinted(&count, index)).await {
+        let result = match send(hinted(&count, index)).await {
             Err(error) if code_in(&error) == Some(BAD_VALUE) => send(count).await?,
-            answer => answer?,
+            result => result?,
         };
-        let count = answer.get_i64("n").or(answer.get_i32("n").map(i64::from));
+        let count = result.get_i64("n").or(result.get_i32("n").map(i64::from));
         Ok(count.map_err(malformed)?.unsigned_abs())
     }
 
     async fn read(&mut self, command: Document) -> Result<Vec<RawDocumentBuf>> {
-        let (server, patience) = (self.server, self.patience());
+        let (server, client_timeout) = (self.server, self.client_timeout());
         let all = all_of(
             server,
             self.as_read(command),
             self.transaction.as_deref_mut(),
         );
-        server.call(self.what, patience, all.boxed()).await
+        server
+            .call(self.operation, client_timeout, all.boxed())
+            .await
     }
 
     fn as_read(&self, mut command: Document) -> Document {
         if self.transaction.is_none() {
             let mut concern = doc! { "level": self.read_concern };
-            if let Some(time) = self.server.written() {
+            if let Some(time) = self.server.last_write_time() {
                 concern.insert("afterClusterTime", time);
             }
             command.insert("readConcern", concern);
@@ -353,13 +363,13 @@ pub(crate) fn id_parts(ids: Vec<Bson>) -> Vec<Vec<Bson>> {
     parts(ids, PART_LENGTH, size)
 }
 
-fn parts<T>(items: Vec<T>, most: usize, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+fn parts<T>(items: Vec<T>, max: usize, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut parts, mut bytes) = (Vec::<Vec<T>>::new(), 0);
     for item in items {
         let more = size(&item);
         bytes += more;
         match parts.last_mut() {
-            Some(part) if part.len() < most && bytes <= PART_BYTES => part.push(item),
+            Some(part) if part.len() < max && bytes <= PART_BYTES => part.push(item),
             _ => {
                 parts.push(vec![item]);
                 bytes = more;

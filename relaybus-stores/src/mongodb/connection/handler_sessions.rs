@@ -16,24 +16,24 @@ use super::server::Server;
 
 /// The maximum number of driver session ids that are recorded. Only sessions that were discarded after errors can make
 /// the list this long, so the oldest ids are dropped.
-const MOST_LISTED: usize = 10_000;
+const MAX_REGISTERED: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct HandlerSessions {
     idle: Mutex<Vec<ClientSession>>,
     /// The recorded driver session ids. The lock is held while they are written to a dispatcher's session document, so
     /// that a dispatcher that starts concurrently cannot miss an id.
-    pub(crate) listed: tokio::sync::Mutex<Listed>,
+    pub(crate) registry: tokio::sync::Mutex<Registry>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Listed {
+pub(crate) struct Registry {
     ids: Vec<Document>,
     /// The names of the open sessions of this store's dispatchers, whose documents must list every id.
     owners: Vec<Weak<str>>,
 }
 
-impl Listed {
+impl Registry {
     /// Registers a dispatcher's session, and returns the driver session ids that its new document must list.
     pub(crate) fn add_owner(&mut self, owner: &Arc<str>) -> Vec<Document> {
         self.owners.retain(|owner| owner.strong_count() > 0);
@@ -58,28 +58,28 @@ impl HandlerSessions {
     }
 
     /// Records the id of a new driver session in the session documents of this store's dispatchers.
-    pub(crate) async fn list(&self, server: &Server, id: Document) -> Result<()> {
-        let mut listed = self.listed.lock().await;
-        if listed.ids.contains(&id) {
+    pub(crate) async fn register(&self, server: &Server, id: Document) -> Result<()> {
+        let mut registry = self.registry.lock().await;
+        if registry.ids.contains(&id) {
             return Ok(());
         }
-        let owners: Vec<String> = listed
+        let owners: Vec<String> = registry
             .owners
             .iter()
             .filter_map(|owner| Some(owner.upgrade()?.to_string()))
             .collect();
         if !owners.is_empty() {
-            let push = doc! { "$push": { "ss": { "$each": [&id], "$slice": -crate::mongodb::encoding::documents::long(MOST_LISTED) } } };
+            let push = doc! { "$push": { "ss": { "$each": [&id], "$slice": -crate::mongodb::encoding::documents::long(MAX_REGISTERED) } } };
             let statement = doc! { "q": { "_id": { "$in": owners } }, "u": push, "multi": true };
             server
-                .to("register a handler's session")
-                .each("update", &server.sessions, vec![statement])
+                .commands("register a handler's session")
+                .write_all("update", &server.sessions, vec![statement])
                 .await?;
         }
-        if listed.ids.len() == MOST_LISTED {
-            listed.ids.remove(0);
+        if registry.ids.len() == MAX_REGISTERED {
+            registry.ids.remove(0);
         }
-        listed.ids.push(id);
+        registry.ids.push(id);
         Ok(())
     }
 }

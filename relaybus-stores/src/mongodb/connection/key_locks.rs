@@ -21,12 +21,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::lock;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KeyLines(Arc<Mutex<HashMap<u64, Line>>>);
+pub(crate) struct KeyLocks(Arc<Mutex<HashMap<u64, KeyLock>>>);
 
 #[derive(Debug)]
-struct Line {
-    front: Arc<Semaphore>,
-    length: usize,
+struct KeyLock {
+    semaphore: Arc<Semaphore>,
+    guards: usize,
     /// Identifies the transaction that holds this key's lock.
     holder: Option<Database>,
 }
@@ -34,69 +34,69 @@ struct Line {
 /// A transaction's entry in the queue for a key's lock. It holds the lock if it has a `permit`. Dropping it releases
 /// the lock or leaves the queue.
 #[derive(Debug)]
-pub(crate) struct Place {
-    lines: KeyLines,
+pub(crate) struct KeyLockGuard {
+    locks: KeyLocks,
     pub(crate) key: u64,
-    front: Arc<Semaphore>,
+    semaphore: Arc<Semaphore>,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl KeyLines {
-    pub(crate) async fn wait(&self, key: u64, transaction: &Database) -> Option<Place> {
-        let place = self.join(key);
-        let permit = Arc::clone(&place.front).acquire_owned().await.ok()?;
-        Some(place.at_the_front(permit, transaction))
+impl KeyLocks {
+    pub(crate) async fn wait(&self, key: u64, transaction: &Database) -> Option<KeyLockGuard> {
+        let guard = self.join(key);
+        let permit = Arc::clone(&guard.semaphore).acquire_owned().await.ok()?;
+        Some(guard.locked(permit, transaction))
     }
 
     /// Acquires the key's lock without waiting. Returns `None` if another transaction holds it.
-    pub(crate) fn take(&self, key: u64, transaction: &Database) -> Option<Place> {
-        let place = self.join(key);
-        let permit = Arc::clone(&place.front).try_acquire_owned().ok()?;
-        Some(place.at_the_front(permit, transaction))
+    pub(crate) fn try_lock(&self, key: u64, transaction: &Database) -> Option<KeyLockGuard> {
+        let guard = self.join(key);
+        let permit = Arc::clone(&guard.semaphore).try_acquire_owned().ok()?;
+        Some(guard.locked(permit, transaction))
     }
 
     pub(crate) fn holder(&self, key: u64) -> Option<Database> {
         lock(&self.0).get(&key)?.holder.clone()
     }
 
-    fn join(&self, key: u64) -> Place {
-        let mut lines = lock(&self.0);
-        let line = lines.entry(key).or_insert_with(|| Line {
-            front: Arc::new(Semaphore::new(1)),
-            length: 0,
+    fn join(&self, key: u64) -> KeyLockGuard {
+        let mut locks = lock(&self.0);
+        let key_lock = locks.entry(key).or_insert_with(|| KeyLock {
+            semaphore: Arc::new(Semaphore::new(1)),
+            guards: 0,
             holder: None,
         });
-        line.length += 1;
-        Place {
-            lines: self.clone(),
+        key_lock.guards += 1;
+        KeyLockGuard {
+            locks: self.clone(),
             key,
-            front: Arc::clone(&line.front),
+            semaphore: Arc::clone(&key_lock.semaphore),
             permit: None,
         }
     }
 }
 
-impl Place {
-    fn at_the_front(mut self, permit: OwnedSemaphorePermit, transaction: &Database) -> Self {
+impl KeyLockGuard {
+    fn locked(mut self, permit: OwnedSemaphorePermit, transaction: &Database) -> Self {
         self.permit = Some(permit);
-        if let Some(line) = lock(&self.lines.0).get_mut(&self.key) {
-            line.holder = Some(transaction.clone());
+        if let Some(key_lock) = lock(&self.locks.0).get_mut(&self.key) {
+            key_lock.holder = Some(transaction.clone());
         }
         self
     }
 }
 
-impl Drop for Place {
+impl Drop for KeyLockGuard {
     fn drop(&mut self) {
-        let mut lines = lock(&self.lines.0);
-        let Some(line) = lines.get_mut(&self.key) else {
+        let mut locks = lock(&self.locks.0);
+        let Some(key_lock) = locks.get_mut(&self.key) else {
             return;
         };
-        line.length -= 1;
-        if line.length == 0 {
-            lines.remove(&self.key);
+        key_lock.guards -= 1;
+        if key_lock.guards == 0 {
+            locks.remove(&self.key);
         } else if self.permit.is_some() {
-            line.holder = None;
+            key_lock.holder = None;
         }
     }
 }

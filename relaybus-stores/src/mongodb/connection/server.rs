@@ -17,7 +17,7 @@ use crate::mongodb::error::{DriverError, is_interrupted, is_outage, store_error,
 use crate::mongodb::options::PRIMARY;
 
 /// The default timeout of a command. It is long enough to outlast the election of a new primary.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The wire protocol version of MongoDB 6.0, the oldest supported release.
 const OLDEST_WIRE_VERSION: i32 = 17;
@@ -36,8 +36,8 @@ pub(crate) struct Server {
     pub(crate) clock: ServerClock,
     /// The operation time of this store's latest acknowledged write command or commit. Reads pass it as
     /// `afterClusterTime`.
-    written: Mutex<Option<bson::Timestamp>>,
-    is_fit: AtomicBool,
+    last_write_time: Mutex<Option<bson::Timestamp>>,
+    is_supported: AtomicBool,
     is_sharded: AtomicBool,
     is_down: AtomicBool,
     is_closed: AtomicBool,
@@ -56,8 +56,8 @@ impl Server {
             meta: format!("{prefix}meta"),
             db,
             clock: ServerClock::default(),
-            written: Mutex::default(),
-            is_fit: AtomicBool::new(false),
+            last_write_time: Mutex::default(),
+            is_supported: AtomicBool::new(false),
             is_sharded: AtomicBool::new(false),
             is_down: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
@@ -76,20 +76,20 @@ impl Server {
     }
 
     /// Awaits a driver call with the timeout `limit`, because the driver would wait forever for an unresponsive server.
-    /// Records whether the server is down, and converts the error. `what` names the operation in the error message.
+    /// Records whether the server is down, and converts the error. The error message names `operation`.
     pub(crate) async fn call<T>(
         &self,
-        what: &str,
+        operation: &str,
         limit: Duration,
         call: impl Future<Output = Result<T, DriverError>>,
     ) -> Result<T> {
         self.require_open()?;
-        let answer = timeout(limit, call)
+        let result = timeout(limit, call)
             .await
             .unwrap_or_else(|| Err(timed_out()));
         self.is_down
-            .store(answer.as_ref().is_err_and(is_outage), Ordering::Relaxed);
-        answer.map_err(|error| store_error(what, error))
+            .store(result.as_ref().is_err_and(is_outage), Ordering::Relaxed);
+        result.map_err(|error| store_error(operation, error))
     }
 
     /// Sends `hello`, rejects a standalone or outdated server, and records whether the deployment is sharded. Returns
@@ -99,7 +99,7 @@ impl Server {
             let sent: Instant = instant();
             let hello = self.command(doc! { "hello": 1 }).into_future();
             // Wait longer than the driver's server selection timeout, because its error lists the hosts that it tried.
-            Ok((sent, self.call("reach MongoDB", PATIENCE * 2, hello).await?))
+            Ok((sent, self.call("reach MongoDB", TIMEOUT * 2, hello).await?))
         })
         .await?;
         self.is_sharded.store(
@@ -116,8 +116,8 @@ impl Server {
             hello.get_datetime("localTime"),
         ) {
             (Ok(OLDEST_WIRE_VERSION..), Ok(time)) => {
-                self.is_fit.store(true, Ordering::Relaxed);
-                Ok(self.clock.learn(sent, *time))
+                self.is_supported.store(true, Ordering::Relaxed);
+                Ok(self.clock.update(sent, *time))
             }
             _ => Err(Error::configuration(
                 "the MongoDB server is older than 6.0: upgrade it",
@@ -126,8 +126,8 @@ impl Server {
     }
 
     /// Fails if the server is unsupported or the store is closed. The server is queried only until it has passed once.
-    pub(crate) async fn require_fit(&self) -> Result<()> {
-        if !self.is_fit.load(Ordering::Relaxed) {
+    pub(crate) async fn require_supported(&self) -> Result<()> {
+        if !self.is_supported.load(Ordering::Relaxed) {
             self.hello().await?;
         }
         self.require_open()
@@ -140,13 +140,13 @@ impl Server {
         }
     }
 
-    pub(crate) fn wrote(&self, time: Option<bson::Timestamp>) {
-        let mut written = lock(&self.written);
-        *written = time.max(*written);
+    pub(crate) fn record_write_time(&self, time: Option<bson::Timestamp>) {
+        let mut last_write_time = lock(&self.last_write_time);
+        *last_write_time = time.max(*last_write_time);
     }
 
-    pub(crate) fn written(&self) -> Option<bson::Timestamp> {
-        *lock(&self.written)
+    pub(crate) fn last_write_time(&self) -> Option<bson::Timestamp> {
+        *lock(&self.last_write_time)
     }
 
     /// Whether the store's most recent command failed because no primary was available.

@@ -28,19 +28,19 @@ use relaybus::store::{
 use relaybus::{Error, Result};
 
 use super::handler_sessions::HandlerSessions;
-use super::key_locks::Place;
-use super::server::{PATIENCE, Server};
+use super::key_locks::KeyLockGuard;
+use super::server::{Server, TIMEOUT};
 use super::transaction_number::transaction_number;
 use super::{lock, random_byte};
 use crate::background::{detach, elapsed_since, instant, run_to_completion, sleep, timeout};
 use crate::mongodb::error::{
-    DriverError, TOOK_TOO_LONG, code, is_transient, store_error, timed_out,
+    DriverError, MAX_TIME_EXPIRED, code, is_transient, store_error, timed_out,
 };
 use crate::mongodb::wakeups::Wakeups;
 
 /// How long a caller waits for a rollback, which then continues in the background. The transaction never commits either
 /// way.
-const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A marker type for the MongoDB store. It tells the compiler which types you can use to publish events: the driver's
 /// `ClientSession` and [`MongoTransaction`].
@@ -73,17 +73,17 @@ impl HandleOf<MongoDb> for MongoTransaction {
 pub struct MongoTransaction {
     /// The driver session. It is `None` only once the commit or rollback has taken it.
     session: Option<Box<ClientSession>>,
-    own: Arc<Own>,
+    state: Arc<TransactionState>,
     all: Arc<Transactions>,
 }
 
 /// The store's state for a transaction that it opened itself, as opposed to one that the application started.
 #[derive(Debug)]
-pub(crate) struct Own {
+pub(crate) struct TransactionState {
     /// Identifies the transaction. `Database::is_around` uses it to detect code that runs inside this transaction.
     pub(crate) name: Database,
     pub(crate) budget: Option<Duration>,
-    pub(crate) places: Mutex<Vec<Place>>,
+    pub(crate) key_locks: Mutex<Vec<KeyLockGuard>>,
     /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can retry the
     /// transaction.
     pub(crate) may_rerun: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Own {
     pub(crate) contended_keys: Mutex<BTreeSet<u64>>,
     /// Set while a publish is running, and left set if it fails midway or is cancelled. The transaction must then not
     /// commit.
-    pub(crate) is_torn: AtomicBool,
+    pub(crate) has_partial_publish: AtomicBool,
     pub(crate) has_due: AtomicBool,
     options: TransactionOptions,
     /// Whether this is a handler's transaction, whose driver session returns to [`HandlerSessions`] afterwards.
@@ -110,7 +110,7 @@ pub(crate) struct Own {
 pub(crate) struct Transactions {
     server: Arc<Server>,
     wakeups: Arc<Wakeups>,
-    open: Mutex<HashMap<Uuid, Arc<Own>>>,
+    open: Mutex<HashMap<Uuid, Arc<TransactionState>>>,
     pub(crate) handler_sessions: HandlerSessions,
 }
 
@@ -127,33 +127,34 @@ impl Transactions {
     pub(crate) async fn begin(
         self: &Arc<Self>,
         mut options: TransactionOptions,
-        asked: &relaybus::store::TransactionOptions,
+        requested: &relaybus::store::TransactionOptions,
     ) -> Result<MongoTransaction> {
-        let (budget, is_of_handler): (Option<Duration>, bool) = (asked.budget, asked.completes);
-        self.server.require_fit().await?;
+        let (budget, is_of_handler): (Option<Duration>, bool) =
+            (requested.budget, requested.completes);
+        self.server.require_supported().await?;
         // The server expects whole milliseconds that fit in 31 bits, and would interpret 0 as unlimited.
-        let most = budget.map(|budget| budget.clamp(Duration::from_millis(1), PATIENCE));
-        options.max_commit_time = options.max_commit_time.or(most);
+        let max = budget.map(|budget| budget.clamp(Duration::from_millis(1), TIMEOUT));
+        options.max_commit_time = options.max_commit_time.or(max);
         let mut session = Box::new(self.session(is_of_handler).await?);
         let id = id_of(&session);
-        let own = Arc::new(Own {
+        let state = Arc::new(TransactionState {
             name: Database::new(id.to_string()),
             budget,
-            places: Mutex::default(),
-            may_rerun: asked.isolation > Some(IsolationLevel::ReadCommitted),
+            key_locks: Mutex::default(),
+            may_rerun: requested.isolation > Some(IsolationLevel::ReadCommitted),
             contended_keys: Mutex::default(),
-            is_torn: AtomicBool::new(false),
+            has_partial_publish: AtomicBool::new(false),
             has_due: AtomicBool::new(false),
             options,
             is_of_handler,
             began_after: session.operation_time(),
             number: Mutex::default(),
         });
-        own.start(&mut session).await?;
-        lock(&self.open).insert(id, Arc::clone(&own));
+        state.start(&mut session).await?;
+        lock(&self.open).insert(id, Arc::clone(&state));
         Ok(MongoTransaction {
             session: Some(session),
-            own,
+            state,
             all: Arc::clone(self),
         })
     }
@@ -171,13 +172,13 @@ impl Transactions {
             .map_err(not_begun)?;
         if is_of_handler {
             self.handler_sessions
-                .list(&self.server, session.id().clone())
+                .register(&self.server, session.id().clone())
                 .await?;
         }
         Ok(session)
     }
 
-    pub(crate) fn own(&self, session: &ClientSession) -> Option<Arc<Own>> {
+    pub(crate) fn state(&self, session: &ClientSession) -> Option<Arc<TransactionState>> {
         lock(&self.open).get(&id_of(session)).cloned()
     }
 }
@@ -193,7 +194,7 @@ fn not_begun(error: DriverError) -> Error {
     store_error("begin a transaction", error)
 }
 
-impl Own {
+impl TransactionState {
     pub(crate) async fn start(&self, session: &mut ClientSession) -> Result<()> {
         session
             .start_transaction()
@@ -229,63 +230,65 @@ pub(crate) async fn is_open(session: &mut ClientSession) -> bool {
 
 pub(crate) async fn abort(session: &mut ClientSession) {
     // Ignore the result: the driver returns an error only if there is no transaction to abort.
-    drop(timeout(PATIENCE, session.abort_transaction().into_future()).await);
+    drop(timeout(TIMEOUT, session.abort_transaction().into_future()).await);
 }
 
 /// Exponential backoff with jitter between retries, up to a total timeout.
-pub(crate) struct Tries {
+pub(crate) struct Backoff {
     began: Instant,
     limit: Duration,
-    longest: Duration,
+    max_delay: Duration,
 }
 
-impl Tries {
-    pub(crate) fn within(limit: Duration) -> Self {
+impl Backoff {
+    pub(crate) fn new(limit: Duration) -> Self {
         Self {
             began: instant(),
             limit,
-            longest: Duration::from_millis(4),
+            max_delay: Duration::from_millis(4),
         }
     }
 
     /// Sleeps before the next retry and returns `true`, or returns `false` immediately if the total timeout has passed.
-    pub(crate) async fn again(&mut self) -> bool {
+    pub(crate) async fn wait(&mut self) -> bool {
         if elapsed_since(self.began) >= self.limit {
             return false;
         }
-        sleep(self.longest * u32::from(random_byte()) / 255).await;
-        self.longest = (self.longest * 3 / 2).min(Duration::from_millis(100));
+        sleep(self.max_delay * u32::from(random_byte()) / 255).await;
+        self.max_delay = (self.max_delay * 3 / 2).min(Duration::from_millis(100));
         true
     }
 }
 
 /// A transaction that is being committed or rolled back. It keeps its in-process key locks until that has finished.
-struct Ending {
+struct EndingTransaction {
     session: Box<ClientSession>,
-    own: Arc<Own>,
+    state: Arc<TransactionState>,
     all: Arc<Transactions>,
 }
 
-impl Ending {
+impl EndingTransaction {
     async fn commit(mut self) -> Result<(), CommitError> {
-        if let Err(error) = self.own.check_open(&mut self.session).await {
+        if let Err(error) = self.state.check_open(&mut self.session).await {
             detach(self.roll_back());
             return Err(CommitError::InDoubt(error));
         }
-        if self.own.is_torn.load(Ordering::Relaxed) {
+        if self.state.has_partial_publish.load(Ordering::Relaxed) {
             detach(self.roll_back());
             return Err(CommitError::RolledBack(Error::store(
                 "the transaction was rolled back, because a publish in it failed or was cancelled midway: await each publish, and return its error",
                 None,
             )));
         }
-        let ended = self.insist().await;
+        let ended = self.commit_with_retries().await;
         if ended.is_err() {
             detach(self.supersede());
             return ended;
         }
-        self.all.server.wrote(self.session.operation_time());
-        if self.own.has_due.load(Ordering::Relaxed) {
+        self.all
+            .server
+            .record_write_time(self.session.operation_time());
+        if self.state.has_due.load(Ordering::Relaxed) {
             self.all.wakeups.committed();
         }
         self.keep_session();
@@ -293,15 +296,15 @@ impl Ending {
     }
 
     /// Sends the commit, and resends it while the driver reports an unknown outcome, until the timeout passes.
-    async fn insist(&mut self) -> Result<(), CommitError> {
+    async fn commit_with_retries(&mut self) -> Result<(), CommitError> {
         let limit = self
-            .own
+            .state
             .budget
-            .map_or(PATIENCE, |budget| budget.min(PATIENCE));
-        let (mut tries, mut overrun) = (None, None);
+            .map_or(TIMEOUT, |budget| budget.min(TIMEOUT));
+        let (mut backoff, mut overrun) = (None, None);
         loop {
-            let answer = timeout(PATIENCE, self.session.commit_transaction().into_future()).await;
-            let error = match answer {
+            let result = timeout(TIMEOUT, self.session.commit_transaction().into_future()).await;
+            let error = match result {
                 Some(Ok(())) => return Ok(()),
                 Some(Err(error)) => error,
                 None => return Err(in_doubt(Some(timed_out()))),
@@ -317,13 +320,13 @@ impl Ending {
                     None => store_error("commit", error),
                 }));
             }
-            if code(&error) == Some(TOOK_TOO_LONG) {
-                overrun = self.own.budget;
+            if code(&error) == Some(MAX_TIME_EXPIRED) {
+                overrun = self.state.budget;
             }
             if !is_unknown
-                || !tries
-                    .get_or_insert_with(|| Tries::within(limit))
-                    .again()
+                || !backoff
+                    .get_or_insert_with(|| Backoff::new(limit))
+                    .wait()
                     .await
             {
                 return Err(in_doubt(Some(error)));
@@ -332,8 +335,8 @@ impl Ending {
     }
 
     async fn roll_back(mut self) {
-        let may_be_overtaken = self.session.operation_time() == self.own.began_after
-            || self.own.is_torn.load(Ordering::Relaxed);
+        let may_be_overtaken = self.session.operation_time() == self.state.began_after
+            || self.state.has_partial_publish.load(Ordering::Relaxed);
         abort(&mut self.session).await;
         if may_be_overtaken {
             self.supersede().await;
@@ -343,13 +346,13 @@ impl Ending {
     }
 
     fn keep_session(self) {
-        if self.own.is_of_handler && self.all.server.require_open().is_ok() {
+        if self.state.is_of_handler && self.all.server.require_open().is_ok() {
             self.all.handler_sessions.put(*self.session);
         }
     }
 
     async fn supersede(mut self) {
-        if self.own.start(&mut self.session).await.is_ok() {
+        if self.state.start(&mut self.session).await.is_ok() {
             let server = &self.all.server;
             let nothing = server.command(match server.is_sharded() {
                 // The filter has no shard key, so the query reaches every shard where the old transaction may start.
@@ -357,7 +360,7 @@ impl Ending {
                 false => doc! { "find": &server.keys, "filter": { "_id": 0 } },
             });
             // If this command does not reach the server, `transactionLifetimeLimitSeconds` ends the old transaction.
-            drop(timeout(PATIENCE, nothing.session(&mut *self.session).into_future()).await);
+            drop(timeout(TIMEOUT, nothing.session(&mut *self.session).into_future()).await);
             abort(&mut self.session).await;
             self.keep_session();
         }
@@ -373,16 +376,16 @@ fn in_doubt(cause: Option<DriverError>) -> CommitError {
 }
 
 impl MongoTransaction {
-    pub(crate) fn own(&self) -> &Own {
-        &self.own
+    pub(crate) fn state(&self) -> &TransactionState {
+        &self.state
     }
 
-    fn end(&mut self) -> Option<Ending> {
+    fn end(&mut self) -> Option<EndingTransaction> {
         let session = self.session.take()?;
         lock(&self.all.open).remove(&id_of(&session));
-        Some(Ending {
+        Some(EndingTransaction {
             session,
-            own: Arc::clone(&self.own),
+            state: Arc::clone(&self.state),
             all: Arc::clone(&self.all),
         })
     }
@@ -399,7 +402,7 @@ impl StoreTransaction for MongoTransaction {
 
     async fn rollback(mut self) -> Result<()> {
         if let Some(ending) = self.end() {
-            timeout(ROLLBACK_WAIT, run_to_completion(ending.roll_back())).await;
+            timeout(ROLLBACK_TIMEOUT, run_to_completion(ending.roll_back())).await;
         }
         Ok(())
     }
@@ -415,19 +418,19 @@ impl StoreTransaction for MongoTransaction {
     }
 
     fn contended_keys(&self) -> Vec<u64> {
-        let mut keys: BTreeSet<u64> = lock(&self.own.contended_keys).clone();
+        let mut keys: BTreeSet<u64> = lock(&self.state.contended_keys).clone();
         if !keys.is_empty() {
-            keys.extend(lock(&self.own.places).iter().map(|place| place.key));
+            keys.extend(lock(&self.state.key_locks).iter().map(|guard| guard.key));
         }
         keys.into_iter().collect()
     }
 
     async fn check_open(&mut self) -> Result<()> {
-        Arc::clone(&self.own).check_open(self).await
+        Arc::clone(&self.state).check_open(self).await
     }
 
     fn database(&self) -> Option<&Database> {
-        Some(&self.own.name)
+        Some(&self.state.name)
     }
 }
 

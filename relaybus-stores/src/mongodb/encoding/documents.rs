@@ -1,7 +1,7 @@
 //! The layout of the documents in the collection `outbox`, and the code that parses them.
 //!
 //! An event's document also holds the delivery for the event's first handler. Each further handler gets a small
-//! *separate delivery document* (`apart` in identifiers), with `_id: { e: <event id>, h: <handler> }`. For a large
+//! *separate delivery document*, with `_id: { e: <event id>, h: <handler> }`. For a large
 //! event, the first handler gets one too. Times are in microseconds. Fields that are null, zero or the default are
 //! omitted.
 //!
@@ -48,7 +48,7 @@ use crate::ids::{uuid_bytes, uuid_text};
 
 /// The size of payload and headers, in bytes, above which an event's document holds no delivery. A claim can then
 /// choose deliveries before it loads a large payload, and a completion never rewrites a large document.
-pub(crate) const LARGE: usize = 4_096;
+pub(crate) const MAX_INLINE_BYTES: usize = 4_096;
 
 /// The due time of a parked dead letter. An extremely long delay saturates at `i64::MAX`, so this value is one less: a
 /// query can then distinguish the two from the index alone.
@@ -109,13 +109,13 @@ pub(crate) fn event_id(id: &EventId) -> Bson {
 }
 
 /// Returns the `_id` of a delivery that is stored in its own document, separately from its event.
-pub(crate) fn apart_id(event: &EventId, handler: &HandlerId) -> Bson {
+pub(crate) fn separate_id(event: &EventId, handler: &HandlerId) -> Bson {
     doc! { "e": event_id(event), "h": handler.as_str() }.into()
 }
 
 /// Whether the lease's delivery is stored in its own document, separately from its event. [`Row::lease`] encodes this
 /// in the lowest bit of the lease's position.
-pub(crate) fn is_apart(lease: &Lease) -> bool {
+pub(crate) fn is_separate(lease: &Lease) -> bool {
     lease.position & 1 == 1
 }
 
@@ -124,8 +124,8 @@ pub(crate) fn is_stored_before(lease: &Lease, time: Timestamp) -> bool {
 }
 
 pub(crate) fn id_of(lease: &Lease) -> Bson {
-    if is_apart(lease) {
-        apart_id(&lease.event_id, &lease.handler)
+    if is_separate(lease) {
+        separate_id(&lease.event_id, &lease.handler)
     } else {
         event_id(&lease.event_id)
     }
@@ -154,7 +154,7 @@ pub(crate) struct Row {
     pub(crate) position: i64,
     pub(crate) event_type: String,
     pub(crate) key: Option<OrderingKey>,
-    pub(crate) loose_key: Option<OrderingKey>,
+    pub(crate) unordered_key: Option<OrderingKey>,
     pub(crate) bytes: usize,
     pub(crate) stored_at: Option<Timestamp>,
     pub(crate) delayed_until: Option<Timestamp>,
@@ -194,7 +194,7 @@ impl Row {
                 "n" => row.position = number(value).unwrap_or(0),
                 "t" => row.event_type = text().unwrap_or_default(),
                 "k" => row.key = text().map(OrderingKey::stored),
-                "ko" => row.loose_key = text().map(OrderingKey::stored),
+                "ko" => row.unordered_key = text().map(OrderingKey::stored),
                 "b" => row.bytes = number(value).unwrap_or(0),
                 "at" => row.stored_at = time(),
                 "da" => row.delayed_until = time(),
@@ -226,7 +226,7 @@ impl Row {
         Ok(row)
     }
 
-    pub(crate) fn is_apart(&self) -> bool {
+    pub(crate) fn is_separate(&self) -> bool {
         matches!(self.id, Bson::Document(_))
     }
 
@@ -265,7 +265,7 @@ impl Row {
             epoch,
             claims: self.claims,
         };
-        let position = (self.position << 1) | i64::from(self.is_apart());
+        let position = (self.position << 1) | i64::from(self.is_separate());
         let due_at = Timestamp::from_micros(self.due);
         Some(Lease::new(
             event,
@@ -279,7 +279,7 @@ impl Row {
 
     /// Returns the fields that distinguish this event from a different event with the same id, or `None` if the query
     /// did not return the payload.
-    pub(crate) fn copy(&self) -> Option<StoredCopy<'_>> {
+    pub(crate) fn stored_copy(&self) -> Option<StoredCopy<'_>> {
         let (payload, occurred_at) = (self.payload.as_ref()?, self.occurred_at.or(self.stored_at)?);
         Some(StoredCopy::new(
             &self.event_type,
@@ -299,7 +299,7 @@ impl Row {
             payload,
             self.occurred_at.or(self.stored_at)?,
         );
-        event.key = self.key.clone().or(self.loose_key.take());
+        event.key = self.key.clone().or(self.unordered_key.take());
         event.causation_id = self.causation.take().map(Into::into);
         if let Some(correlation) = self.correlation.take() {
             event.correlation_id = correlation.into();
@@ -357,7 +357,7 @@ fn event_in(id: RawBsonRef<'_>) -> Option<EventId> {
         RawBsonRef::Binary(uuid) if uuid.subtype == BinarySubtype::Uuid => {
             Some(EventId::stored(uuid_text(uuid.bytes.try_into().ok()?)))
         }
-        RawBsonRef::Document(apart) => event_in(field(apart, "e")?),
+        RawBsonRef::Document(separate) => event_in(field(separate, "e")?),
         _ => None,
     }
 }

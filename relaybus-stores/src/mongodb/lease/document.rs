@@ -26,7 +26,7 @@ use crate::mongodb::encoding::documents::{Row, elements, field, handlers_in, num
 
 /// Encodes a handler and one of its buckets as one number, for the field `own` of a session's document. The low five
 /// bits are the bucket, and the rest is a hash of the handler.
-pub(crate) fn pair(handler: &HandlerId, bucket: u8) -> i64 {
+pub(crate) fn bucket_id(handler: &HandlerId, bucket: u8) -> i64 {
     ((stable_hash(handler.as_str()) & !31) | u64::from(bucket)).cast_signed()
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct SessionDocument {
     /// Whether the session's document lists any claimed delivery. Only set if the document was read with
     /// `all_sessions`.
     pub(crate) holds_deliveries: bool,
-    pub(crate) pairs: HashSet<i64>,
+    pub(crate) bucket_ids: HashSet<i64>,
     groups: Vec<Group>,
 }
 
@@ -83,7 +83,7 @@ impl SessionDocument {
             wants: handlers_in(array("w")),
             full: field(document, "hf").map(handlers_in),
             holds_deliveries: document.get_bool("holds").unwrap_or(false),
-            pairs: elements(array("own")).filter_map(number).collect(),
+            bucket_ids: elements(array("own")).filter_map(number).collect(),
             groups: elements(array("f"))
                 .filter_map(|group| Group::read(group.as_document()?))
                 .collect(),
@@ -95,7 +95,7 @@ impl SessionDocument {
     pub(crate) async fn in_flight(&self, commands: &mut Commands<'_>) -> Result<Vec<InFlight>> {
         let ids = self.listed().map(|(id, _)| id.clone()).collect();
         let rows = commands
-            .states(ids)
+            .row_states(ids)
             .await?
             .into_iter()
             .filter(Row::is_unfinished);
@@ -107,13 +107,13 @@ impl SessionDocument {
                 .ids
                 .iter()
                 .filter_map(|id| rows.remove(&format!("{id:?}")));
-            // A delivery that was rescheduled or released still counts for `place`, because the deliveries after it in
+            // A delivery that was rescheduled or released still counts for `index`, because the deliveries after it in
             // the run never started.
-            for (place, row) in unfinished.enumerate() {
+            for (index, row) in unfinished.enumerate() {
                 if row.claims == group.claims && self.owns(&row) {
                     held.push(InFlight {
                         row,
-                        may_have_started: place == 0 || !group.is_run,
+                        may_have_started: index == 0 || !group.is_run,
                     });
                 }
             }
@@ -133,7 +133,7 @@ impl SessionDocument {
         row.handler
             .as_ref()
             .zip(row.bucket)
-            .is_some_and(|(handler, bucket)| self.pairs.contains(&pair(handler, bucket)))
+            .is_some_and(|(handler, bucket)| self.bucket_ids.contains(&bucket_id(handler, bucket)))
     }
 }
 

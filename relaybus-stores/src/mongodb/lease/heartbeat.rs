@@ -31,8 +31,8 @@ pub(crate) struct Heartbeat {
     pub(crate) limit: Duration,
     /// After one of its own sweeps has failed or was late, the session ignores its peers' missed heartbeats for this
     /// long.
-    patience: Duration,
-    judges_from: Timestamp,
+    takeover_backoff: Duration,
+    takeovers_resume_at: Timestamp,
     /// When the probation ends, if there is one. Until then, the session's document omits the silence limit, so peers
     /// take the session over only when its lease has expired.
     probation_ends: Option<Timestamp>,
@@ -52,8 +52,8 @@ impl Heartbeat {
         fits.then(|| Self {
             limit,
             // Twice the command timeout, so that the peers' commands can time out and be retried.
-            patience: request.lease / 3 * 2,
-            judges_from: request.steady,
+            takeover_backoff: request.lease / 3 * 2,
+            takeovers_resume_at: request.steady,
             probation_ends: None,
             swept_at: request.steady,
             sent_at: request.steady,
@@ -62,10 +62,11 @@ impl Heartbeat {
         })
     }
 
-    /// Called for a session that replaces a lost one, whose last heartbeat was at `lost_after`. If the gap since then
-    /// has reached the silence limit, starts a probation, during which peers ignore this session's missed heartbeats.
-    pub(crate) fn follow(&mut self, lost_after: Timestamp) {
-        if self.sent_at.since(lost_after) >= self.limit {
+    /// Called for a session that replaces a lost one, whose last heartbeat was at `last_heartbeat`. If the gap since
+    /// then has reached the silence limit, starts a probation, during which peers ignore this session's missed
+    /// heartbeats.
+    pub(crate) fn replace_lost_session(&mut self, last_heartbeat: Timestamp) {
+        if self.sent_at.since(last_heartbeat) >= self.limit {
             self.probation_ends = Some(self.sent_at.after(PROBATION));
         }
     }
@@ -100,20 +101,25 @@ impl Heartbeat {
 
     /// Records that a dispatch cycle of this session failed or was late. That suspends its takeovers of silent peers,
     /// and restarts a probation in progress.
-    pub(crate) fn had_trouble(&mut self, now: Timestamp) {
-        self.judges_from = now.after(self.patience);
+    pub(crate) fn record_failure(&mut self, now: Timestamp) {
+        self.takeovers_resume_at = now.after(self.takeover_backoff);
         self.probation_ends = self.probation_ends.map(|_| now.after(PROBATION));
     }
 
     /// Records the peers' heartbeats as read by a sweep that began at `now` and got its response at `read_at`. `peers`
     /// are the sessions of other buses. The time spent waiting for a slow response does not count as a peer's silence.
-    pub(crate) fn look(&mut self, peers: &[&SessionDocument], now: Timestamp, read_at: Timestamp) {
+    pub(crate) fn observe_peers(
+        &mut self,
+        peers: &[&SessionDocument],
+        now: Timestamp,
+        read_at: Timestamp,
+    ) {
         let limits = peers.iter().filter_map(|peer| peer.silence_limit);
         // A longer gap between this session's own sweeps is nearly the shortest silence limit, so this sweep counts as
         // late.
         let longest_gap: Duration = limits.fold(self.limit, Duration::min) / 6 * 5;
         if now.since(std::mem::replace(&mut self.swept_at, now)) > longest_gap {
-            self.had_trouble(now);
+            self.record_failure(now);
         }
         let read_at: Timestamp = read_at.before(longest_gap / 10).max(now);
         let seen = peers.iter().map(|peer| {
@@ -138,7 +144,7 @@ impl Heartbeat {
         else {
             return false;
         };
-        self.swept_at >= self.judges_from && self.swept_at.since(*since) >= limit
+        self.swept_at >= self.takeovers_resume_at && self.swept_at.since(*since) >= limit
     }
 
     /// Whether a sweep at `now` must write a heartbeat. None is needed without peers, or within a tenth of the silence

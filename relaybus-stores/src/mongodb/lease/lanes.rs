@@ -7,7 +7,7 @@ use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::TurnRequest;
 
-use super::document::{SessionDocument, epoch_of, pair};
+use super::document::{SessionDocument, bucket_id, epoch_of};
 use super::session::MongoSession;
 use crate::lanes::LaneSet;
 use crate::lanes::sharing::{LaneOwnership, Load, Peer, Slots};
@@ -33,7 +33,7 @@ impl Inner {
     /// Reads all session documents, including their lists of claimed deliveries.
     pub(crate) async fn peers(&self, commands: &mut Commands<'_>) -> Result<Vec<SessionDocument>> {
         let all = commands
-            .ask(vec![Query::on(&self.server.sessions, doc! {})])
+            .fetch(vec![Query::on(&self.server.sessions, doc! {})])
             .await?;
         Ok(all
             .iter()
@@ -43,7 +43,7 @@ impl Inner {
 
     /// Rebalances buckets: decides which ones this session gives up, and acquires free ones up to its share. Returns
     /// whether it tried to acquire any. Lowers `look_again` to the delay after which the session must rebalance again.
-    pub(crate) async fn share(
+    pub(crate) async fn rebalance(
         &self,
         session: &mut MongoSession,
         others: &[SessionDocument],
@@ -52,18 +52,18 @@ impl Inner {
     ) -> Result<bool> {
         let (mut after, mut taken) = (Vec::new(), Vec::<Bson>::new());
         for (id, handler) in &mut session.handlers {
-            let (ownership, free) = see(id, handler.mine, others, session.siblings);
+            let (ownership, free) = bucket_ownership(id, handler.mine, others, session.siblings);
             let load: Load = Load::of(request, id, bucket_of);
             let decision = handler
                 .buckets
                 .rebalance(&ownership, &load, || handler.held.buckets());
-            session.must_record |=
+            session.document_dirty |=
                 (handler.wants, handler.is_full) != (decision.wants, decision.is_full);
             (handler.wants, handler.is_full) = (decision.wants, decision.is_full);
             *look_again = look_again.iter().copied().chain(decision.recheck_in).min();
             // Take the lowest free buckets for every handler, because handlers with the same buckets can share a query.
             let take: LaneSet = free.lanes().take(decision.take).collect();
-            taken.extend(take.lanes().map(|bucket| Bson::from(pair(id, bucket))));
+            taken.extend(take.lanes().map(|bucket| Bson::from(bucket_id(id, bucket))));
             after.push(
                 handler
                     .mine
@@ -75,16 +75,17 @@ impl Inner {
         if taken.is_empty() {
             return Ok(false);
         }
-        match self.record(session, &[], taken, None).await {
-            // Another session took one of the buckets first. `must_record` stays set, so the caller schedules a retry.
+        match self.write_session(session, &[], taken, None).await {
+            // Another session took one of the buckets first. `document_dirty` stays set, so the caller schedules a
+            // retry.
             Err(error) if code_in(&error) == Some(DUPLICATE) => return Ok(true),
-            answer => answer?,
+            result => result?,
         }
         for (handler, mine) in session.handlers.values_mut().zip(after) {
             if handler.mine != mine {
                 handler.mine = mine;
                 handler.buckets.record_taken(mine);
-                handler.search = Default::default();
+                handler.scanner = Default::default();
             }
         }
         Ok(true)
@@ -93,21 +94,23 @@ impl Inner {
 
 /// Summarizes how one handler's buckets are distributed among the sessions, as input for `lanes::sharing`. Also returns
 /// the buckets that have no owner.
-fn see(
+fn bucket_ownership(
     id: &HandlerId,
     mine: LaneSet,
     others: &[SessionDocument],
     siblings: usize,
 ) -> (LaneOwnership, LaneSet) {
-    let pairs: Vec<(u8, i64)> = (0..)
+    let bucket_ids: Vec<(u8, i64)> = (0..)
         .take(BUCKETS)
-        .map(|bucket| (bucket, pair(id, bucket)))
+        .map(|bucket| (bucket, bucket_id(id, bucket)))
         .collect();
     let number = |buckets: LaneSet| buckets.lanes().map(|bucket| 1_i64 << bucket).sum::<i64>();
     let mut free: LaneSet = (0..).take(BUCKETS).collect::<LaneSet>().without(mine);
     let (mut epoch, mut peers) = (number(mine), Vec::new());
     for other in others {
-        let owned = pairs.iter().filter(|(_, pair)| other.pairs.contains(pair));
+        let owned = bucket_ids
+            .iter()
+            .filter(|(_, bucket_id)| other.bucket_ids.contains(bucket_id));
         let buckets: LaneSet = owned.map(|(bucket, _)| *bucket).collect();
         free = free.without(buckets);
         epoch = epoch.wrapping_add(epoch_of(&other.lease.owner).wrapping_mul(number(buckets)));
@@ -136,12 +139,12 @@ fn see(
 impl MongoSession {
     /// Releases the buckets that the session has decided to give up, once it holds no delivery in them. The next write
     /// of the session's document frees them for other sessions.
-    pub(crate) fn hand_back(&mut self) {
+    pub(crate) fn release_idle_buckets(&mut self) {
         for handler in self.handlers.values_mut() {
             let idle = handler.buckets.releasable(|| handler.held.buckets());
             handler.buckets.record_released(idle);
             handler.mine = handler.mine.without(idle);
-            self.must_record |= !idle.is_empty();
+            self.document_dirty |= !idle.is_empty();
         }
     }
 }

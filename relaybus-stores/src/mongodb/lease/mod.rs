@@ -36,23 +36,26 @@ impl Inner {
     pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
         // If the collection were missing, the insert would create it without the unique index on bucket ownership.
         self.verify().await?;
-        let mut session = MongoSession::new(request, self.wakeups.earliest_heard());
+        let mut session = MongoSession::new(request, self.wakeups.earliest_notified());
         session.listener = self.wakeups.listeners.add(request);
         session.heartbeat = Heartbeat::of(request, self.options.silence_limit);
-        let lost_after: Option<Timestamp> = lock(&self.lost_after).last().copied();
-        if let Some((heartbeat, lost_after)) = session.heartbeat.as_mut().zip(lost_after) {
-            heartbeat.follow(lost_after);
+        let last_heartbeat: Option<Timestamp> = lock(&self.lost_heartbeats).last().copied();
+        if let Some((heartbeat, last_heartbeat)) = session.heartbeat.as_mut().zip(last_heartbeat) {
+            heartbeat.replace_lost_session(last_heartbeat);
         }
-        let mut commands = self.server.to("open a session").within(session.limit());
-        let others = commands.ask(vec![self.all_sessions()]).await?;
+        let mut commands = self
+            .server
+            .commands("open a session")
+            .with_timeout(session.timeout());
+        let others = commands.fetch(vec![self.all_sessions()]).await?;
         let others: Vec<SessionDocument> = others
             .iter()
             .map(|other| SessionDocument::read(other))
             .collect();
         let opened = DateTime::from_millis(self.server.now().await?.as_millis());
         let mut document = doc! {
-            "_id": &session.owner, "t": session.number, "own": session.pairs(), "hf": [],
-            "x": session.ends.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
+            "_id": &session.owner, "t": session.statement_number, "own": session.bucket_ids(), "hf": [],
+            "x": session.expires_at.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
             "ck": takeover::own_clock(), "r": opened, "rv": crate::revision::REVISION,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
@@ -69,23 +72,23 @@ impl Inner {
                     .collect::<Vec<_>>(),
             );
         }
-        let mut listed = self.transactions.handler_sessions.listed.lock().await;
+        let mut registry = self.transactions.handler_sessions.registry.lock().await;
         if !request.transactional.is_empty() {
-            document.insert("ss", listed.add_owner(&session.owner_name));
+            document.insert("ss", registry.add_owner(&session.owner_name));
         }
         commands
             .write(doc! { "insert": &self.server.sessions, "documents": [document] })
             .await?;
-        drop(listed);
-        lock(&self.lost_after).pop();
+        drop(registry);
+        lock(&self.lost_heartbeats).pop();
         session
             .heartbeat
             .iter()
             .for_each(Heartbeat::warn_about_probation);
         // The session exists now and may own buckets, so do not fail if acquiring them fails. The first dispatch cycle
         // recovers as it does after an interrupted cycle.
-        session.was_cut_off = self
-            .share(
+        session.was_interrupted = self
+            .rebalance(
                 &mut session,
                 &others,
                 &TurnRequest::new(request.now),
@@ -97,9 +100,13 @@ impl Inner {
     }
 
     /// Passes on the result of a dispatch cycle, and remembers the last heartbeat of a session that it reports as lost.
-    pub(super) fn noting_loss<T>(&self, session: &MongoSession, result: Result<T>) -> Result<T> {
+    pub(super) fn track_session_loss<T>(
+        &self,
+        session: &MongoSession,
+        result: Result<T>,
+    ) -> Result<T> {
         if let (Err(Error::SessionLost), Some(heartbeat)) = (&result, &session.heartbeat) {
-            lock(&self.lost_after).push(heartbeat.sent_at());
+            lock(&self.lost_heartbeats).push(heartbeat.sent_at());
         }
         result
     }
@@ -107,19 +114,21 @@ impl Inner {
     /// Writes the session's in-memory state to its document, together with the `runs` that it is about to return to the
     /// dispatcher and the buckets that it acquires (`taken`). `renew` extends the lease. Fails with `SessionLost` if
     /// the document has been deleted.
-    pub(super) async fn record(
+    pub(super) async fn write_session(
         &self,
         session: &mut MongoSession,
         runs: &[HeldRun],
         taken: Vec<Bson>,
         renew: Option<Timestamp>,
     ) -> Result<()> {
-        session.number += 1;
-        let ends = renew.map_or(session.ends, |ends| ends.max(session.ends));
-        let mut fields = doc! { "t": session.number, "f": session.in_flight(runs) };
+        session.statement_number += 1;
+        let expires_at = renew.map_or(session.expires_at, |expires_at| {
+            expires_at.max(session.expires_at)
+        });
+        let mut fields = doc! { "t": session.statement_number, "f": session.in_flight(runs) };
         // Write the buckets only if they may have changed, because each write of `own` makes the server compare all its
         // index keys.
-        if std::mem::replace(&mut session.must_record, true) || !taken.is_empty() {
+        if std::mem::replace(&mut session.document_dirty, true) || !taken.is_empty() {
             if let Some(limit) = session.heartbeat.as_ref().and_then(Heartbeat::stated_limit) {
                 fields.insert("sl", limit);
             }
@@ -130,26 +139,25 @@ impl Inner {
                 .iter()
                 .filter(|(_, handler)| handler.is_full);
             fields.insert("hf", full.map(|(id, _)| id.as_str()).collect::<Vec<_>>());
-            fields.insert("own", [session.pairs(), taken].concat());
+            fields.insert("own", [session.bucket_ids(), taken].concat());
         }
-        let mut change = doc! { "$set": fields, "$max": { "x": ends.as_micros() } };
-        if ends > session.ends {
+        let mut change = doc! { "$set": fields, "$max": { "x": expires_at.as_micros() } };
+        if expires_at > session.expires_at {
             change.insert("$currentDate", doc! { "r": true });
         }
-        let statement =
-            doc! { "q": { "_id": &session.owner, "t": { "$lt": session.number } }, "u": change };
+        let statement = doc! { "q": { "_id": &session.owner, "t": { "$lt": session.statement_number } }, "u": change };
         let mut commands = self
             .server
-            .to("record the session's claims and lease")
-            .within(session.limit());
+            .commands("record the session's claims and lease")
+            .with_timeout(session.timeout());
         if commands
-            .each("update", &self.server.sessions, vec![statement])
+            .write_all("update", &self.server.sessions, vec![statement])
             .await?
             == 0
         {
             return Err(Error::SessionLost);
         }
-        (session.must_record, session.ends) = (false, ends);
+        (session.document_dirty, session.expires_at) = (false, expires_at);
         Ok(())
     }
 }

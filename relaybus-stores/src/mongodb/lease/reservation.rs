@@ -99,42 +99,45 @@ impl Inner {
         began: Instant,
         completed: Vec<Settled>,
     ) -> Result<Turn> {
-        let ends: Timestamp = request.renew.unwrap_or(session.ends).max(session.ends);
+        let expires_at: Timestamp = request
+            .renew
+            .unwrap_or(session.expires_at)
+            .max(session.expires_at);
         let due: Timestamp = request
             .now
-            .after(ends.since(request.steady))
+            .after(expires_at.since(request.steady))
             .after(self.options.takeover_margin);
         let mut changes: Vec<(Document, Document)> = Vec::new();
         for run in session.runs() {
             let reserved = run
                 .iter()
                 .filter_map(|lease| Some((lease, *session.reserved.get(&lease.delivery_id())?)));
-            changes.extend(reserved.enumerate().map(|(place, (lease, attempts))| {
-                let attempts: i64 = attempts + i64::from(place == 0);
+            changes.extend(reserved.enumerate().map(|(index, (lease, attempts))| {
+                let attempts: i64 = attempts + i64::from(index == 0);
                 let least = doc! { due_field(lease.key.as_ref()): due.as_micros(), "a": attempts };
                 (reservation_fence(session, lease), doc! { "$max": least })
             }));
         }
-        let asked: usize = changes.len();
+        let sent: usize = changes.len();
         let matched: usize = self.reservation_commands(session).update(changes).await?;
-        let is_late: bool = request.steady.after(elapsed_since(began)) >= session.ends;
+        let is_late: bool = request.steady.after(elapsed_since(began)) >= session.expires_at;
         // If no reservation is left but this cycle has completions, it still returns their results. The next cycle then
         // reports the session as lost.
-        if matched < asked || is_late || (asked == 0 && completed.is_empty()) {
+        if matched < sent || is_late || (sent == 0 && completed.is_empty()) {
             return Err(Error::SessionLost);
         }
-        session.ends = ends;
+        session.expires_at = expires_at;
         let mut turn = Turn::new(completed, Vec::new(), false);
         turn.full = true;
         turn.found = vec![Vec::new(); request.searches.len()];
-        turn.look_again = (asked == 0).then_some(Duration::ZERO);
+        turn.look_again = (sent == 0).then_some(Duration::ZERO);
         Ok(turn)
     }
 
     fn reservation_commands(&self, session: &MongoSession) -> Commands<'_> {
         self.server
-            .to("finish deliveries after a takeover")
-            .within(session.limit())
+            .commands("finish deliveries after a takeover")
+            .with_timeout(session.timeout())
     }
 }
 

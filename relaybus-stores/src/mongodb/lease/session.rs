@@ -11,13 +11,13 @@ use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::{AfterCrash, DeliveryId, Lease, RateLimit, SessionRequest};
 
-use super::document::{epoch_of, pair};
+use super::document::{bucket_id, epoch_of};
 use super::heartbeat::Heartbeat;
 use super::paused::Paused;
 use crate::lanes::LaneSet;
 use crate::lanes::sharing::OwnedLanes;
 use crate::mongodb::encoding::documents::{BUCKETS, bucket_of, id_of};
-use crate::mongodb::scan::state::Search;
+use crate::mongodb::scan::state::Scanner;
 use crate::waking::Listener;
 
 /// A worker's registration with a [`MongoStore`](crate::MongoStore), called a session. The store uses it to track which
@@ -37,13 +37,13 @@ pub struct MongoSession {
     /// The handlers whose dead letters block their keys.
     parking: Vec<HandlerId>,
     /// The sequence number of the last write to the session's document. The write's filter ignores an outdated number.
-    pub(crate) number: i64,
+    pub(crate) statement_number: i64,
     /// When the lease expires, in monotonic time.
-    pub(crate) ends: Timestamp,
+    pub(crate) expires_at: Timestamp,
     /// Until this monotonic time, the session takes over no other session. It is set after a suspected database outage,
     /// to give the others time to renew their leases.
-    pub(crate) patient_until: Option<Timestamp>,
-    pub(crate) handlers: BTreeMap<HandlerId, Handler>,
+    pub(crate) takeover_backoff: Option<Timestamp>,
+    pub(crate) handlers: BTreeMap<HandlerId, SessionHandler>,
     /// The deliveries that a takeover has reserved for this session so that it can finish them, each with its attempt
     /// count before the takeover. Empty until the session discovers such a takeover.
     pub(crate) reserved: HashMap<DeliveryId, i64>,
@@ -53,11 +53,11 @@ pub struct MongoSession {
     /// The rate limits that the current dispatch cycle has read, until it returns them to the dispatcher.
     pub(crate) rate_limits: Option<Vec<RateLimit>>,
     /// Whether the session's document may differ from this in-memory state, so that the dispatch cycle must rewrite it.
-    pub(crate) must_record: bool,
+    pub(crate) document_dirty: bool,
     /// Whether the previous dispatch cycle failed or was cancelled. It is set when a cycle starts and cleared when it
     /// succeeds.
-    pub(crate) was_cut_off: bool,
-    pub(crate) earliest_heard: Arc<AtomicI64>,
+    pub(crate) was_interrupted: bool,
+    pub(crate) earliest_notified: Arc<AtomicI64>,
     pub(crate) listener: Option<Arc<Listener>>,
     /// `last_now` is the wall-clock time of the last dispatch cycle. After a backward clock jump, it keeps its old
     /// value until the due times are corrected. `latest_now` is the highest wall-clock time of any cycle.
@@ -67,14 +67,14 @@ pub struct MongoSession {
 
 /// A session's state for one handler: its buckets, its claimed deliveries and its scan state.
 #[derive(Debug, Default)]
-pub(crate) struct Handler {
+pub(crate) struct SessionHandler {
     /// The buckets that the session is certain to own, including those that it is about to give up.
     pub(crate) mine: LaneSet,
     pub(crate) buckets: OwnedLanes<BUCKETS>,
     pub(crate) wants: bool,
     pub(crate) is_full: bool,
     pub(crate) held: Held,
-    pub(crate) search: Search,
+    pub(crate) scanner: Scanner,
 }
 
 /// The deliveries of one handler that the session has claimed and not finished yet.
@@ -89,7 +89,7 @@ pub(crate) struct HeldRun {
     pub(crate) leases: Vec<Lease>,
     /// The position of the run's last delivery, if the key had no further deliveries when it was read. `None` if it may
     /// have more, in which case the key is read again when the run ends.
-    pub(crate) ends_key_at: Option<i64>,
+    pub(crate) last_of_key: Option<i64>,
 }
 
 impl Held {
@@ -106,22 +106,22 @@ impl Held {
     }
 }
 
-impl Handler {
+impl SessionHandler {
     /// Returns the buckets that the session claims from, as values for a filter on the field `l`.
-    pub(crate) fn claimed(&self) -> Vec<i32> {
+    pub(crate) fn active_buckets(&self) -> Vec<i32> {
         self.buckets.active().lanes().map(i32::from).collect()
     }
 }
 
 /// Selects which other deliveries a session stops tracking together with a lease: none, or those after it in its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Along {
+pub(crate) enum AlsoUntrack {
     Nothing,
     RestOfRun,
 }
 
 impl MongoSession {
-    pub(crate) fn new(request: &SessionRequest, earliest_heard: Arc<AtomicI64>) -> Self {
+    pub(crate) fn new(request: &SessionRequest, earliest_notified: Arc<AtomicI64>) -> Self {
         Self {
             owner: request.owner.clone(),
             owner_name: request.owner.as_str().into(),
@@ -132,21 +132,21 @@ impl MongoSession {
             has_global_limit: request.has_global_limit,
             after_crash: request.after_crash.clone(),
             parking: request.parking.clone(),
-            number: 0,
-            ends: request.steady.after(request.lease),
-            patient_until: None,
+            statement_number: 0,
+            expires_at: request.steady.after(request.lease),
+            takeover_backoff: None,
             handlers: request
                 .handlers
                 .iter()
-                .map(|id| (id.clone(), Handler::default()))
+                .map(|id| (id.clone(), SessionHandler::default()))
                 .collect(),
             reserved: HashMap::new(),
             paused: Paused::default(),
             scheduled: request.scheduled.clone(),
             rate_limits: None,
-            must_record: false,
-            was_cut_off: false,
-            earliest_heard,
+            document_dirty: false,
+            was_interrupted: false,
+            earliest_notified,
             listener: None,
             last_now: request.now,
             latest_now: request.now,
@@ -155,7 +155,7 @@ impl MongoSession {
 
     /// Returns the timeout for this session's commands. It is a third of the lease, but at least a second, so that
     /// after a timeout another command can still renew the lease in time.
-    pub(crate) fn limit(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         (self.lease / 3).max(Duration::from_secs(1))
     }
 
@@ -174,7 +174,7 @@ impl MongoSession {
     pub(crate) fn holds(&self, lease: &Lease) -> bool {
         self.handlers
             .get(&lease.handler)
-            .is_some_and(|Handler { held, .. }| match &lease.key {
+            .is_some_and(|SessionHandler { held, .. }| match &lease.key {
                 Some(key) => held
                     .runs
                     .get(key)
@@ -185,8 +185,9 @@ impl MongoSession {
 
     /// Removes a lease from the session's claimed deliveries, if it is among them. When that ends a run and the key may
     /// have more deliveries, the key is queued for the next claim.
-    pub(crate) fn forget(&mut self, lease: &Lease, along: Along) {
-        let Some(Handler { held, search, .. }) = self.handlers.get_mut(&lease.handler) else {
+    pub(crate) fn untrack(&mut self, lease: &Lease, also: AlsoUntrack) {
+        let Some(SessionHandler { held, scanner, .. }) = self.handlers.get_mut(&lease.handler)
+        else {
             return;
         };
         let Some(key) = &lease.key else {
@@ -198,20 +199,20 @@ impl MongoSession {
         let Some(run) = held.runs.get_mut(key) else {
             return;
         };
-        let Some(place) = run.leases.iter().position(|held| held == lease) else {
+        let Some(index) = run.leases.iter().position(|held| held == lease) else {
             return;
         };
-        run.leases.remove(place);
-        if along == Along::RestOfRun && place < run.leases.len() {
-            run.leases.truncate(place);
-            run.ends_key_at = None;
+        run.leases.remove(index);
+        if also == AlsoUntrack::RestOfRun && index < run.leases.len() {
+            run.leases.truncate(index);
+            run.last_of_key = None;
             // The document must stop listing the dropped deliveries. Otherwise a takeover would count an attempt for
             // the first of them, which never started.
-            self.must_record = true;
+            self.document_dirty = true;
         }
         if run.leases.is_empty() {
-            if run.ends_key_at.is_none() {
-                search.go_on_with(key.clone(), lease.due_at.as_micros());
+            if run.last_of_key.is_none() {
+                scanner.continue_key(key.clone(), lease.due_at.as_micros());
             }
             held.runs.remove(key);
         }
@@ -219,34 +220,38 @@ impl MongoSession {
 
     /// Stops tracking a lease and the rest of its run, and makes sure that a later claim finds the delivery, which may
     /// be due again at `due_at`.
-    pub(crate) fn give_back(&mut self, lease: &Lease, due_at: Timestamp) {
-        if let Some(Handler { held, search, .. }) = self.handlers.get_mut(&lease.handler) {
+    pub(crate) fn untrack_and_rescan(&mut self, lease: &Lease, due_at: Timestamp) {
+        if let Some(SessionHandler { held, scanner, .. }) = self.handlers.get_mut(&lease.handler) {
             match lease.key.as_ref().and_then(|key| held.runs.get_mut(key)) {
-                Some(run) => run.ends_key_at = None,
-                None => search.go_back_to(due_at.as_micros()),
+                Some(run) => run.last_of_key = None,
+                None => scanner.rewind_to(due_at.as_micros()),
             }
         }
-        self.forget(lease, Along::RestOfRun);
+        self.untrack(lease, AlsoUntrack::RestOfRun);
     }
 
     /// Returns the field `own` of the session's document: the buckets that it owns. The array starts with the session's
     /// name, because the unique index would treat two empty arrays as duplicates.
-    pub(crate) fn pairs(&self) -> Vec<Bson> {
-        let pairs = self
-            .handlers
-            .iter()
-            .flat_map(|(id, handler)| handler.mine.lanes().map(|bucket| pair(id, bucket).into()));
+    pub(crate) fn bucket_ids(&self) -> Vec<Bson> {
+        let bucket_ids = self.handlers.iter().flat_map(|(id, handler)| {
+            handler
+                .mine
+                .lanes()
+                .map(|bucket| bucket_id(id, bucket).into())
+        });
         std::iter::once(self.owner.as_str().into())
-            .chain(pairs)
+            .chain(bucket_ids)
             .collect()
     }
 
     /// Returns the runs that the session has claimed. A delivery without a key counts as a run of its own.
     pub(crate) fn runs(&self) -> impl Iterator<Item = &[Lease]> {
-        self.handlers.values().flat_map(|Handler { held, .. }| {
-            let runs = held.runs.values().map(|run| &run.leases[..]);
-            runs.chain(held.unkeyed.values().map(std::slice::from_ref))
-        })
+        self.handlers
+            .values()
+            .flat_map(|SessionHandler { held, .. }| {
+                let runs = held.runs.values().map(|run| &run.leases[..]);
+                runs.chain(held.unkeyed.values().map(std::slice::from_ref))
+            })
     }
 
     /// Returns the field `f` of the session's document: the deliveries that the session holds, plus the runs in `more`,

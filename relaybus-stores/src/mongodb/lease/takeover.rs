@@ -25,14 +25,14 @@ use crate::lanes::expired_leases::PeerLease;
 use crate::machine::clock_or_process_name;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::lock;
-use crate::mongodb::connection::transaction::Tries;
+use crate::mongodb::connection::transaction::Backoff;
 use crate::mongodb::encoding::documents::{due_field, elements, fence, field};
-use crate::mongodb::error::{is_conflict, malformed, may_run_again};
+use crate::mongodb::error::{can_retry_transaction, is_conflict, malformed};
 use crate::mongodb::inner::Inner;
 
 /// The maximum number of sessions that one sweep takes over. It is limited because the sweeping session's own lease
 /// renewal has to wait until they are done.
-const MOST_TAKEN: usize = 8;
+const MAX_TAKEOVERS_PER_SWEEP: usize = 8;
 
 pub(crate) fn own_clock() -> i64 {
     stable_hash(clock_or_process_name()).cast_signed()
@@ -47,10 +47,10 @@ pub(crate) struct Takeover {
 }
 
 /// A session to take over.
-struct Dead {
+struct DeadSession {
     owner: String,
     /// A filter that matches the session's document only if the session has not shown itself alive since it was read.
-    which: Document,
+    filter: Document,
     takeover: Takeover,
 }
 
@@ -63,17 +63,17 @@ impl Inner {
         request: &TurnRequest<'_>,
         read_at: Timestamp,
     ) -> usize {
-        let dead: Vec<Dead> = self.find_dead(session, others, request, read_at);
-        if session.patient_until > Some(request.steady) {
+        let dead: Vec<DeadSession> = self.find_dead(session, others, request, read_at);
+        if session.takeover_backoff > Some(request.steady) {
             return 0;
         }
         let mut taken = 0;
         let owners: Vec<String> = dead.iter().map(|dead| dead.owner.clone()).collect();
         for dead in dead {
-            self.kill_transactions(session, dead.which.clone(), &owners)
+            self.kill_transactions(session, dead.filter.clone(), &owners)
                 .await;
             match self
-                .end_session(session, dead.which, Some(dead.takeover))
+                .end_session(session, dead.filter, Some(dead.takeover))
                 .await
             {
                 Ok(true) => {
@@ -87,7 +87,7 @@ impl Inner {
                 }
                 Ok(false) | Err(_) => {}
             }
-            if taken == MOST_TAKEN {
+            if taken == MAX_TAKEOVERS_PER_SWEEP {
                 break;
             }
         }
@@ -101,7 +101,7 @@ impl Inner {
         others: &[SessionDocument],
         request: &TurnRequest<'_>,
         read_at: Timestamp,
-    ) -> Vec<Dead> {
+    ) -> Vec<DeadSession> {
         let leases: Vec<PeerLease> = others.iter().map(|other| other.lease.clone()).collect();
         let (margin, mut lease_observations) =
             (self.options.takeover_margin, lock(&self.lease_observations));
@@ -113,12 +113,12 @@ impl Inner {
             .collect();
         peers.sort_by_key(|peer| peer.lease.expires_at);
         if let Some(heartbeat) = &mut session.heartbeat {
-            heartbeat.look(&peers, request.steady, read_at);
-            session.must_record |= heartbeat.passes_probation();
+            heartbeat.observe_peers(&peers, request.steady, read_at);
+            session.document_dirty |= heartbeat.passes_probation();
         }
         let dead = |peer: &SessionDocument| {
             let owner: String = peer.lease.owner.clone();
-            let mut which = doc! { "_id": &owner, "x": peer.lease.expires_at };
+            let mut filter = doc! { "_id": &owner, "x": peer.lease.expires_at };
             let mut takeover = Takeover {
                 at: request.now,
                 lease_ends: None,
@@ -128,15 +128,15 @@ impl Inner {
                     .heartbeat
                     .as_ref()
                     .filter(|heartbeat| heartbeat.finds_silent(peer))?;
-                which.insert("t", peer.number);
+                filter.insert("t", peer.number);
                 let ends =
                     Timestamp::from_micros(lease_observations.expiry_of(&peer.lease, own_clock()))
                         .after(margin);
                 takeover.lease_ends = Some(request.now.after(ends.since(request.steady)));
             }
-            Some(Dead {
+            Some(DeadSession {
                 owner,
-                which,
+                filter,
                 takeover,
             })
         };
@@ -146,16 +146,16 @@ impl Inner {
     /// Aborts the open transactions of a dead session's handlers, with `killSessions`. That does not work for another
     /// database user's sessions or under the strict Stable API. The transactions then stay open until
     /// `transactionLifetimeLimitSeconds` has passed.
-    async fn kill_transactions(&self, by: &MongoSession, which: Document, dead: &[String]) {
+    async fn kill_transactions(&self, by: &MongoSession, filter: Document, dead: &[String]) {
         const KILLING: &str = "abort a dead worker's transactions";
         let killed = async {
             let query =
-                Query::on(&self.server.sessions, which).then(doc! { "$project": { "ss": 1 } });
+                Query::on(&self.server.sessions, filter).then(doc! { "$project": { "ss": 1 } });
             let found: Vec<RawDocumentBuf> = self
                 .server
-                .to(KILLING)
-                .within(by.limit())
-                .ask(vec![query])
+                .commands(KILLING)
+                .with_timeout(by.timeout())
+                .fetch(vec![query])
                 .await?;
             let ids = found
                 .iter()
@@ -173,9 +173,9 @@ impl Inner {
                 Query::on(&self.server.sessions, sharing).then(doc! { "$project": { "_id": 1 } });
             if !self
                 .server
-                .to(KILLING)
-                .within(by.limit())
-                .ask(vec![sharing])
+                .commands(KILLING)
+                .with_timeout(by.timeout())
+                .fetch(vec![sharing])
                 .await?
                 .is_empty()
             {
@@ -185,7 +185,10 @@ impl Inner {
                 .server
                 .command(doc! { "killSessions": ids })
                 .into_future();
-            self.server.call(KILLING, by.limit(), kill).await.map(drop)
+            self.server
+                .call(KILLING, by.timeout(), kill)
+                .await
+                .map(drop)
         };
         if let Err(error) = killed.await {
             tracing::debug!(error = %Escaped(&error), "a dead worker's transactions stay open until the server's limit");
@@ -193,33 +196,33 @@ impl Inner {
     }
 
     pub(crate) async fn close_session(&self, session: MongoSession) -> Result<()> {
-        let mut tries = Tries::within(session.limit());
+        let mut backoff = Backoff::new(session.timeout());
         loop {
             match self
                 .end_session(&session, doc! { "_id": &session.owner }, None)
                 .await
             {
-                Err(error) if may_run_again(&error) && tries.again().await => {}
+                Err(error) if can_retry_transaction(&error) && backoff.wait().await => {}
                 ended => return ended.map(drop),
             }
         }
     }
 
-    /// Runs [`Self::remove_session`] in a new transaction. Returns whether a session document matched `which`.
+    /// Runs [`Self::remove_session`] in a new transaction. Returns whether a session document matched `filter`.
     async fn end_session(
         &self,
         by: &MongoSession,
-        which: Document,
+        filter: Document,
         takeover: Option<Takeover>,
     ) -> Result<bool> {
-        let mut transaction = self.begin_own(Some(by.limit())).await?;
+        let mut transaction = self.begin_internal(Some(by.timeout())).await?;
         let mut commands = self
             .server
-            .to("end a session")
-            .within(by.limit())
+            .commands("end a session")
+            .with_timeout(by.timeout())
             .inside(&mut transaction);
         let was_there = self
-            .remove_session(&mut commands, which, &by.after_crash, takeover)
+            .remove_session(&mut commands, filter, &by.after_crash, takeover)
             .await?;
         if was_there {
             transaction.commit().await?;
@@ -227,19 +230,19 @@ impl Inner {
         Ok(was_there)
     }
 
-    /// Deletes the session document that matches `which` and ends its claims, in the transaction of `commands`. A
+    /// Deletes the session document that matches `filter` and ends its claims, in the transaction of `commands`. A
     /// takeover also counts an attempt for deliveries that may have started. Returns whether a document matched.
     pub(crate) async fn remove_session(
         &self,
         commands: &mut Commands<'_>,
-        which: Document,
+        filter: Document,
         after_crash: &AfterCrash,
         takeover: Option<Takeover>,
     ) -> Result<bool> {
-        let answer = commands
-            .write(doc! { "findAndModify": &self.server.sessions, "query": which, "remove": true })
+        let result = commands
+            .write(doc! { "findAndModify": &self.server.sessions, "query": filter, "remove": true })
             .await?;
-        let Ok(document) = answer.get_document("value") else {
+        let Ok(document) = result.get_document("value") else {
             return Ok(false);
         };
         let ended = SessionDocument::read(&RawDocumentBuf::try_from(document).map_err(malformed)?);
@@ -255,14 +258,14 @@ impl Inner {
         }
         let changes = held
             .into_iter()
-            .map(|held| freed(held, &ended, after_crash, takeover))
+            .map(|held| end_claim_update(held, &ended, after_crash, takeover))
             .collect();
         commands.update(changes).await?;
         Ok(true)
     }
 }
 
-fn freed(
+fn end_claim_update(
     held: InFlight,
     session: &SessionDocument,
     after_crash: &AfterCrash,

@@ -12,14 +12,14 @@ use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::{Commands, id_parts};
 use crate::mongodb::encoding::documents::{
-    Row, apart_id, bucket_of, due_field, event_id, lane, queue_fields, without_delivery,
+    Row, bucket_of, due_field, event_id, lane, queue_fields, separate_id, without_delivery,
 };
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
-use crate::mongodb::settle::burial;
+use crate::mongodb::settle::dead_letter_update;
 
 impl Inner {
-    pub(super) async fn revive(
+    pub(super) async fn requeue(
         &self,
         commands: &mut Commands<'_>,
         letters: &[(Delivery, Timestamp)],
@@ -36,7 +36,7 @@ impl Inner {
             if let Some(row) = row.filter(is_dead) {
                 changes.push((
                     doc! { "_id": &row.id },
-                    revival(letter.id.event_id(), &row, *due_at, now),
+                    requeue_update(letter.id.event_id(), &row, *due_at, now),
                 ));
             }
         }
@@ -84,7 +84,7 @@ impl Inner {
         let Some(row) = self.pending(commands, delivery).await? else {
             return Ok(0);
         };
-        let change = burial(
+        let change = dead_letter_update(
             delivery.id.handler(),
             due_field(row.key.as_ref()),
             error,
@@ -168,10 +168,10 @@ impl Inner {
         for Delivery { id, .. } in &deliveries {
             ids.extend([
                 event_id(id.event_id()),
-                apart_id(id.event_id(), id.handler()),
+                separate_id(id.event_id(), id.handler()),
             ]);
         }
-        let found = commands.states(ids).await?;
+        let found = commands.row_states(ids).await?;
         let holders = self.holders_of(commands, &found).await?;
         // Compare the position too, because an event that was purged and published again under the same id has a new
         // one.
@@ -196,7 +196,7 @@ pub(super) fn is_pending(row: &Row) -> bool {
 }
 
 /// Returns the update that makes a dead letter pending and resets its attempt count.
-fn revival(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
+fn requeue_update(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp) -> Document {
     let bucket = i32::from(bucket_of(lane(event, row.key.as_ref())));
     let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
     let mut unset = doc! { "x": 1, "e": 1, "v": 1, "pv": 1, "a": 1 };
@@ -217,12 +217,12 @@ pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Resul
             .map(|ids| doc! { "_id": { "$in": ids } })
             .collect()
     };
-    let (apart, events) = rows.into_iter().partition(Row::is_apart);
+    let (separate, events) = rows.into_iter().partition(Row::is_separate);
     let changes = filters(events)
         .into_iter()
-        .map(|which| (which, without_delivery()))
+        .map(|filter| (filter, without_delivery()))
         .collect();
-    Ok(commands.update(changes).await? + commands.delete(filters(apart)).await?)
+    Ok(commands.update(changes).await? + commands.delete(filters(separate)).await?)
 }
 
 /// Returns a separate delivery document with the fields of `original`, overridden by those of `changed`.
@@ -233,7 +233,7 @@ pub(super) fn copy_for(
     changed: Document,
 ) -> Result<RawDocumentBuf> {
     let mut copy = Document::try_from(original).map_err(malformed)?;
-    copy.extend(doc! { "_id": apart_id(event, handler), "h": handler.as_str() });
+    copy.extend(doc! { "_id": separate_id(event, handler), "h": handler.as_str() });
     copy.extend(changed);
     RawDocumentBuf::try_from(&copy).map_err(malformed)
 }

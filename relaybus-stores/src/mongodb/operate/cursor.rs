@@ -16,10 +16,10 @@ use crate::mongodb::inner::Inner;
 /// The number of extra documents that are read for each page. Processes that publish in the same microsecond may assign
 /// the same position, and the index does not order such ties. The extra documents cover ties at the page boundaries,
 /// and a hash of the event id then orders them.
-const TWINS: usize = 8;
+const MAX_POSITION_TIES: usize = 8;
 
 /// A range of an outbox index to page through, with its sort order.
-pub(super) struct Stretch {
+pub(super) struct IndexRange {
     pub(super) index: &'static str,
     pub(super) filter: Document,
     /// The numeric fields to sort by. The last one is always the position `n`.
@@ -30,33 +30,37 @@ pub(super) struct Stretch {
 
 /// The sort key of an entry: its sort values, each multiplied by the direction, followed by a hash of its event id. It
 /// increases from page to page in both directions.
-type Place = Vec<i64>;
+type PageCursor = Vec<i64>;
 
 impl Inner {
     /// Reads the page that follows the cursor `after`, merged from index ranges whose sort orders are comparable. The
     /// fields in `hidden` are omitted from the documents.
     pub(super) async fn page_of(
         &self,
-        stretches: Vec<Stretch>,
+        index_ranges: Vec<IndexRange>,
         hidden: &[&str],
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<Row>> {
         let (limit, mut found) = (limit.max(1), Vec::new());
-        for stretch in stretches {
-            let after = after.map(|text| stretch.parse(text)).transpose()?;
-            let mut left = limit.saturating_add(TWINS);
-            for range in stretch.ranges(after.as_deref()) {
-                let filter = doc! { "$and": [&stretch.filter, range] };
-                let mut query = self.server.query(filter).first(left, stretch.sort());
+        for index_range in index_ranges {
+            let after = after.map(|text| index_range.parse(text)).transpose()?;
+            let mut left = limit.saturating_add(MAX_POSITION_TIES);
+            for range in index_range.ranges(after.as_deref()) {
+                let filter = doc! { "$and": [&index_range.filter, range] };
+                let mut query = self.server.query(filter).top(left, index_range.sort());
                 if !hidden.is_empty() {
                     query = query.then(doc! { "$unset": hidden.to_vec() });
                 }
-                for document in self.looking().ask_by(stretch.index, query).await? {
+                for document in self
+                    .admin_commands()
+                    .fetch_hinted(index_range.index, query)
+                    .await?
+                {
                     left = left.saturating_sub(1);
-                    let (place, row) = stretch.read(&document)?;
-                    if Some(&place) > after.as_ref() {
-                        found.push((place, row));
+                    let (cursor, row) = index_range.read(&document)?;
+                    if Some(&cursor) > after.as_ref() {
+                        found.push((cursor, row));
                     }
                 }
                 if left == 0 {
@@ -67,17 +71,17 @@ impl Inner {
         found.sort_by(|a, b| a.0.cmp(&b.0));
         let last = found.get(limit - 1).filter(|_| found.len() > limit);
         let next =
-            last.map(|(place, _)| Vec::from_iter(place.iter().map(i64::to_string)).join("."));
+            last.map(|(cursor, _)| Vec::from_iter(cursor.iter().map(i64::to_string)).join("."));
         let items = found.into_iter().take(limit).map(|(_, row)| row).collect();
         Ok(Page { items, next })
     }
 }
 
-impl Stretch {
-    fn parse(&self, text: &str) -> Result<Place> {
-        let place: Option<Place> = text.split('.').map(|part| part.parse().ok()).collect();
-        let place = place.filter(|place| place.len() == self.order.len() + 1);
-        place.ok_or_else(|| invalid_cursor(text))
+impl IndexRange {
+    fn parse(&self, text: &str) -> Result<PageCursor> {
+        let cursor: Option<PageCursor> = text.split('.').map(|part| part.parse().ok()).collect();
+        let cursor = cursor.filter(|cursor| cursor.len() == self.order.len() + 1);
+        cursor.ok_or_else(|| invalid_cursor(text))
     }
 
     /// Returns the filters that together match the entries at or after the sort key `from`, in the order in which they
@@ -89,13 +93,13 @@ impl Stretch {
         let (mut ranges, mut equal) = (Vec::new(), doc! {});
         for (&name, number) in self.order.iter().zip(from) {
             let number = number.saturating_mul(self.direction);
-            let behind = match (self.direction, name) {
+            let operator = match (self.direction, name) {
                 (1, "n") => "$gte",
                 (1, _) => "$gt",
                 (_, "n") => "$lte",
                 _ => "$lt",
             };
-            equal.insert(name, doc! { behind: number });
+            equal.insert(name, doc! { operator: number });
             ranges.insert(0, equal.clone());
             equal.insert(name, number);
         }
@@ -109,14 +113,14 @@ impl Stretch {
             .collect()
     }
 
-    fn read(&self, document: &RawDocument) -> Result<(Place, Row)> {
+    fn read(&self, document: &RawDocument) -> Result<(PageCursor, Row)> {
         let row = Row::read(document).map_err(malformed)?;
         let hash = stable_hash(row.event_id.as_ref().map_or("", |id| id.as_str()));
         let numbers = self
             .order
             .iter()
             .map(|name| number_at(document, name).unwrap_or(0));
-        let place = numbers.map(|number| self.direction.saturating_mul(number));
-        Ok((place.chain([(hash >> 32).cast_signed()]).collect(), row))
+        let cursor = numbers.map(|number| self.direction.saturating_mul(number));
+        Ok((cursor.chain([(hash >> 32).cast_signed()]).collect(), row))
     }
 }

@@ -1,4 +1,4 @@
-//! Lists dead letters by error group (`kind` in identifiers). The server skips from group to group in the index:
+//! Lists dead letters by error group (`error_id` in identifiers). The server skips from group to group in the index:
 //! forwards to find each group's oldest dead letter, and backwards to find its newest.
 
 use std::collections::BTreeMap;
@@ -15,13 +15,13 @@ use crate::mongodb::inner::Inner;
 /// The number of adjacent error groups that are first counted by one shared query. Planning a query costs the server as
 /// much as reading a hundred index entries, and if there are many groups, most are small. The shared query reads up to
 /// twice the count limit per group. Groups that it does not count completely get their own query.
-const NEIGHBOURS: usize = 25;
+const GROUPS_PER_QUERY: usize = 25;
 
 impl Inner {
     pub(super) async fn read_groups(
         &self,
         handler: Option<&HandlerId>,
-        most: u64,
+        max: u64,
         limit: usize,
     ) -> Result<Vec<DeadGroup>> {
         let handlers = match handler {
@@ -31,7 +31,7 @@ impl Inner {
         let mut groups = Vec::new();
         for handler in handlers {
             if groups.len() < limit {
-                groups.extend(self.groups_of(&handler, most, limit - groups.len()).await?);
+                groups.extend(self.groups_of(&handler, max, limit - groups.len()).await?);
             }
         }
         Ok(groups)
@@ -40,90 +40,96 @@ impl Inner {
     async fn groups_of(
         &self,
         handler: &HandlerId,
-        most: u64,
+        max: u64,
         limit: usize,
     ) -> Result<Vec<DeadGroup>> {
-        let mut commands = self.looking();
+        let mut commands = self.admin_commands();
         let ends = |up_to, direction: i32| {
-            self.kinds(handler, i32::MIN, up_to)
+            self.group_range(handler, i32::MIN, up_to)
                 .then(doc! { "$sort": { "h": direction, "e": direction, "x": direction } })
                 .then(doc! { "$group": { "_id": "$e", "x": { "$first": "$x" } } })
         };
         let first = ends(i32::MAX, 1).then(doc! { "$limit": long(limit) });
-        let first = by_kind(commands.ask(vec![first]).await?, "x");
-        let kinds: Vec<i32> = first.keys().copied().collect();
-        let Some(&highest) = kinds.last() else {
+        let first = by_group(commands.fetch(vec![first]).await?, "x");
+        let error_ids: Vec<i32> = first.keys().copied().collect();
+        let Some(&highest) = error_ids.last() else {
             return Ok(Vec::new());
         };
-        let last = by_kind(commands.ask(vec![ends(highest, -1)]).await?, "x");
-        let counts = self.count_kinds(handler, &kinds, most).await?;
+        let last = by_group(commands.fetch(vec![ends(highest, -1)]).await?, "x");
+        let counts = self.count_groups(handler, &error_ids, max).await?;
         // Skip an error group whose dead letters were removed between the queries.
-        let groups = first.into_iter().filter_map(|(kind, first_at)| {
+        let groups = first.into_iter().filter_map(|(error_id, first_at)| {
             Some(DeadGroup {
                 handler: handler.clone(),
-                error_id: ErrorId(kind),
-                count: Count::up_to(*counts.get(&kind)?, most),
+                error_id: ErrorId(error_id),
+                count: Count::up_to(*counts.get(&error_id)?, max),
                 first_at: Timestamp::from_micros(first_at),
-                last_at: Timestamp::from_micros(*last.get(&kind)?),
+                last_at: Timestamp::from_micros(*last.get(&error_id)?),
             })
         });
         Ok(groups.collect())
     }
 
-    async fn count_kinds(
+    async fn count_groups(
         &self,
         handler: &HandlerId,
-        kinds: &[i32],
-        most: u64,
+        error_ids: &[i32],
+        max: u64,
     ) -> Result<BTreeMap<i32, u64>> {
-        let count = |from, to, most: u64| {
-            self.kinds(handler, from, to)
-                .first(
-                    most.max(1).try_into().unwrap_or(usize::MAX),
-                    doc! { "e": 1 },
-                )
+        let count = |from, to, max: u64| {
+            self.group_range(handler, from, to)
+                .top(max.max(1).try_into().unwrap_or(usize::MAX), doc! { "e": 1 })
                 .then(doc! { "$group": { "_id": "$e", "count": { "$sum": 1 } } })
         };
         let ranges = || {
-            kinds.chunks(NEIGHBOURS).filter_map(|some| {
-                let entries = most.max(1).saturating_mul(2 * some.len() as u64);
+            error_ids.chunks(GROUPS_PER_QUERY).filter_map(|some| {
+                let entries = max.max(1).saturating_mul(2 * some.len() as u64);
                 Some((*some.first()?, *some.last()?, entries))
             })
         };
         let shared = ranges()
             .map(|(from, to, entries)| count(from, to, entries))
             .collect();
-        let mut counts: BTreeMap<i32, u64> = by_kind(self.looking().ask(shared).await?, "count");
+        let mut counts: BTreeMap<i32, u64> =
+            by_group(self.admin_commands().fetch(shared).await?, "count");
         for (from, to, entries) in ranges() {
             let is_cut = counts.range(from..=to).map(|(_, count)| count).sum::<u64>() >= entries;
             if is_cut && let Some((&last, _)) = counts.range(from..=to).next_back() {
                 counts.remove(&last);
             }
         }
-        let open = kinds.iter().filter(|kind| !counts.contains_key(kind));
-        let each = open.map(|&kind| count(kind, kind, most)).collect();
-        counts.append(&mut by_kind(self.looking().ask(each).await?, "count"));
+        let open = error_ids
+            .iter()
+            .filter(|error_id| !counts.contains_key(error_id));
+        let each = open
+            .map(|&error_id| count(error_id, error_id, max))
+            .collect();
+        counts.append(&mut by_group(
+            self.admin_commands().fetch(each).await?,
+            "count",
+        ));
         Ok(counts)
     }
 
-    fn kinds(&self, handler: &HandlerId, from: i32, to: i32) -> Query<'_> {
+    fn group_range(&self, handler: &HandlerId, from: i32, to: i32) -> Query<'_> {
         self.server
             .query(doc! { "h": handler.as_str(), "e": { "$gte": from, "$lte": to } })
     }
 }
 
-fn by_kind<N: TryFrom<i64>>(groups: Vec<RawDocumentBuf>, name: &str) -> BTreeMap<i32, N> {
+fn by_group<N: TryFrom<i64>>(groups: Vec<RawDocumentBuf>, name: &str) -> BTreeMap<i32, N> {
     groups
         .into_iter()
         .filter_map(|group| number_at(&group, "_id").zip(number_at(&group, name)))
         .collect()
 }
 
-pub(super) fn within(range: &DeadRange) -> Document {
-    let kinds = range
-        .error_id
-        .map_or(doc! { "$gte": i32::MIN }, |kind| doc! { "$eq": kind.0 });
+pub(super) fn range_filter(range: &DeadRange) -> Document {
+    let error_ids = range.error_id.map_or(
+        doc! { "$gte": i32::MIN },
+        |error_id| doc! { "$eq": error_id.0 },
+    );
     let died =
         doc! { "$gte": range.died.start().as_micros(), "$lte": range.died.end().as_micros() };
-    doc! { "h": range.handler.as_str(), "e": kinds, "x": died }
+    doc! { "h": range.handler.as_str(), "e": error_ids, "x": died }
 }

@@ -5,7 +5,7 @@ use relaybus::Result;
 use relaybus::event::EventId;
 use relaybus::store::operate::{EventSearch, Page, StoredEvent};
 
-use super::cursor::Stretch;
+use super::cursor::IndexRange;
 use crate::ids::{uuid_bytes, uuid_text};
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{Row, event_id};
@@ -13,7 +13,7 @@ use crate::mongodb::inner::Inner;
 
 /// How often `char::MAX` is appended to a prefix to form the upper bound of a prefix search. It exceeds the length of
 /// any event id.
-const LONGEST: usize = 257;
+const MAX_ID_LENGTH: usize = 257;
 
 impl Inner {
     pub(super) async fn read_events(
@@ -21,7 +21,7 @@ impl Inner {
         search: EventSearch<'_>,
         limit: usize,
     ) -> Result<Page<StoredEvent>> {
-        let mut commands = self.looking();
+        let mut commands = self.admin_commands();
         let (mut found, next) = match search {
             EventSearch::Ids(ids) => {
                 let ids = ids.iter().map(event_id).collect();
@@ -34,13 +34,13 @@ impl Inner {
                 let first = |ids| {
                     self.server
                         .query(doc! { "_id": ids })
-                        .first(limit.max(1), doc! { "_id": 1 })
+                        .top(limit.max(1), doc! { "_id": 1 })
                 };
                 let queries = beginning_with(prefix).into_iter().map(first).collect();
-                (rows(commands.ask(queries).await?)?, None)
+                (rows(commands.fetch(queries).await?)?, None)
             }
             EventSearch::Newest(after) => {
-                let newest = Stretch {
+                let newest = IndexRange {
                     index: "age",
                     filter: doc! { "at": { "$gte": i64::MIN } },
                     order: &["at", "n"],
@@ -62,7 +62,7 @@ impl Inner {
 /// Returns the `_id` ranges of the events whose id starts with `prefix`: one for string ids, and one for binary UUIDs
 /// if a UUID can start with that prefix.
 fn beginning_with(prefix: &str) -> Vec<Document> {
-    let end = prefix.to_owned() + &char::MAX.to_string().repeat(LONGEST);
+    let end = prefix.to_owned() + &char::MAX.to_string().repeat(MAX_ID_LENGTH);
     let mut ranges = vec![doc! { "$gte": prefix, "$lt": end }];
     let filled = |byte| {
         let text = prefix.to_owned() + uuid_text(&[byte; 16]).get(prefix.len()..)?;

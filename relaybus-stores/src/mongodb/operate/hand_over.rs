@@ -18,10 +18,10 @@ use relaybus::registry::HandlerId;
 
 use super::changes::{copy_for, remove};
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::encoding::documents::{BUCKETS, Row, apart_id, event_id};
+use crate::mongodb::encoding::documents::{BUCKETS, Row, event_id, separate_id};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::document::pair;
+use crate::mongodb::lease::document::bucket_id;
 
 impl Inner {
     /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many `from` has lost.
@@ -47,27 +47,30 @@ impl Inner {
         // its `_id` would collide with the copy.
         let events = next.iter().filter_map(|(row, _)| row.event_id.as_ref());
         let ids = events
-            .flat_map(|event| [event_id(event), apart_id(event, to)])
+            .flat_map(|event| [event_id(event), separate_id(event, to)])
             .collect();
         let (mut had, mut changes) = (HashSet::new(), Vec::new());
-        for known in commands.states(ids).await? {
-            if !known.is_apart() {
-                changes.push((doc! { "_id": &known.id }, readdressed(&known, from, to)));
+        for known in commands.row_states(ids).await? {
+            if !known.is_separate() {
+                changes.push((
+                    doc! { "_id": &known.id },
+                    hand_over_update(&known, from, to),
+                ));
             }
-            if known.is_apart() || known.handlers.contains(to) {
+            if known.is_separate() || known.handlers.contains(to) {
                 had.extend(known.event_id);
             }
         }
-        let (mut hits, mut copies, mut removed) = (0, Vec::new(), Vec::new());
+        let (mut affected, mut copies, mut removed) = (0, Vec::new(), Vec::new());
         for (row, document) in next {
             let Some(event) = &row.event_id else {
                 continue;
             };
-            hits += 1;
+            affected += 1;
             let moved = doc! { "h": to.as_str(), "c": row.claims.saturating_add(1) };
             if had.contains(event) {
                 removed.push(row);
-            } else if row.is_apart() {
+            } else if row.is_separate() {
                 copies.push(copy_for(document, event, to, moved)?);
                 removed.push(row);
             } else {
@@ -77,20 +80,19 @@ impl Inner {
         commands.update(changes).await?;
         remove(commands, removed).await?;
         commands.insert(&copies).await?;
-        Ok(Some(hits))
+        Ok(Some(affected))
     }
 
     async fn hold_buckets(&self, commands: &mut Commands<'_>, handler: &HandlerId) -> Result<()> {
         let (sessions, id) = (&self.server.sessions, ObjectId::new());
         let all: Vec<_> = (0..)
             .take(BUCKETS)
-            .map(|bucket| pair(handler, bucket))
+            .map(|bucket| bucket_id(handler, bucket))
             .collect();
         let take = doc! { "insert": sessions, "documents": [{ "_id": id, "own": all }] };
-        let give_back =
-            doc! { "delete": sessions, "deletes": [{ "q": { "_id": id }, "limit": 1 }] };
+        let release = doc! { "delete": sessions, "deletes": [{ "q": { "_id": id }, "limit": 1 }] };
         commands.write(take).await?;
-        commands.write(give_back).await.map(drop)
+        commands.write(release).await.map(drop)
     }
 
     /// Returns up to `limit` pending or dead deliveries of `from`. For each key, the earliest pending deliveries come
@@ -116,9 +118,9 @@ impl Inner {
             let first = self
                 .server
                 .query(filter)
-                .first(limit, order)
+                .top(limit, order)
                 .then(doc! { "$unset": ["p", "hd"] });
-            for document in commands.ask_by(index, first).await? {
+            for document in commands.fetch_hinted(index, first).await? {
                 let row = Row::read(&document).map_err(malformed)?;
                 // A parked dead letter is in two of the indexes. Take it only from `order`, so that it moves in its
                 // key's order.
@@ -133,7 +135,7 @@ impl Inner {
     }
 }
 
-fn readdressed(event: &Row, from: &HandlerId, to: &HandlerId) -> Document {
+fn hand_over_update(event: &Row, from: &HandlerId, to: &HandlerId) -> Document {
     let others = event.handlers.iter().filter(|id| ![from, to].contains(id));
     let handlers: Vec<&str> = others.chain([to]).map(HandlerId::as_str).collect();
     doc! { "$set": { "hs": handlers }, "$inc": { "g": 1_i64 } }

@@ -26,7 +26,7 @@ type Processing = HashMap<DeliveryId, Lease>;
 
 /// Returns a filter for the deliveries that have the numeric field `time`: `u`, `d`, `x`, `z` or `e` (see `documents`).
 /// The conditions are ranges that match every value, so that one partial index can serve the filter.
-pub(crate) fn having(time: &str) -> Document {
+pub(crate) fn with_field(time: &str) -> Document {
     doc! { "h": { "$gte": "" }, time: { "$gte": i64::MIN } }
 }
 
@@ -34,9 +34,13 @@ impl Inner {
     pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
         let processing = self.processing().await?;
-        let mut commands = self.server.to(LISTING);
+        let mut commands = self.server.commands(LISTING);
         let mut found = Vec::new();
-        for row in rows(commands.ask(self.listed(query, limit, &processing)).await?)? {
+        for row in rows(
+            commands
+                .fetch(self.listed(query, limit, &processing))
+                .await?,
+        )? {
             found.extend(
                 record(row, &processing)
                     .filter(|(_, one)| query.status.is_none_or(|status| status == one.status)),
@@ -45,19 +49,19 @@ impl Inner {
         found.sort_by(|a, b| (&a.0, &a.1.id).cmp(&(&b.0, &b.1.id)));
         found.dedup_by(|a, b| a.1.id == b.1.id);
         let mut next = None;
-        if let Some((behind, _)) = found.get(limit) {
+        if let Some((first_omitted, _)) = found.get(limit) {
             // Two processes may have assigned the same position. Do not end the page between two deliveries with the
             // same cursor value, because the next page would skip the second.
-            let before = found.partition_point(|(place, _)| place < behind);
+            let before = found.partition_point(|(cursor, _)| cursor < first_omitted);
             found.truncate(if before == 0 { limit } else { before });
-            next = found.last().map(|(place, _)| place.clone());
+            next = found.last().map(|(cursor, _)| cursor.clone());
         }
         let mut deliveries: Vec<DeliveryRecord> = found.into_iter().map(|(_, one)| one).collect();
         let ids = deliveries
             .iter()
             .map(|one| event_id(one.id.event_id()))
             .collect();
-        let events = commands.states(ids).await?;
+        let events = commands.row_states(ids).await?;
         let stored: HashMap<_, _> = events
             .into_iter()
             .filter_map(|row| row.event_id.zip(row.stored_at))
@@ -76,17 +80,17 @@ impl Inner {
         mut limit: usize,
         processing: &Processing,
     ) -> Vec<Query<'_>> {
-        let history = self.options.history.then(|| having("z"));
+        let history = self.options.history.then(|| with_field("z"));
         let states: Vec<Document> = match query.status {
             None => ["u", "d", "x"]
-                .map(having)
+                .map(with_field)
                 .into_iter()
                 .chain(history)
                 .collect(),
             Some(DeliveryStatus::Pending) => {
                 limit += processing.len();
                 vec![
-                    having("u"),
+                    with_field("u"),
                     doc! { "h": { "$gte": "" }, "d": { "$gte": i64::MIN, "$ne": PARKED } },
                 ]
             }
@@ -96,20 +100,20 @@ impl Inner {
                     .map(|ids| doc! { "_id": { "$in": ids }, "l": { "$exists": true } })
                     .collect()
             }
-            Some(DeliveryStatus::Dead) => vec![having("x")],
+            Some(DeliveryStatus::Dead) => vec![with_field("x")],
             Some(DeliveryStatus::Completed) => history.into_iter().collect(),
         };
         let first = |state| {
             self.server
                 .query(doc! { "$and": conditions(query, state) })
-                .first(limit + 1, doc! { "n": 1, "h": 1 })
+                .top(limit + 1, doc! { "n": 1, "h": 1 })
                 .then(doc! { "$project": { "p": 0, "hd": 0 } })
         };
         states.into_iter().map(first).collect()
     }
 
     async fn processing(&self) -> Result<Processing> {
-        let mut commands = self.server.to(LISTING);
+        let mut commands = self.server.commands(LISTING);
         let mut processing = Processing::new();
         for session in self.peers(&mut commands).await? {
             for held in session.in_flight(&mut commands).await? {
@@ -140,8 +144,8 @@ impl Inner {
                 let page = self
                     .server
                     .query(filter)
-                    .first(limit + 1 - events.len(), doc! { "_id": 1 });
-                let mut found = rows(self.server.to(LISTING).ask(vec![page]).await?)?;
+                    .top(limit + 1 - events.len(), doc! { "_id": 1 });
+                let mut found = rows(self.server.commands(LISTING).fetch(vec![page]).await?)?;
                 events.extend(found.iter_mut().filter_map(Row::take_event));
             }
         }
@@ -191,7 +195,7 @@ fn record(row: Row, processing: &Processing) -> Option<(DeliveryCursor, Delivery
         (None, None, None) => DeliveryStatus::Completed,
     };
     record.token = lease.map(|lease| lease.token.to_string());
-    record.key = row.key.or(row.loose_key);
+    record.key = row.key.or(row.unordered_key);
     record.is_parked = is_parked;
     record.attempts = row.attempts;
     record.ended_at = row.died_at.or(row.completed_at);

@@ -11,12 +11,12 @@ use relaybus::store::operate::{Chain, Counting, Delivery, Located};
 
 use super::events::stored_event;
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::encoding::documents::{Row, apart_id, event_id};
+use crate::mongodb::encoding::documents::{Row, event_id, separate_id};
 use crate::mongodb::inner::Inner;
 
 impl Inner {
     pub(super) async fn read_located(&self, id: &EventId) -> Result<Option<Located>> {
-        let mut commands = self.looking();
+        let mut commands = self.admin_commands();
         let found = commands
             .by_ids(self.server.outbox.name(), vec![event_id(id)], doc! {})
             .await?;
@@ -24,12 +24,12 @@ impl Inner {
         let Some(event) = found.first_mut().and_then(stored_event) else {
             return Ok(None);
         };
-        let apart = event
+        let separate = event
             .handlers
             .iter()
-            .map(|handler| apart_id(id, handler))
+            .map(|handler| separate_id(id, handler))
             .collect();
-        found.extend(commands.states(apart).await?);
+        found.extend(commands.row_states(separate).await?);
         found.retain(Row::is_unfinished);
         for row in &mut found {
             row.stored_at = Some(event.stored_at);
@@ -44,17 +44,17 @@ impl Inner {
     }
 
     pub(super) async fn read_deliveries(&self, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
-        let mut commands = self.looking();
+        let mut commands = self.admin_commands();
         let events = ids.iter().map(|id| event_id(id.event_id())).collect();
-        let mut found: Vec<Row> = commands.states(events).await?;
-        let apart = ids
+        let mut found: Vec<Row> = commands.row_states(events).await?;
+        let separate = ids
             .iter()
-            .map(|id| apart_id(id.event_id(), id.handler()))
+            .map(|id| separate_id(id.event_id(), id.handler()))
             .collect();
-        let mut apart: Vec<Row> = commands.states(apart).await?;
+        let mut separate: Vec<Row> = commands.row_states(separate).await?;
         let events: HashMap<_, &Row> = found.iter().map(|row| (&row.event_id, row)).collect();
         // A delivery in a document of its own takes these fields from its event.
-        apart.retain_mut(|row| {
+        separate.retain_mut(|row| {
             let Some(event) = events.get(&row.event_id) else {
                 return false;
             };
@@ -62,7 +62,7 @@ impl Inner {
             row.event_type.clone_from(&event.event_type);
             true
         });
-        found.extend(apart);
+        found.extend(separate);
         found.retain(Row::is_unfinished);
         self.deliveries(found).await
     }
@@ -74,7 +74,7 @@ impl Inner {
         let of_key = |side: &str, position: i64| {
             doc! { "h": handler.as_str(), "k": key.as_str(), "n": { side: position }, "l": { "$gte": 0 } }
         };
-        let mut commands = self.looking();
+        let mut commands = self.admin_commands();
         let mut first = self.held(&mut commands, Some(handler)).await?;
         first.retain(|row| row.key == delivery.key);
         first.sort_by_key(|row| row.position);
@@ -83,8 +83,8 @@ impl Inner {
             let earliest = self
                 .server
                 .query(of_key("$gte", i64::MIN))
-                .first(1, doc! { "n": 1 });
-            first = rows(commands.ask_by("order", earliest).await?)?;
+                .top(1, doc! { "n": 1 });
+            first = rows(commands.fetch_hinted("order", earliest).await?)?;
         }
         let Some(first) = self.deliveries(first).await?.pop() else {
             return Ok(None);

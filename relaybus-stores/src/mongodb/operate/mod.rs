@@ -50,14 +50,14 @@ use crate::admin_store::admin_store;
 use crate::optional_steps::index_problem;
 
 /// The timeout of a command that counts without a limit, which can take long on a large outbox.
-const EXACT_LIMIT: Duration = Duration::from_secs(3_600);
+const EXACT_COUNT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 admin_store! {
     for Inner;
     description: Inner::describe;
-    purge_slack: super::settle::SOON;
+    purge_slack: super::settle::COMPLETION_SLACK;
     lists_newest_first: true;
-    Inner::in_turn {
+    Inner::with_query_permit {
         queues: Inner::read_queues,
         count_retries: Inner::read_retries,
         page: Inner::read_page,
@@ -89,7 +89,8 @@ impl Inner {
     }
 
     async fn read_dead_count(&self, range: &DeadRange, counting: Counting) -> Result<Count> {
-        self.count("errors", dead::within(range), counting).await
+        self.count("errors", dead::range_filter(range), counting)
+            .await
     }
 
     async fn read_problems(&self, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
@@ -103,25 +104,28 @@ impl Inner {
     }
 
     /// Runs an admin query after acquiring a permit from the semaphore that limits concurrent admin queries.
-    fn in_turn<'a, T>(
+    fn with_query_permit<'a, T>(
         &'a self,
-        question: impl Future<Output = Result<T>> + Send + 'a,
+        query: impl Future<Output = Result<T>> + Send + 'a,
     ) -> Answer<'a, T> {
         Box::pin(async move {
-            let _turn = self.questions.acquire().await;
-            question.await
+            let _permit = self.admin_query_permits.acquire().await;
+            query.await
         })
     }
 
-    fn looking(&self) -> Commands<'_> {
-        self.server.to("run an admin query")
+    fn admin_commands(&self) -> Commands<'_> {
+        self.server.commands("run an admin query")
     }
 
     /// Returns a command sender with a suitable timeout for this kind of count, and the number at which counting stops.
     fn counting(&self, counting: Counting) -> (Commands<'_>, u64) {
         match counting {
-            Counting::Bounded | Counting::Any => (self.looking(), counting.limit()),
-            Counting::Exact => (self.looking().within(EXACT_LIMIT), u64::MAX),
+            Counting::Bounded | Counting::Any => (self.admin_commands(), counting.limit()),
+            Counting::Exact => (
+                self.admin_commands().with_timeout(EXACT_COUNT_TIMEOUT),
+                u64::MAX,
+            ),
         }
     }
 }

@@ -10,8 +10,8 @@ use relaybus::store::DeliveryStatus;
 use relaybus::store::operate::{Delivery, Failure, Listing, Page};
 use relaybus::{Result, observe::ErrorInfo};
 
-use super::cursor::Stretch;
-use super::dead::within;
+use super::cursor::IndexRange;
+use super::dead::range_filter;
 use super::sessions::Holders;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{PARKED, Row, event_id};
@@ -25,7 +25,7 @@ impl Inner {
         limit: usize,
     ) -> Result<Page<Delivery>> {
         let Page { items, next } = self
-            .page_of(stretches(listing), &["p", "hd"], after, limit)
+            .page_of(index_ranges(listing), &["p", "hd"], after, limit)
             .await?;
         let items = self.deliveries(items).await?;
         Ok(Page { items, next })
@@ -37,7 +37,7 @@ impl Inner {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<Delivery>> {
-        let parked = Stretch {
+        let parked = IndexRange {
             index: "next_keyed",
             filter: doc! { "h": handler.as_str(), "d": PARKED },
             order: &["l", "n"],
@@ -53,10 +53,10 @@ impl Inner {
     /// Converts rows into deliveries, and adds two facts from other documents: the session that holds each delivery,
     /// and when its event was stored.
     pub(super) async fn deliveries(&self, found: Vec<Row>) -> Result<Vec<Delivery>> {
-        let mut commands = self.looking();
+        let mut commands = self.admin_commands();
         let holders = self.holders_of(&mut commands, &found).await?;
-        let apart = found.iter().filter(|row| row.stored_at.is_none());
-        let ids = apart
+        let separate = found.iter().filter(|row| row.stored_at.is_none());
+        let ids = separate
             .filter_map(|row| row.event_id.as_ref().map(event_id))
             .collect();
         let events = commands
@@ -66,18 +66,18 @@ impl Inner {
             .into_iter()
             .map(|row| (row.event_id, row.stored_at))
             .collect();
-        let told = found.into_iter().filter_map(|mut row| {
+        let deliveries = found.into_iter().filter_map(|mut row| {
             row.stored_at = row.stored_at.or_else(|| *stored.get(&row.event_id)?);
             delivery(row, &holders)
         });
-        Ok(told.collect())
+        Ok(deliveries.collect())
     }
 }
 
-fn stretches(listing: &Listing) -> Vec<Stretch> {
+fn index_ranges(listing: &Listing) -> Vec<IndexRange> {
     let any = doc! { "$gte": i64::MIN };
     let unparked = doc! { "$gte": i64::MIN, "$ne": PARKED };
-    let forwards = |index, filter, order: &'static [&'static str]| Stretch {
+    let forwards = |index, filter, order: &'static [&'static str]| IndexRange {
         index,
         filter,
         order,
@@ -104,12 +104,12 @@ fn stretches(listing: &Listing) -> Vec<Stretch> {
             let filter = doc! { "h": handler.as_str(), "d": unparked, "a": { "$gt": 0 } };
             vec![forwards("failing", filter, &["d", "n"])]
         }
-        Listing::Dead(range) => vec![Stretch {
+        Listing::Dead(range) => vec![IndexRange {
             direction: -1,
-            ..forwards("errors", within(range), &["e", "x", "n"])
+            ..forwards("errors", range_filter(range), &["e", "x", "n"])
         }],
         Listing::DeadInOrder(range) => {
-            let mut filter = within(range);
+            let mut filter = range_filter(range);
             filter.insert("n", any);
             vec![forwards("dead_order", filter, &["n"])]
         }

@@ -14,8 +14,8 @@ use crate::mongodb::lease::paused::target_in;
 impl Inner {
     pub(super) async fn read_pauses(&self) -> Result<Vec<Pause>> {
         let all = self
-            .looking()
-            .ask(vec![Query::on(&self.server.pauses, doc! {})])
+            .admin_commands()
+            .fetch(vec![Query::on(&self.server.pauses, doc! {})])
             .await?;
         let pauses = all.iter().filter_map(|pause| {
             let text = |name| pause.get_str(name).unwrap_or_default().to_owned();
@@ -32,7 +32,7 @@ impl Inner {
     pub(super) async fn pause(&self, commands: &mut Commands<'_>, pause: &Pause) -> Result<usize> {
         let mut document = named(&pause.target);
         let known = Query::on(&self.server.pauses, document.clone());
-        if !commands.ask(vec![known]).await?.is_empty() {
+        if !commands.fetch(vec![known]).await?.is_empty() {
             return Ok(0);
         }
         document.extend(doc! { "since": pause.since.as_micros(), "actor": &pause.actor, "reason": &pause.reason });
@@ -49,13 +49,13 @@ impl Inner {
         limited: Option<&HandlerId>,
     ) -> Result<usize> {
         let statement = doc! { "q": named(target), "limit": 0 };
-        let mut hits = commands
-            .each("delete", &self.server.pauses, vec![statement])
+        let mut affected = commands
+            .write_all("delete", &self.server.pauses, vec![statement])
             .await?;
         if let Some(handler) = limited {
-            hits += self.end_rate_limits(commands, handler).await?;
+            affected += self.end_rate_limits(commands, handler).await?;
         }
-        Ok(hits.min(1))
+        Ok(affected.min(1))
     }
 }
 

@@ -8,7 +8,7 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::{Count, Counting, Queue};
 use relaybus::{Result, clock::Timestamp};
 
-use super::listing::having;
+use super::listing::with_field;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{PARKED, number_at};
 use crate::mongodb::inner::Inner;
@@ -20,7 +20,7 @@ impl Inner {
         now: Timestamp,
     ) -> Result<Vec<Queue>> {
         let mut held = BTreeMap::<_, Vec<i64>>::new();
-        for row in self.held(&mut self.looking(), None).await? {
+        for row in self.held(&mut self.admin_commands(), None).await? {
             held.entry(row.handler).or_default().push(row.due);
         }
         let mut queues = Vec::new();
@@ -44,14 +44,14 @@ impl Inner {
         counting: Counting,
         now: i64,
     ) -> Result<Queue> {
-        let (mut commands, most) = self.counting(counting);
+        let (mut commands, max) = self.counting(counting);
         let those = |field: &str, side: &str, bound: i64| doc! { "h": handler.as_str(), field: { side: bound } };
-        let room = |found| most.saturating_add(held.len() as u64).saturating_sub(found);
+        let room = |found| max.saturating_add(held.len() as u64).saturating_sub(found);
         let (mut due, mut later, mut dead, mut oldest) = (0, 0, 0, Vec::new());
         for field in fields {
             if field == "e" {
                 dead = commands
-                    .count("errors", those(field, "$gte", i64::MIN), most)
+                    .count("errors", those(field, "$gte", i64::MIN), max)
                     .await?;
                 continue;
             }
@@ -64,19 +64,19 @@ impl Inner {
             let first = self
                 .server
                 .query(those(field, "$lte", now))
-                .first(held.len() + 1, doc! { field: 1 });
+                .top(held.len() + 1, doc! { field: 1 });
             oldest.push(first.then(doc! { "$project": { "_id": 0, field: 1 } }));
         }
-        let oldest = rows(commands.ask(oldest).await?)?;
+        let oldest = rows(commands.fetch(oldest).await?)?;
         let held_due = held.iter().filter(|&&due| due <= now).count() as u64;
         let mut queue = Queue::new(handler);
-        queue.waiting = Count::up_to(due.saturating_sub(held_due), most);
-        queue.later = Count::up_to(later.saturating_sub(held.len() as u64 - held_due), most);
+        queue.waiting = Count::up_to(due.saturating_sub(held_due), max);
+        queue.later = Count::up_to(later.saturating_sub(held.len() as u64 - held_due), max);
         if counting == Counting::Exact {
             queue.processing = held.len() as u64;
         }
-        queue.dead = Count::up_to(dead, most);
-        queue.oldest_due_at = least_but(oldest.iter().map(|row| row.due), held);
+        queue.dead = Count::up_to(dead, max);
+        queue.oldest_due_at = earliest_except(oldest.iter().map(|row| row.due), held);
         Ok(queue)
     }
 
@@ -88,19 +88,19 @@ impl Inner {
         after: Timestamp,
         counting: Counting,
     ) -> Result<Count> {
-        let (mut commands, most) = self.counting(counting);
+        let (mut commands, max) = self.counting(counting);
         let (handler, after) = (handler.as_str(), after.as_micros());
         let keyed = doc! { "h": handler, "d": { "$gt": after, "$ne": PARKED }, "a": { "$gt": 0 } };
-        let keyed = Count::up_to(commands.count("failing", keyed, most).await?, most);
+        let keyed = Count::up_to(commands.count("failing", keyed, max).await?, max);
         let mut later = self
             .server
             .query(doc! { "h": handler, "u": { "$gt": after } });
-        if let Ok(most) = i64::try_from(most) {
-            later = later.then(doc! { "$limit": most });
+        if let Ok(max) = i64::try_from(max) {
+            later = later.then(doc! { "$limit": max });
         }
         let sums = doc! { "_id": null, "read": { "$sum": 1 }, "retries": { "$sum": { "$cond": [{ "$gt": ["$a", 0] }, 1, 0] } } };
         let sums = commands
-            .ask_by("next", later.then(doc! { "$group": sums }))
+            .fetch_hinted("next", later.then(doc! { "$group": sums }))
             .await?;
         let sum = |name: &str| {
             sums.first()
@@ -108,7 +108,7 @@ impl Inner {
                 .map_or(0, i64::unsigned_abs)
         };
         Ok(keyed
-            + if sum("read") < most {
+            + if sum("read") < max {
                 Count::Exact(sum("retries"))
             } else {
                 Count::AtLeast(sum("retries"))
@@ -124,13 +124,13 @@ impl Inner {
         for &field in fields {
             let jumps = self
                 .server
-                .query(having(field))
+                .query(with_field(field))
                 .then(doc! { "$sort": { "h": 1 } })
                 .then(doc! { "$group": { "_id": "$h" } });
             queries.push(jumps.then(doc! { "$set": { "field": field } }));
         }
         let mut handlers = BTreeMap::<_, Vec<_>>::new();
-        for found in self.looking().ask(queries).await? {
+        for found in self.admin_commands().fetch(queries).await? {
             if let (Ok(handler), Ok(field)) = (found.get_str("_id"), found.get_str("field")) {
                 handlers
                     .entry(HandlerId::stored(handler.to_owned()))
@@ -145,7 +145,7 @@ impl Inner {
         if !self.options.history {
             return Ok(0);
         }
-        let count = self.count("history", having("z"), Counting::Exact);
+        let count = self.count("history", with_field("z"), Counting::Exact);
         Ok(count.await?.number())
     }
 
@@ -155,17 +155,14 @@ impl Inner {
         filter: Document,
         counting: Counting,
     ) -> Result<Count> {
-        let (commands, most) = self.counting(counting);
-        Ok(Count::up_to(
-            commands.count(index, filter, most).await?,
-            most,
-        ))
+        let (commands, max) = self.counting(counting);
+        Ok(Count::up_to(commands.count(index, filter, max).await?, max))
     }
 }
 
 /// Returns the earliest of `times`, after removing one occurrence of each time in `held`. That is the oldest due time
 /// of a delivery that no session has claimed.
-fn least_but(times: impl Iterator<Item = i64>, held: &[i64]) -> Option<Timestamp> {
+fn earliest_except(times: impl Iterator<Item = i64>, held: &[i64]) -> Option<Timestamp> {
     let mut left = BTreeMap::<i64, i64>::new();
     times.for_each(|time| *left.entry(time).or_default() += 1);
     held.iter()

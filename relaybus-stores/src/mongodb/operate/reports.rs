@@ -25,12 +25,12 @@ impl Inner {
             body,
         } in reports
         {
-            let which = doc! { "kind": *kind as i32, "at": at.as_micros(), "name": name };
-            statements.push(doc! { "q": which, "u": { set: { "body": body } }, "upsert": true });
+            let filter = doc! { "kind": *kind as i32, "at": at.as_micros(), "name": name };
+            statements.push(doc! { "q": filter, "u": { set: { "body": body } }, "upsert": true });
         }
-        let mut commands = self.server.to("write reports");
+        let mut commands = self.server.commands("write reports");
         commands
-            .each("update", &self.server.reports, statements)
+            .write_all("update", &self.server.reports, statements)
             .await
             .map(drop)
     }
@@ -41,9 +41,9 @@ impl Inner {
         range: Range<Timestamp>,
         limit: usize,
     ) -> Result<Vec<Report>> {
-        let latest = Query::on(&self.server.reports, within(kind, range))
-            .first(limit.max(1), doc! { "at": -1 });
-        let found = self.looking().ask(vec![latest]).await?;
+        let latest = Query::on(&self.server.reports, range_filter(kind, range))
+            .top(limit.max(1), doc! { "at": -1 });
+        let found = self.admin_commands().fetch(vec![latest]).await?;
         let reports = found.iter().take(limit).filter_map(|report| {
             Some(Report {
                 kind,
@@ -61,19 +61,19 @@ impl Inner {
         range: Range<Timestamp>,
         name: Option<&str>,
     ) -> Result<()> {
-        let mut which = within(kind, range);
+        let mut filter = range_filter(kind, range);
         if let Some(name) = name {
-            which.insert("name", name);
+            filter.insert("name", name);
         }
-        let statement = doc! { "q": which, "limit": 0 };
-        let mut commands = self.server.to("delete reports");
+        let statement = doc! { "q": filter, "limit": 0 };
+        let mut commands = self.server.commands("delete reports");
         commands
-            .each("delete", &self.server.reports, vec![statement])
+            .write_all("delete", &self.server.reports, vec![statement])
             .await
             .map(drop)
     }
 }
 
-fn within(kind: ReportKind, range: Range<Timestamp>) -> Document {
+fn range_filter(kind: ReportKind, range: Range<Timestamp>) -> Document {
     doc! { "kind": kind as i32, "at": { "$gte": range.start.as_micros(), "$lt": range.end.as_micros() } }
 }

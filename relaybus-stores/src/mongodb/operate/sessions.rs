@@ -39,7 +39,7 @@ impl Inner {
             doc! { "x": 1, "ls": 1, "ck": 1, "hs": 1, "millis": { "$subtract": ["$$NOW", "$r"] } };
         let all = Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": fields });
         let mut sessions = Vec::new();
-        for document in self.looking().ask(vec![all]).await? {
+        for document in self.admin_commands().fetch(vec![all]).await? {
             let SessionDocument {
                 lease, handlers, ..
             } = SessionDocument::read(&document);

@@ -14,23 +14,23 @@ use relaybus::store::{AfterCrash, StoreTransaction};
 use super::changes::{is_dead, is_pending};
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::lock;
-use crate::mongodb::connection::server::PATIENCE;
-use crate::mongodb::connection::transaction::Tries;
+use crate::mongodb::connection::server::TIMEOUT;
+use crate::mongodb::connection::transaction::Backoff;
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::error::{DUPLICATE, code_in, may_run_again};
+use crate::mongodb::error::{DUPLICATE, can_retry_transaction, code_in};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::takeover::Takeover;
-use crate::mongodb::retention::purge::Place;
-use crate::mongodb::wakeups::{ANYTHING, bell};
+use crate::mongodb::retention::purge::PurgeCursor;
+use crate::mongodb::wakeups::{RESCAN_ALL, wake_up_document};
 
 /// The result of a step's changes.
 #[derive(Default)]
 struct Done {
-    hits: u64,
+    affected: u64,
     has_more: bool,
     /// Whether a delivery may have become claimable.
     wakes: bool,
-    purged_to: Option<Place>,
+    purge_cursor: Option<PurgeCursor>,
 }
 
 impl Inner {
@@ -39,46 +39,46 @@ impl Inner {
             // An insert would create a missing collection, but without the unique index that deduplicates steps.
             self.verify().await?;
         }
-        let mut tries = Tries::within(PATIENCE);
+        let mut backoff = Backoff::new(TIMEOUT);
         loop {
             match self.try_step(&edits).await {
                 Err(error)
-                    if (may_run_again(&error) || code_in(&error) == Some(DUPLICATE))
-                        && tries.again().await => {}
-                answer => return answer,
+                    if (can_retry_transaction(&error) || code_in(&error) == Some(DUPLICATE))
+                        && backoff.wait().await => {}
+                result => return result,
             }
         }
     }
 
     async fn try_step(&self, edits: &Edits<'_>) -> Result<Record> {
         let plan: &str = &edits.step.plan;
-        let mut transaction = self.begin_own(None).await?;
+        let mut transaction = self.begin_internal(None).await?;
         let mut commands = self
             .server
-            .to("apply an admin action")
+            .commands("apply an admin action")
             .inside(&mut transaction);
         let own = Query::on(&self.server.actions, doc! { "plan": plan });
-        let mut record = record_in(&commands.ask(vec![own]).await?.pop().unwrap_or_default());
+        let mut record = record_in(&commands.fetch(vec![own]).await?.pop().unwrap_or_default());
         let (mut done, is_next): (Done, bool) = (Done::default(), edits.follows(&record));
         if is_next {
             done = self.change(&mut commands, edits).boxed().await?;
-            edits.add_to(&mut record, done.hits, done.has_more);
+            edits.add_to(&mut record, done.affected, done.has_more);
         }
         if is_next || record.number == 0 {
             self.write_record(&mut commands, plan, &mut record).await?;
         }
         if done.wakes {
             let id = ObjectId::new();
-            commands.insert(&[bell(id)]).await?;
+            commands.insert(&[wake_up_document(id)]).await?;
             commands.delete(vec![doc! { "_id": id }]).await?;
         }
         // Even a step that wrote nothing commits, because only the commit confirms that a majority has what it read.
         transaction.commit().await?;
-        if let Some(place) = done.purged_to {
-            *lock(&self.purged_to) = place;
+        if let Some(cursor) = done.purge_cursor {
+            *lock(&self.purge_cursor) = cursor;
         }
         if done.wakes {
-            self.wakeups.hear(ANYTHING);
+            self.wakeups.notify_all(RESCAN_ALL);
         }
         Ok(record)
     }
@@ -87,8 +87,8 @@ impl Inner {
         let mut done = Done::default();
         for &(edit, now) in &edits.list {
             let mut wakes: bool = true;
-            let hits: usize = match edit {
-                Edit::Requeue(letters) => self.revive(commands, letters, now).await?,
+            let affected: usize = match edit {
+                Edit::Requeue(letters) => self.requeue(commands, letters, now).await?,
                 Edit::Discard(letters) => {
                     wakes = letters.iter().any(|letter| letter.is_parked);
                     self.discard(commands, letters, is_dead).await?
@@ -105,26 +105,26 @@ impl Inner {
                     moved.unwrap_or(0)
                 }
                 Edit::EndSession(owner) => {
-                    let (which, at_once) = (doc! { "_id": owner }, AfterCrash::default());
+                    let (filter, at_once) = (doc! { "_id": owner }, AfterCrash::default());
                     let takeover = Takeover {
                         at: now,
                         lease_ends: None,
                     };
-                    let ending = self.remove_session(commands, which, &at_once, Some(takeover));
+                    let ending = self.remove_session(commands, filter, &at_once, Some(takeover));
                     ending.await?.into()
                 }
                 Edit::Purge(request) => {
                     if edits.step.steps_before == 0 {
-                        *lock(&self.purged_to) = None;
+                        *lock(&self.purge_cursor) = None;
                     }
-                    let (purged, place) = self.purge_by(commands, request).await?;
-                    done.hits += purged.events + purged.dead;
-                    (done.has_more, done.purged_to) = (purged.more, Some(place));
+                    let (purged, cursor) = self.purge_by(commands, request).await?;
+                    done.affected += purged.events + purged.dead;
+                    (done.has_more, done.purge_cursor) = (purged.more, Some(cursor));
                     continue;
                 }
             };
-            done.hits += hits as u64;
-            done.wakes |= wakes && hits > 0;
+            done.affected += affected as u64;
+            done.wakes |= wakes && affected > 0;
         }
         Ok(done)
     }
@@ -141,7 +141,7 @@ impl Inner {
             "count": record.count.cast_signed(), "finished": record.is_finished,
         };
         let command = if record.number == 0 {
-            let last = commands.ask(vec![self.last_records(None, 1)]).await?;
+            let last = commands.fetch(vec![self.last_records(None, 1)]).await?;
             record.number = last.first().map_or(0, |last| record_in(last).number) + 1;
             document.insert("_id", record.number.cast_signed());
             doc! { "insert": &self.server.actions, "documents": [document] }
@@ -157,8 +157,8 @@ impl Inner {
         limit: usize,
     ) -> Result<Vec<Record>> {
         let found = self
-            .looking()
-            .ask(vec![self.last_records(before, limit.max(1))])
+            .admin_commands()
+            .fetch(vec![self.last_records(before, limit.max(1))])
             .await?;
         Ok(found.iter().take(limit).map(|one| record_in(one)).collect())
     }
@@ -168,7 +168,7 @@ impl Inner {
             .and_then(|number| number.try_into().ok())
             .unwrap_or(i64::MAX);
         Query::on(&self.server.actions, doc! { "_id": { "$lt": before } })
-            .first(limit, doc! { "_id": -1 })
+            .top(limit, doc! { "_id": -1 })
     }
 }
 

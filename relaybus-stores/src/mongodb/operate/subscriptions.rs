@@ -12,9 +12,9 @@ use relaybus::store::subscriptions::{
 };
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
-use super::cursor::Stretch;
+use super::cursor::IndexRange;
 use crate::mongodb::connection::commands::Query;
-use crate::mongodb::connection::server::PATIENCE;
+use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
@@ -32,8 +32,8 @@ impl SubscriptionStore for Inner {
             let all = Query::on(&self.server.meta, doc! { "_id": { "$type": "object" } });
             match self
                 .server
-                .to("read the subscriptions")
-                .ask(vec![all])
+                .commands("read the subscriptions")
+                .fetch(vec![all])
                 .await
             {
                 Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
@@ -81,11 +81,11 @@ impl SubscriptionStore for Inner {
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
-        self.in_turn(self.summaries(i64::MIN, 1, after, limit))
+        self.with_query_permit(self.summaries(i64::MIN, 1, after, limit))
     }
 
     fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.in_turn(async move {
+        self.with_query_permit(async move {
             Ok(self
                 .summaries(since.as_micros(), -1, None, limit)
                 .await?
@@ -119,9 +119,9 @@ impl Inner {
         });
         let statements: Vec<Document> = statements.collect();
         Box::pin(async move {
-            let mut commands = self.server.to(operation);
+            let mut commands = self.server.commands(operation);
             commands
-                .each(command, &self.server.meta, statements)
+                .write_all(command, &self.server.meta, statements)
                 .await
                 .map(drop)
         })
@@ -147,7 +147,7 @@ impl Inner {
         };
         let found: Vec<Document> = self
             .server
-            .call("list the open transactions", PATIENCE, listed.boxed())
+            .call("list the open transactions", TIMEOUT, listed.boxed())
             .await?;
         let name = |found: &Document| {
             let session = match found.get("session") {
@@ -172,7 +172,7 @@ impl Inner {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<EventSummary>> {
-        let by_age = Stretch {
+        let by_age = IndexRange {
             index: "age",
             filter: doc! { "at": { "$gte": since } },
             order: &["at", "n"],

@@ -15,7 +15,7 @@ use relaybus::event::EventId;
 use relaybus::store::operate::Page;
 use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 
-use super::purge::deliveries_apart;
+use super::purge::separate_ids;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{Row, event_id, long};
 use crate::mongodb::inner::Inner;
@@ -26,17 +26,17 @@ const PAGE: usize = 2_000;
 
 impl Inner {
     pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        let mut commands = self.server.to(ERASING);
+        let mut commands = self.server.commands(ERASING);
         let needs_payload =
             |row: &Row| row.bucket.is_some() || (request.keeps_dead && row.died_at.is_some());
         let mut events = commands
-            .states(request.events.iter().map(event_id).collect())
+            .row_states(request.events.iter().map(event_id).collect())
             .await?;
         events.retain(|event| !needs_payload(event));
-        let apart = commands
-            .states(events.iter().flat_map(deliveries_apart).collect())
+        let separate = commands
+            .row_states(events.iter().flat_map(separate_ids).collect())
             .await?;
-        let needed: HashSet<Option<EventId>> = apart
+        let needed: HashSet<Option<EventId>> = separate
             .into_iter()
             .filter(needs_payload)
             .map(|row| row.event_id)
@@ -74,13 +74,13 @@ impl Inner {
         let query = self
             .server
             .query(filter)
-            .first(PAGE, doc! { "at": 1, "n": 1 });
+            .top(PAGE, doc! { "at": 1, "n": 1 });
         let fields =
             doc! { "at": 1, "n": 1, "erased": { "$eq": ["$hd", { "$literal": ERASED_HEADERS }] } };
         let found = self
             .server
-            .to(ERASING)
-            .ask(vec![query.then(doc! { "$project": fields })])
+            .commands(ERASING)
+            .fetch(vec![query.then(doc! { "$project": fields })])
             .await?;
         let erased: Vec<bool> = found
             .iter()

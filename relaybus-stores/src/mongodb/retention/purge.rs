@@ -21,18 +21,20 @@ use relaybus::{Result, clock::Timestamp};
 
 use crate::mongodb::connection::commands::{Commands, id_parts, rows};
 use crate::mongodb::connection::lock;
-use crate::mongodb::encoding::documents::{Row, apart_id, long, without_delivery};
+use crate::mongodb::encoding::documents::{Row, long, separate_id, without_delivery};
 use crate::mongodb::inner::Inner;
-use crate::mongodb::settle::SOON;
+use crate::mongodb::settle::COMPLETION_SLACK;
 
 /// Where a purge resumes: the storage time and the position of the last event that it examined. `None` starts from the
 /// oldest event.
-pub(crate) type Place = Option<(i64, i64)>;
+pub(crate) type PurgeCursor = Option<(i64, i64)>;
 
 impl Inner {
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        let (purged, place) = self.purge_by(&mut self.server.to("purge"), request).await?;
-        *lock(&self.purged_to) = place;
+        let (purged, cursor) = self
+            .purge_by(&mut self.server.commands("purge"), request)
+            .await?;
+        *lock(&self.purge_cursor) = cursor;
         Ok(purged)
     }
 
@@ -42,8 +44,8 @@ impl Inner {
         &self,
         commands: &mut Commands<'_>,
         request: &PurgeRequest,
-    ) -> Result<(Purged, Place)> {
-        let mut place = *lock(&self.purged_to);
+    ) -> Result<(Purged, PurgeCursor)> {
+        let mut cursor = *lock(&self.purge_cursor);
         let limit = request.limit.clamp(1, self.options.purge_batch);
         let mut purged = Purged::default();
         if let Some(cutoff) = request.dead_before {
@@ -51,15 +53,15 @@ impl Inner {
                 .await?;
         }
         if let Some(cutoff) = request.completed_before.filter(|_| !purged.more) {
-            let events = self.old_events(commands, place, cutoff, limit).await?;
-            place = events
+            let events = self.old_events(commands, cursor, cutoff, limit).await?;
+            cursor = events
                 .get(limit - 1)
                 .and_then(|row| Some((row.stored_at?.as_micros(), row.position)));
             self.purge_events(commands, events, cutoff, &mut purged)
                 .await?;
-            purged.more = place.is_some();
+            purged.more = cursor.is_some();
         }
-        Ok((purged, place))
+        Ok((purged, cursor))
     }
 
     async fn purge_dead(
@@ -73,17 +75,17 @@ impl Inner {
         let query = self
             .server
             .query(doc! { "x": &old, "l": null })
-            .first(limit, doc! { "x": 1 });
+            .top(limit, doc! { "x": 1 });
         let dead = rows(
             commands
-                .ask(vec![query.then(doc! { "$project": { "_id": 1 } })])
+                .fetch(vec![query.then(doc! { "$project": { "_id": 1 } })])
                 .await?,
         )?;
         purged.more = dead.len() == limit;
         let (mut changes, mut deletes) = (Vec::new(), Vec::new());
         for row in dead {
             let filter = doc! { "_id": &row.id, "x": &old, "l": null };
-            if row.is_apart() {
+            if row.is_separate() {
                 deletes.push(filter);
             } else {
                 changes.push((filter, without_delivery()));
@@ -96,21 +98,21 @@ impl Inner {
     async fn old_events(
         &self,
         commands: &mut Commands<'_>,
-        after: Place,
+        after: PurgeCursor,
         cutoff: Timestamp,
         limit: usize,
     ) -> Result<Vec<Row>> {
         let (at, position) = after.unwrap_or((i64::MIN, i64::MIN));
-        let old = cutoff.before(SOON).as_micros();
+        let old = cutoff.before(COMPLETION_SLACK).as_micros();
         let filter = doc! { "at": { "$gte": at, "$lt": old }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
         let query = self
             .server
             .query(filter)
-            .first(limit, doc! { "at": 1, "n": 1 });
+            .top(limit, doc! { "at": 1, "n": 1 });
         let fields = doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1 };
         rows(
             commands
-                .ask(vec![query.then(doc! { "$project": fields })])
+                .fetch(vec![query.then(doc! { "$project": fields })])
                 .await?,
         )
     }
@@ -124,22 +126,22 @@ impl Inner {
     ) -> Result<()> {
         let stays = |row: &Row| row.is_unfinished() || row.completed_at >= Some(cutoff);
         events.retain(|event| !stays(event));
-        let ids = events.iter().flat_map(deliveries_apart).collect();
-        let mut apart = commands.states(ids).await?;
-        let kept: HashSet<_> = apart
+        let ids = events.iter().flat_map(separate_ids).collect();
+        let mut separate = commands.row_states(ids).await?;
+        let kept: HashSet<_> = separate
             .iter()
             .filter(|row| stays(row))
             .map(|row| row.event_id.clone())
             .collect();
         events.retain(|row| !kept.contains(&row.event_id));
-        apart.retain(|row| !kept.contains(&row.event_id));
+        separate.retain(|row| !kept.contains(&row.event_id));
         purged.records = events
             .iter()
-            .chain(&apart)
+            .chain(&separate)
             .filter(|row| row.handler.is_some())
             .count() as u64;
         let mut deletes = Vec::new();
-        for ids in id_parts(apart.iter().map(|row| row.id.clone()).collect()) {
+        for ids in id_parts(separate.iter().map(|row| row.id.clone()).collect()) {
             deletes.push(doc! { "_id": { "$in": ids }, "z": { "$lt": cutoff.as_micros() } });
         }
         let mut by_handlers = BTreeMap::<_, Vec<Bson>>::new();
@@ -149,19 +151,22 @@ impl Inner {
                 .or_default()
                 .push(event.id);
         }
-        let old = doc! { "$lt": cutoff.before(SOON).as_micros() };
+        let old = doc! { "$lt": cutoff.before(COMPLETION_SLACK).as_micros() };
         for ((count, hand_overs), ids) in by_handlers {
             deletes
                 .push(doc! { "_id": { "$in": ids }, "at": &old, "hs": { "$size": long(count) }, "g": hand_overs });
         }
-        purged.events = commands.delete(deletes).await?.saturating_sub(apart.len()) as u64;
+        purged.events = commands
+            .delete(deletes)
+            .await?
+            .saturating_sub(separate.len()) as u64;
         Ok(())
     }
 }
 
-pub(crate) fn deliveries_apart(event: &Row) -> Vec<Bson> {
+pub(crate) fn separate_ids(event: &Row) -> Vec<Bson> {
     let handlers = event.handlers.iter();
     handlers
-        .filter_map(|handler| Some(apart_id(event.event_id.as_ref()?, handler)))
+        .filter_map(|handler| Some(separate_id(event.event_id.as_ref()?, handler)))
         .collect()
 }

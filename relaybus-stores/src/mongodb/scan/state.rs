@@ -13,16 +13,16 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use relaybus::event::OrderingKey;
 
 /// While this many candidate keys are queued, a sweep does not force a scan for more.
-const MOST_KEYS: usize = 10_000;
+const MAX_KEYS: usize = 10_000;
 
 #[derive(Debug)]
-pub(crate) struct Search {
-    /// The due time at which the next scan starts: `unkeyed_from` for deliveries without a key, `keyed_from` for the
-    /// others.
-    pub(crate) unkeyed_from: i64,
-    pub(crate) keyed_from: i64,
+pub(crate) struct Scanner {
+    /// The due time at which the next scan starts: `unkeyed_low_water_mark` for deliveries without a key,
+    /// `keyed_low_water_mark` for the others.
+    pub(crate) unkeyed_low_water_mark: i64,
+    pub(crate) keyed_low_water_mark: i64,
     /// The key after which the key-by-key scan (the walk) resumes, or `None` if no walk is in progress.
-    pub(crate) walk: Option<String>,
+    pub(crate) head_cursor: Option<String>,
     queue: VecDeque<Candidate>,
     queued: HashSet<OrderingKey>,
     /// The keys whose head is not due yet, each with the head's due time.
@@ -38,15 +38,15 @@ pub(crate) struct Candidate {
     /// Whether the key may have more deliveries than fit in one run. Such a key is read by its own query.
     pub(crate) is_long: bool,
     /// Whether the key was queued because its previous run has just ended, and not because a scan found it.
-    pub(crate) goes_on: bool,
+    pub(crate) is_continued: bool,
 }
 
-impl Default for Search {
+impl Default for Scanner {
     fn default() -> Self {
         Self {
-            unkeyed_from: i64::MIN,
-            keyed_from: i64::MIN,
-            walk: None,
+            unkeyed_low_water_mark: i64::MIN,
+            keyed_low_water_mark: i64::MIN,
+            head_cursor: None,
             queue: VecDeque::new(),
             queued: HashSet::new(),
             blocked: HashMap::new(),
@@ -55,39 +55,42 @@ impl Default for Search {
     }
 }
 
-impl Search {
-    pub(crate) fn go_back_to(&mut self, due: i64) {
-        self.unkeyed_from = self.unkeyed_from.min(due);
-        self.keyed_from = self.keyed_from.min(due);
+impl Scanner {
+    pub(crate) fn rewind_to(&mut self, due: i64) {
+        self.unkeyed_low_water_mark = self.unkeyed_low_water_mark.min(due);
+        self.keyed_low_water_mark = self.keyed_low_water_mark.min(due);
     }
 
     /// Queues a key again after its run has ended, because it may have more deliveries.
-    pub(crate) fn go_on_with(&mut self, key: OrderingKey, due: i64) {
+    pub(crate) fn continue_key(&mut self, key: OrderingKey, due: i64) {
         self.offer(
             Candidate {
                 key,
                 due,
                 is_long: true,
-                goes_on: true,
+                is_continued: true,
             },
             i64::MAX,
         );
     }
 
     pub(crate) fn sweep(&mut self) {
-        self.unkeyed_from = i64::MIN;
+        self.unkeyed_low_water_mark = i64::MIN;
         // A key-by-key scan (a walk) in progress already visits every key, so the scan by due time need not restart.
-        if self.walk.is_none() {
-            self.keyed_from = i64::MIN;
+        if self.head_cursor.is_none() {
+            self.keyed_low_water_mark = i64::MIN;
         }
         self.blocked.clear();
-        self.is_sweeping = self.queue.len() < MOST_KEYS;
+        self.is_sweeping = self.queue.len() < MAX_KEYS;
     }
 
     /// Whether a claim of up to `limit` runs should scan for more candidate keys. Keys that were queued again after a
     /// run do not count, because otherwise a few hot keys would starve all others.
     pub(crate) fn needs_keys(&mut self, limit: usize) -> bool {
-        let new = self.queue.iter().filter(|candidate| !candidate.goes_on);
+        let new = self
+            .queue
+            .iter()
+            .filter(|candidate| !candidate.is_continued);
         std::mem::take(&mut self.is_sweeping) || new.take(limit).count() < limit
     }
 
@@ -118,7 +121,7 @@ impl Search {
                 key,
                 due,
                 is_long: true,
-                goes_on: false,
+                is_continued: false,
             });
         }
     }
@@ -128,6 +131,6 @@ impl Search {
     }
 
     pub(crate) fn has_more(&self) -> bool {
-        !self.queue.is_empty() || self.walk.is_some()
+        !self.queue.is_empty() || self.head_cursor.is_some()
     }
 }

@@ -19,7 +19,7 @@ impl Inner {
     /// collections of release 0.2.0 keeps working.
     pub(crate) async fn schema_marker(&self) -> Result<Option<SchemaVersion>> {
         let query = Query::on(&self.server.meta, doc! { "_id": "schema" });
-        let found = match self.server.to(READING).ask(vec![query]).await {
+        let found = match self.server.commands(READING).fetch(vec![query]).await {
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(None),
             found => found?,
         };
@@ -37,7 +37,7 @@ impl Inner {
         let raise = doc! { "$max": { "version": minimum_reader, "revision": REVISION } };
         let update = doc! { "q": { "_id": "schema" }, "u": raise, "upsert": true };
         let command = doc! { "update": &self.server.meta, "updates": [update] };
-        let mut commands = self.server.to("record the schema revision");
+        let mut commands = self.server.commands("record the schema revision");
         commands.write(command).await.map(|_| ())
     }
 
@@ -49,7 +49,7 @@ impl Inner {
     pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
         let query =
             Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": { "rv": 1 } });
-        let sessions = self.server.to(READING).ask(vec![query]).await?;
+        let sessions = self.server.commands(READING).fetch(vec![query]).await?;
         let recorded = sessions.iter().filter_map(|session| {
             Some((
                 session.get_str("_id").ok()?.to_owned(),

@@ -13,7 +13,7 @@ use mongodb::bson::{Bson, Document, doc};
 use relaybus::{Error, Result};
 
 use crate::background::warn_while_slow;
-use crate::mongodb::connection::server::PATIENCE;
+use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
 use crate::mongodb::inner::Inner;
 use crate::optional_steps::Goal;
@@ -23,7 +23,7 @@ use crate::revision::{MINIMUM_READER, REVISION};
 /// from the current time, which is far beyond the deleted value.
 const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
 /// The timeout of an index build. It is long because a dropped index must be rebuilt over all stored documents.
-const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
+const INDEX_BUILD_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The indexes that startup, publishing and claiming do not need. Without them, purges and admin queries are slower.
 const OPTIONAL: [&str; 6] = ["dead", "age", "dead_order", "failing", "history", "idle"];
 
@@ -85,7 +85,10 @@ impl Inner {
         // By default, an index build waits for every voting member, so it would hang while one member is down.
         let create =
             doc! { "createIndexes": collection, "indexes": indexes, "commitQuorum": "majority" };
-        let mut commands = self.server.to("create the collections").within(BUILD_LIMIT);
+        let mut commands = self
+            .server
+            .commands("create the collections")
+            .with_timeout(INDEX_BUILD_TIMEOUT);
         let warn = || async {
             tracing::warn!(
                 collection,
@@ -122,7 +125,7 @@ impl Inner {
     }
 
     pub(crate) async fn verify(&self) -> Result<()> {
-        self.server.require_fit().await?;
+        self.server.require_supported().await?;
         self.schema_marker().await?;
         self.check_collections_without_indexes().await?;
         for (collection, wanted) in self.layout() {
@@ -162,10 +165,10 @@ impl Inner {
         let list = self.server.command(doc! { "listIndexes": collection });
         match self
             .server
-            .call("list the indexes", PATIENCE, list.into_future())
+            .call("list the indexes", TIMEOUT, list.into_future())
             .await
         {
-            Ok(answer) => answer
+            Ok(result) => result
                 .get_document("cursor")
                 .and_then(|cursor| cursor.get_array("firstBatch"))
                 .cloned()

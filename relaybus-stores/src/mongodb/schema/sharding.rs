@@ -15,7 +15,7 @@ use mongodb::bson::{Document, doc};
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
-use crate::mongodb::connection::server::PATIENCE;
+use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::inner::Inner;
 use crate::mongodb::options::PRIMARY;
 
@@ -62,7 +62,7 @@ impl Inner {
             .collection::<Document>("collections");
         let found = catalog.find_one(doc! { "_id": format!("{}.{collection}", server.db.name()) });
         let found = found.selection_criteria(PRIMARY).into_future();
-        match server.call("read a shard key", PATIENCE, found).await {
+        match server.call("read a shard key", TIMEOUT, found).await {
             Ok(found) => found?.get_document("key").ok().cloned(),
             Err(error) => {
                 tracing::debug!(error = %Escaped(&error), collection, "could not check the shard key");

@@ -31,20 +31,20 @@ use relaybus::store::{
 use relaybus::{Result, clock::Timestamp};
 
 use super::connection::commands::{Commands, id_parts};
-use super::connection::transaction::{MongoTransaction, Tries};
+use super::connection::transaction::{Backoff, MongoTransaction};
 
 use super::error::is_conflict;
 use super::inner::Inner;
 use super::lease::reservation::without_delay;
-use super::lease::session::{Along, MongoSession};
+use super::lease::session::{AlsoUntrack, MongoSession};
 use crate::mongodb::encoding::documents::{
-    PARKED, Row, due_field, fence, id_of, is_apart, is_stored_before, long,
+    PARKED, Row, due_field, fence, id_of, is_separate, is_stored_before, long,
 };
 
 /// A separate delivery document that completes within this time after its event was stored is deleted, unless the
 /// completion history is kept. Its completion time is then unknown, so the retention period starts no earlier than this
 /// long after the event was stored.
-pub(super) const SOON: Duration = Duration::from_secs(3_600);
+pub(super) const COMPLETION_SLACK: Duration = Duration::from_secs(3_600);
 
 const COMPLETING: &str = "complete deliveries";
 
@@ -56,46 +56,52 @@ impl Inner {
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
-        let mut commands = self.server.to(COMPLETING).within(session.limit());
-        let mut tries = Tries::within(session.limit());
+        let mut commands = self
+            .server
+            .commands(COMPLETING)
+            .with_timeout(session.timeout());
+        let mut backoff = Backoff::new(session.timeout());
         let needs_transaction =
             share_a_key(&leases) || self.server.is_sharded() && leases.len() > 1;
         let mut matched = loop {
             if !needs_transaction {
                 break self.write_completions(&mut commands, &leases, now).await?;
             }
-            match self.complete_together(session.limit(), &leases, now).await {
-                Err(error) if is_conflict(&error) && tries.again().await => {}
+            match self
+                .complete_together(session.timeout(), &leases, now)
+                .await
+            {
+                Err(error) if is_conflict(&error) && backoff.wait().await => {}
                 matched => break matched?,
             }
         };
         if matched < leases.len() {
-            session.must_record = true;
+            session.document_dirty = true;
             let changes = leases
                 .iter()
                 .map(|lease| (*lease, self.completion(due_field(lease.key.as_ref()), now)));
             matched += self.write_reserved(session, changes.collect()).await?;
         }
-        let mut answers = vec![Settled::Applied; leases.len()];
+        let mut results = vec![Settled::Applied; leases.len()];
         if matched < leases.len() {
             let left = unfinished(&mut commands, &leases).await?;
-            for (answer, lease) in answers.iter_mut().zip(leases) {
+            for (result, lease) in results.iter_mut().zip(leases) {
                 if left.contains(&lease.delivery_id()) {
-                    *answer = Settled::Lost;
+                    *result = Settled::Lost;
                 } else if matched == 0 || !session.holds(lease) {
-                    *answer = Settled::Gone;
+                    *result = Settled::Gone;
                 }
             }
         }
         for one in completed {
-            let along = if one.part == RunPart::Last {
-                Along::RestOfRun
+            let also = if one.part == RunPart::Last {
+                AlsoUntrack::RestOfRun
             } else {
-                Along::Nothing
+                AlsoUntrack::Nothing
             };
-            session.forget(&one.lease, along);
+            session.untrack(&one.lease, also);
         }
-        Ok(answers)
+        Ok(results)
     }
 
     async fn complete_together(
@@ -104,11 +110,11 @@ impl Inner {
         leases: &[&Lease],
         now: Timestamp,
     ) -> Result<usize> {
-        let mut transaction = self.begin_own(Some(limit)).await?;
+        let mut transaction = self.begin_internal(Some(limit)).await?;
         let mut commands = self
             .server
-            .to(COMPLETING)
-            .within(limit)
+            .commands(COMPLETING)
+            .with_timeout(limit)
             .inside(&mut transaction);
         let matched = self.write_completions(&mut commands, leases, now).await?;
         transaction.commit().await?;
@@ -124,8 +130,8 @@ impl Inner {
         let mut groups = BTreeMap::<_, Vec<Bson>>::new();
         for lease in leases {
             let stays = self.options.history
-                || !is_apart(lease)
-                || is_stored_before(lease, now.before(SOON));
+                || !is_separate(lease)
+                || is_stored_before(lease, now.before(COMPLETION_SLACK));
             let due = stays.then(|| due_field(lease.key.as_ref()));
             groups
                 .entry((lease.token.claims, due))
@@ -162,7 +168,7 @@ impl Inner {
         if self.complete_all_in(transaction, &[lease], now).await? {
             return Ok(Settled::Applied);
         }
-        let mut commands = self.server.to(COMPLETING).inside(transaction);
+        let mut commands = self.server.commands(COMPLETING).inside(transaction);
         Ok(if unfinished(&mut commands, &[lease]).await?.is_empty() {
             Settled::Gone
         } else {
@@ -179,12 +185,14 @@ impl Inner {
         // If the handler has ended the transaction, the completion would be committed independently of the handler's
         // writes.
         relaybus::store::StoreTransaction::check_open(transaction).await?;
-        let mut commands = self.server.to(COMPLETING).inside(transaction);
+        let mut commands = self.server.commands(COMPLETING).inside(transaction);
         Ok(self.write_completions(&mut commands, leases, now).await? == leases.len())
     }
 
     pub(super) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        let mut commands = self.server.to("check whether a transaction committed");
+        let mut commands = self
+            .server
+            .commands("check whether a transaction committed");
         let touch = (fence_of(lease), doc! { "$inc": { "i": 1 } });
         Ok(if commands.update(vec![touch]).await? == 1 {
             LeaseState::Held
@@ -205,7 +213,7 @@ impl Inner {
         for one in settlements {
             let rest = one.rest.iter().map(|behind| (behind, &Verdict::Release));
             for (lease, verdict) in std::iter::once((&one.lease, &one.verdict)).chain(rest) {
-                let mut change = change(session, verdict, lease, now);
+                let mut change = verdict_update(session, verdict, lease, now);
                 if !one.rest.is_empty() {
                     change.insert("$max", doc! { "rj": lease.token.claims + 1 });
                 }
@@ -218,28 +226,28 @@ impl Inner {
             .collect();
         let mut commands = self
             .server
-            .to("record the outcome of deliveries")
-            .within(session.limit());
+            .commands("record the outcome of deliveries")
+            .with_timeout(session.timeout());
         self.add_rate_limits(&mut commands, settlements, now)
             .await?;
-        let (asked, mut matched) = (changes.len(), commands.update(changes).await?);
-        if matched < asked {
-            session.must_record = true;
+        let (sent, mut matched) = (changes.len(), commands.update(changes).await?);
+        if matched < sent {
+            session.document_dirty = true;
             let changes = verdicts
                 .into_iter()
                 .map(|(lease, verdict, change)| (lease, without_delay(change, lease, verdict)))
                 .collect();
             matched += self.write_reserved(session, changes).await?;
         }
-        let mut answers = vec![Settled::Applied; settlements.len()];
-        if matched < asked {
+        let mut results = vec![Settled::Applied; settlements.len()];
+        if matched < sent {
             let leases: Vec<&Lease> = settlements.iter().map(|one| &one.lease).collect();
             let left = unfinished(&mut commands, &leases).await?;
-            for (answer, lease) in answers.iter_mut().zip(leases) {
+            for (result, lease) in results.iter_mut().zip(leases) {
                 if !left.contains(&lease.delivery_id()) {
-                    *answer = Settled::Gone;
+                    *result = Settled::Gone;
                 } else if matched == 0 || !session.holds(lease) {
-                    *answer = Settled::Lost;
+                    *result = Settled::Lost;
                 }
             }
         }
@@ -256,15 +264,20 @@ impl Inner {
                 Verdict::Release => lease.due_at,
             };
             for lease in std::iter::once(lease).chain(rest) {
-                session.give_back(lease, due_at);
+                session.untrack_and_rescan(lease, due_at);
             }
         }
-        Ok(answers)
+        Ok(results)
     }
 }
 
 /// Returns the update that applies a verdict (retry, postpone, dead-letter or release) to the lease's delivery.
-fn change(session: &MongoSession, verdict: &Verdict, lease: &Lease, now: Timestamp) -> Document {
+fn verdict_update(
+    session: &MongoSession,
+    verdict: &Verdict,
+    lease: &Lease,
+    now: Timestamp,
+) -> Document {
     let due = due_field(lease.key.as_ref());
     let is_charged = matches!(
         verdict,
@@ -277,10 +290,10 @@ fn change(session: &MongoSession, verdict: &Verdict, lease: &Lease, now: Timesta
             error,
         ),
         Verdict::Bury { error, .. } if session.parks(&lease.handler, lease.key.as_ref()) => (
-            parking(&lease.handler, lease.due_at.as_micros(), error, now),
+            park_update(&lease.handler, lease.due_at.as_micros(), error, now),
             error,
         ),
-        Verdict::Bury { error, .. } => (burial(&lease.handler, due, error, now), error),
+        Verdict::Bury { error, .. } => (dead_letter_update(&lease.handler, due, error, now), error),
         Verdict::Release => return doc! { "$inc": counts, "$unset": { "y": 1 } },
     };
     // BSON documents compare by their first field, here the claim counter, so `$min` keeps the earliest failure in
@@ -293,16 +306,21 @@ fn change(session: &MongoSession, verdict: &Verdict, lease: &Lease, now: Timesta
 
 /// Returns the update that dead-letters a delivery without counting an attempt. `due` is the name of the field that
 /// holds the delivery's due time.
-pub(super) fn burial(handler: &HandlerId, due: &str, error: &str, now: Timestamp) -> Document {
+pub(super) fn dead_letter_update(
+    handler: &HandlerId,
+    due: &str,
+    error: &str,
+    now: Timestamp,
+) -> Document {
     doc! {
         "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0 },
         "$inc": { "c": 1_i64 }, "$unset": { "l": 1, "y": 1 }, "$rename": { due: "v" },
     }
 }
 
-/// Like [`burial`], but the dead letter stays the head of its key and blocks the later deliveries. `due` is the due
-/// time that it had.
-pub(super) fn parking(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
+/// Like [`dead_letter_update`], but the dead letter stays the head of its key and blocks the later deliveries. `due` is
+/// the due time that it had.
+pub(super) fn park_update(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
     doc! {
         "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0, "d": PARKED, "pv": due, "y": true },
         "$inc": { "c": 1_i64 },
@@ -323,7 +341,7 @@ fn share_a_key(leases: &[&Lease]) -> bool {
 async fn unfinished(commands: &mut Commands<'_>, leases: &[&Lease]) -> Result<HashSet<DeliveryId>> {
     let ids = leases.iter().map(|lease| id_of(lease)).collect();
     let rows = commands
-        .states(ids)
+        .row_states(ids)
         .await?
         .into_iter()
         .filter(Row::is_unfinished);

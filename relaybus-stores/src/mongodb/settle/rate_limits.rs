@@ -35,10 +35,10 @@ impl Inner {
         }
         let expired = doc! { "q": { "until": { "$lt": now.as_micros() } }, "limit": 0 };
         commands
-            .each("delete", &self.server.rate_limits, vec![expired])
+            .write_all("delete", &self.server.rate_limits, vec![expired])
             .await?;
         commands
-            .each("update", &self.server.rate_limits, upserts)
+            .write_all("update", &self.server.rate_limits, upserts)
             .await
             .map(drop)
     }
@@ -52,8 +52,8 @@ impl Inner {
     pub(crate) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
         match self
             .server
-            .to("list rate limits")
-            .ask(vec![self.all_rate_limits()])
+            .commands("list rate limits")
+            .fetch(vec![self.all_rate_limits()])
             .await
         {
             Ok(found) => Ok(found.iter().filter_map(|one| rate_limit_in(one)).collect()),
@@ -81,7 +81,7 @@ impl Inner {
         }
         let all = doc! { "q": { "_id.h": handler.as_str() }, "limit": 0 };
         commands
-            .each("delete", &self.server.rate_limits, vec![all])
+            .write_all("delete", &self.server.rate_limits, vec![all])
             .await
     }
 }

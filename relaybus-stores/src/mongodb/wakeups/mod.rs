@@ -14,7 +14,7 @@
 //! instead.
 //!
 //! The stream watches only inserts, because watching updates would make the server inspect every completion. An admin
-//! action therefore announces itself by inserting a dummy document: see [`bell`].
+//! action therefore announces itself by inserting a dummy document: see [`wake_up_document`].
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -28,35 +28,35 @@ use relaybus::store::{WakeUp, WatchGuard};
 use tokio::sync::oneshot;
 
 use super::connection::lock;
-use super::connection::server::{PATIENCE, Server};
+use super::connection::server::{Server, TIMEOUT};
 use super::error::{DriverError, timed_out};
 use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
 use crate::waking::{Listeners, WakeTargets};
 
 /// How long the server waits for changes before it answers a `getMore`. An idle stream costs one command per interval.
-const WAIT: Duration = Duration::from_secs(10);
-/// The initial delay before a failed change stream is reopened. It doubles with each failure, up to [`PATIENCE`].
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_AWAIT_TIME: Duration = Duration::from_secs(10);
+/// The initial delay before a failed change stream is reopened. It doubles with each failure, up to [`TIMEOUT`].
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 /// If a test command takes this long while a new stream is open, the stream is suspected of occupying the pool's last
 /// connection.
-const STARVED_AFTER: Duration = Duration::from_secs(2);
+const EXHAUSTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the store waits before it reopens a stream that had occupied the pool's last connection.
-const STARVED_PAUSE: Duration = Duration::from_secs(3_600);
+const EXHAUSTION_BACKOFF: Duration = Duration::from_secs(3_600);
 
 /// A special due time in a wake-up, meaning that anything may have changed. Sessions then scan from the beginning and
 /// reload the pauses.
-pub(super) const ANYTHING: i64 = i64::MIN;
+pub(super) const RESCAN_ALL: i64 = i64::MIN;
 
-type Listener = Mutex<Option<AbortOnDrop>>;
+type StreamTask = Mutex<Option<AbortOnDrop>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Wakeups {
     pub(super) listeners: Listeners,
     /// The task that reads the change stream. It is aborted when the last `WatchGuard` is dropped.
-    listener: Mutex<Weak<Listener>>,
+    listener: Mutex<Weak<StreamTask>>,
     is_listening: AtomicBool,
     is_stream_slow: AtomicBool,
-    heard: Mutex<Vec<Weak<AtomicI64>>>,
+    earliest_notified: Mutex<Vec<Weak<AtomicI64>>>,
 }
 
 impl Wakeups {
@@ -73,7 +73,7 @@ impl Wakeups {
         };
         let (opened, is_open) = oneshot::channel();
         let listener = self.listener(server, opened);
-        timeout(WAIT, is_open).await;
+        timeout(MAX_AWAIT_TIME, is_open).await;
         Box::new((guard, listener))
     }
 
@@ -81,7 +81,7 @@ impl Wakeups {
         self: &Arc<Self>,
         server: &Arc<Server>,
         opened: oneshot::Sender<()>,
-    ) -> Arc<Listener> {
+    ) -> Arc<StreamTask> {
         let mut running = lock(&self.listener);
         running.upgrade().unwrap_or_else(|| {
             let task = spawn(Arc::clone(self).listen(Arc::clone(server), opened));
@@ -93,9 +93,9 @@ impl Wakeups {
 
     /// Registers a session, and returns a shared value that each wake-up lowers to the due time that it reports. The
     /// session reads and resets the value in each dispatch cycle, and scans from that time.
-    pub(super) fn earliest_heard(&self) -> Arc<AtomicI64> {
+    pub(super) fn earliest_notified(&self) -> Arc<AtomicI64> {
         let earliest = Arc::new(AtomicI64::new(i64::MAX));
-        let mut all = lock(&self.heard);
+        let mut all = lock(&self.earliest_notified);
         all.retain(|session| session.strong_count() > 0);
         all.push(Arc::downgrade(&earliest));
         earliest
@@ -122,52 +122,54 @@ impl Wakeups {
     }
 
     async fn listen(self: Arc<Self>, server: Arc<Server>, opened: oneshot::Sender<()>) {
-        let (mut opened, mut wait) = (Some(opened), FIRST_PAUSE);
+        let (mut opened, mut wait) = (Some(opened), FIRST_BACKOFF);
         loop {
             let began = instant();
             let ended = tokio::select! {
-                ended = self.follow(&server, opened.take()) => Some(ended),
-                () = self.starves(&server) => None,
+                ended = self.read_stream(&server, opened.take()) => Some(ended),
+                () = self.detect_pool_exhaustion(&server) => None,
             };
-            if self.is_listening.swap(false, Ordering::Relaxed) && elapsed_since(began) > WAIT {
-                wait = FIRST_PAUSE;
+            if self.is_listening.swap(false, Ordering::Relaxed)
+                && elapsed_since(began) > MAX_AWAIT_TIME
+            {
+                wait = FIRST_BACKOFF;
             }
-            if ended.is_none() && answers_within(&server, STARVED_AFTER / 4).await {
+            if ended.is_none() && responds_within(&server, EXHAUSTION_TIMEOUT / 4).await {
                 tracing::warn!(
                     "the MongoDB client's connection pool is too small for a change stream, so events from other processes are only found by polling: raise `maxPoolSize`"
                 );
-                sleep(STARVED_PAUSE).await;
-            } else if let (Some(Err(error)), FIRST_PAUSE) = (ended, wait) {
+                sleep(EXHAUSTION_BACKOFF).await;
+            } else if let (Some(Err(error)), FIRST_BACKOFF) = (ended, wait) {
                 tracing::warn!(
                     error = %Escaped(&error.kind),
                     "the MongoDB change stream is unavailable: until it is restored, events from other processes are only found by polling"
                 );
             }
             sleep(wait).await;
-            wait = (wait * 2).min(PATIENCE);
+            wait = (wait * 2).min(TIMEOUT);
         }
     }
 
     /// Detects an exhausted connection pool: resolves if a test command times out after the stream has opened, and
     /// otherwise never resolves.
-    async fn starves(&self, server: &Server) {
+    async fn detect_pool_exhaustion(&self, server: &Server) {
         loop {
             sleep(Duration::from_millis(100)).await;
             if self.is_listening.load(Ordering::Relaxed) {
                 break;
             }
         }
-        if answers_within(server, STARVED_AFTER).await {
+        if responds_within(server, EXHAUSTION_TIMEOUT).await {
             std::future::pending::<()>().await;
         }
     }
 
-    async fn follow(
+    async fn read_stream(
         &self,
         server: &Server,
         opened: Option<oneshot::Sender<()>>,
     ) -> Result<(), DriverError> {
-        let mut stream = timeout(PATIENCE, open(server))
+        let mut stream = timeout(TIMEOUT, open(server))
             .await
             .ok_or_else(timed_out)??;
         self.is_stream_slow
@@ -176,24 +178,24 @@ impl Wakeups {
         // If `watch` is still waiting for the stream, its caller claims afterwards anyway. Otherwise wake all sessions,
         // because changes may have been missed.
         if opened.is_none_or(|opened| opened.send(()).is_err()) {
-            self.hear(ANYTHING);
+            self.notify_all(RESCAN_ALL);
         }
         let mut last = None;
         while stream.is_alive() {
-            let Some(change) = timeout(PATIENCE, stream.next_if_any())
+            let Some(change) = timeout(TIMEOUT, stream.next_if_any())
                 .await
                 .ok_or_else(timed_out)??
             else {
                 continue;
             };
             let commit = change.get_timestamp("clusterTime").ok();
-            let due = change.get_i64("due").unwrap_or(ANYTHING);
+            let due = change.get_i64("due").unwrap_or(RESCAN_ALL);
             let targets = targets_of(&change).unwrap_or_else(WakeTargets::everything);
             // A transaction's inserts arrive as separate changes. Report the due time only for the first, or if it is
             // earlier than before. For the others, it is enough to wake the sessions that own their buckets.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
                 last = Some((commit, due));
-                self.hear_of(due, &targets);
+                self.notify(due, &targets);
             } else {
                 self.listeners.wake_sessions(&targets);
             }
@@ -201,25 +203,28 @@ impl Wakeups {
         Ok(())
     }
 
-    pub(super) fn hear(&self, due: i64) {
-        self.hear_of(due, &WakeTargets::everything());
+    pub(super) fn notify_all(&self, due: i64) {
+        self.notify(due, &WakeTargets::everything());
     }
 
-    fn hear_of(&self, due: i64, targets: &WakeTargets) {
-        for earliest in lock(&self.heard).iter().filter_map(Weak::upgrade) {
+    fn notify(&self, due: i64, targets: &WakeTargets) {
+        for earliest in lock(&self.earliest_notified)
+            .iter()
+            .filter_map(Weak::upgrade)
+        {
             earliest.fetch_min(due, Ordering::SeqCst);
         }
         self.listeners.wake(targets);
     }
 }
 
-/// Returns the handler and bucket that a change names. Returns `None` for a [`bell`] document, which has no handler.
+/// Returns the handler and bucket that a change names. Returns `None` for a [`wake_up_document`], which has no handler.
 fn targets_of(change: &Document) -> Option<WakeTargets> {
     let bucket = u8::try_from(change.get_i32("l").ok()?).ok()?;
     Some(WakeTargets::one(change.get_str("h").ok()?, bucket))
 }
 
-async fn answers_within(server: &Server, limit: Duration) -> bool {
+async fn responds_within(server: &Server, limit: Duration) -> bool {
     timeout(limit, server.command(doc! { "hello": 1 }).into_future())
         .await
         .is_some()
@@ -227,22 +232,22 @@ async fn answers_within(server: &Server, limit: Duration) -> bool {
 
 /// Returns a dummy document whose insert wakes all workers: their change streams treat it as a delivery without a
 /// handler or a due time. It is inserted and deleted in the same transaction, so no query ever sees it.
-pub(super) fn bell(id: ObjectId) -> RawDocumentBuf {
+pub(super) fn wake_up_document(id: ObjectId) -> RawDocumentBuf {
     rawdoc! { "_id": id, "l": 0 }
 }
 
 async fn open(server: &Server) -> Result<ChangeStream<Document>, DriverError> {
     let due = doc! { "operationType": "insert", "fullDocument.l": { "$exists": true }, "fullDocument.y": { "$exists": false } };
-    let told = doc! {
+    let fields = doc! {
         "clusterTime": 1, "due": { "$ifNull": ["$fullDocument.u", "$fullDocument.d"] },
         "h": "$fullDocument.h", "l": "$fullDocument.l",
     };
     let stream = server
         .outbox
         .watch()
-        .pipeline([doc! { "$match": due }, doc! { "$project": told }])
+        .pipeline([doc! { "$match": due }, doc! { "$project": fields }])
         .selection_criteria(ReadPreference::Primary.into())
         .read_concern(ReadConcern::majority())
-        .max_await_time(WAIT);
+        .max_await_time(MAX_AWAIT_TIME);
     Ok(stream.await?.with_type())
 }

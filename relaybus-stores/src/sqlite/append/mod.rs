@@ -25,14 +25,14 @@ use super::connection::fair_lock::Role;
 use super::connection::pool::is_open_on;
 use super::error::extended_code;
 use super::inner::Inner;
-use super::sql::{Frame, Sql};
+use super::sql::{CallPosition, Sql};
 use crate::lent::is_store_transaction;
 use crate::rejections::{is_rejected_append, without_transaction};
 use crate::sqlite::encoding::args::{Binds, encode_id, json_list};
 use crate::statements::Statement;
 
 /// The maximum number of events in one statement.
-pub(super) const MAX_EVENTS_A_CALL: usize = 128;
+pub(super) const MAX_EVENTS_PER_CALL: usize = 128;
 /// The maximum size of an event's payload and headers together, in bytes: 256 MiB. SQLite's own limit is 1 GB.
 pub const MAX_EVENT_BYTES: usize = 256 * 1024 * 1024;
 /// The name of the append operation in error messages: "could not store events".
@@ -40,18 +40,18 @@ pub(super) const STORING: &str = "store events";
 /// SQLite's code for a null in a `NOT NULL` column.
 const CONSTRAINT_NOT_NULL: u32 = 1299;
 /// The number of bind parameters per event.
-const BINDS_AN_EVENT: usize = 13;
+const BINDS_PER_EVENT: usize = 13;
 
 /// A piece of a batch that is written by one call.
-enum Piece<'a> {
+enum Chunk<'a> {
     /// Events with newly generated ids, which cannot be duplicates.
     Fresh(&'a [NewEvent]),
     /// An event whose id may already be stored, such as one from a broker.
-    Known(&'a NewEvent),
+    MaybeDuplicate(&'a NewEvent),
 }
 
-/// The work that remains after a [`Piece`] of a batch has been written.
-enum Left<'a> {
+/// The work that remains after a [`Chunk`] of a batch has been written.
+enum FollowUp<'a> {
     Nothing,
     /// The event's id belongs to another source's event, so the bus must retry with the event's alias, a fallback id.
     Alias,
@@ -60,29 +60,34 @@ enum Left<'a> {
 }
 
 /// Splits a batch into pieces that take one call each, and keeps the order of the events.
-fn pieces(events: &[NewEvent]) -> impl Iterator<Item = Piece<'_>> {
+fn chunks(events: &[NewEvent]) -> impl Iterator<Item = Chunk<'_>> {
     events
         .chunk_by(|a, b| a.fresh_id && b.fresh_id)
         .flat_map(|group| {
-            group.chunks(MAX_EVENTS_A_CALL).map(|chunk| match chunk {
-                [event] if !event.fresh_id => Piece::Known(event),
-                fresh => Piece::Fresh(fresh),
+            group.chunks(MAX_EVENTS_PER_CALL).map(|chunk| match chunk {
+                [event] if !event.fresh_id => Chunk::MaybeDuplicate(event),
+                fresh => Chunk::Fresh(fresh),
             })
         })
 }
 
 /// Whether an id conflict could reject the batch after some of its events have been written. Such a batch needs a
 /// savepoint.
-pub(super) fn may_be_refused_midway(batch: &AppendBatch) -> bool {
+pub(super) fn needs_savepoint(batch: &AppendBatch) -> bool {
     batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
 }
 
-/// Builds the calls that write a batch in its own transaction. [`may_be_refused_midway`] must be false for the batch.
+/// Builds the calls that write a batch in its own transaction. [`needs_savepoint`] must be false for the batch.
 fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
-    let pieces: Vec<Piece<'_>> = pieces(&batch.events).collect();
-    let mut calls = Vec::with_capacity(pieces.len());
-    for (index, piece) in pieces.iter().enumerate() {
-        calls.push(call_of(sql, piece, batch, Frame::of(index, pieces.len())));
+    let chunks: Vec<Chunk<'_>> = chunks(&batch.events).collect();
+    let mut calls = Vec::with_capacity(chunks.len());
+    for (index, chunk) in chunks.iter().enumerate() {
+        calls.push(call_of(
+            sql,
+            chunk,
+            batch,
+            CallPosition::of(index, chunks.len()),
+        ));
     }
     calls
 }
@@ -116,12 +121,12 @@ impl Inner {
         connection: &mut SqliteConnection,
         batch: &AppendBatch,
     ) -> Result<Appended> {
-        if !may_be_refused_midway(batch) {
-            return self.append_pieces(connection, batch).await;
+        if !needs_savepoint(batch) {
+            return self.append_chunks(connection, batch).await;
         }
         let sql = &self.sql.fixed;
         self.run_in(connection, &sql.begin_batch).await?;
-        let appended = self.append_pieces(connection, batch).await;
+        let appended = self.append_chunks(connection, batch).await;
         let is_rejected = appended.as_ref().is_err_and(is_rejected_append);
         if is_rejected {
             self.run_in(connection, &sql.undo_batch).await?;
@@ -137,22 +142,22 @@ impl Inner {
         ran.map(drop).map_err(|error| self.error(STORING, error))
     }
 
-    async fn append_pieces(
+    async fn append_chunks(
         &self,
         connection: &mut SqliteConnection,
         batch: &AppendBatch,
     ) -> Result<Appended> {
         let mut appended = Appended::default();
         let mut taken: Vec<usize> = Vec::new();
-        for piece in pieces(&batch.events) {
-            let call = call_of(&self.sql, &piece, batch, Frame::Middle);
+        for chunk in chunks(&batch.events) {
+            let call = call_of(&self.sql, &chunk, batch, CallPosition::Middle);
             let outcomes = run(connection, call).await;
             let outcomes = outcomes.map_err(|error| self.append_error(error))?;
-            match self.read_outcomes(&piece, &outcomes, &mut appended)? {
-                Left::Nothing => {}
-                Left::Alias => taken.push(appended.outcomes.len() - 1),
-                Left::Handlers(event) => {
-                    let call = known_call(&self.sql, event, None, batch, Frame::Middle);
+            match self.read_outcomes(&chunk, &outcomes, &mut appended)? {
+                FollowUp::Nothing => {}
+                FollowUp::Alias => taken.push(appended.outcomes.len() - 1),
+                FollowUp::Handlers(event) => {
+                    let call = known_call(&self.sql, event, None, batch, CallPosition::Middle);
                     let added = run(connection, call).await;
                     added.map_err(|error| self.append_error(error))?;
                 }
@@ -165,20 +170,20 @@ impl Inner {
         }
     }
 
-    /// Writes a batch in its own transaction on the store's write connection. [`may_be_refused_midway`] must be false
+    /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false
     /// for the batch. Returns `None` if nothing was written because the batch needs [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
-        let answers = self
+        let results = self
             .writer
-            .run(Role::Other, calls_alone(&self.sql, batch))
+            .run(Role::Foreground, calls_alone(&self.sql, batch))
             .await;
-        let answers = answers.map_err(|error| self.append_error(error))?;
+        let results = results.map_err(|error| self.append_error(error))?;
         let mut appended = Appended::default();
-        for (piece, outcomes) in pieces(&batch.events).zip(&answers) {
-            match self.read_outcomes(&piece, outcomes, &mut appended)? {
-                Left::Nothing => {}
-                Left::Alias => return Err(Error::event_id_taken(vec![0])),
-                Left::Handlers(_) => return Ok(None),
+        for (chunk, outcomes) in chunks(&batch.events).zip(&results) {
+            match self.read_outcomes(&chunk, outcomes, &mut appended)? {
+                FollowUp::Nothing => {}
+                FollowUp::Alias => return Err(Error::event_id_taken(vec![0])),
+                FollowUp::Handlers(_) => return Ok(None),
             }
         }
         Ok(Some(appended))
@@ -198,22 +203,22 @@ impl Inner {
 
     fn read_outcomes<'b>(
         &self,
-        piece: &Piece<'b>,
+        chunk: &Chunk<'b>,
         outcomes: &[Outcome],
         appended: &mut Appended,
-    ) -> Result<Left<'b>> {
+    ) -> Result<FollowUp<'b>> {
         let stored = |event: &NewEvent| AppendOutcome::Stored {
             deliveries: event.handlers.len(),
         };
-        let (event, row) = match (piece, first_row(outcomes)) {
-            (Piece::Known(event), Some(row)) => (*event, row),
-            (Piece::Known(event), None) => {
+        let (event, row) = match (chunk, first_row(outcomes)) {
+            (Chunk::MaybeDuplicate(event), Some(row)) => (*event, row),
+            (Chunk::MaybeDuplicate(event), None) => {
                 appended.outcomes.push(stored(event));
-                return Ok(Left::Nothing);
+                return Ok(FollowUp::Nothing);
             }
-            (Piece::Fresh(events), _) => {
+            (Chunk::Fresh(events), _) => {
                 appended.outcomes.extend(events.iter().map(stored));
-                return Ok(Left::Nothing);
+                return Ok(FollowUp::Nothing);
             }
         };
         let added = usize::try_from(self.column(row.try_get::<i64, _>(0))?).unwrap_or(0);
@@ -226,33 +231,35 @@ impl Inner {
         );
         Ok(
             if self.column(row.try_get(5))? || event.needs_alias(&copy)? {
-                Left::Alias
+                FollowUp::Alias
             } else if added > 0 && event.alias.is_some() {
-                Left::Handlers(event)
+                FollowUp::Handlers(event)
             } else {
-                Left::Nothing
+                FollowUp::Nothing
             },
         )
     }
 }
 
-fn call_of(sql: &Sql, piece: &Piece<'_>, batch: &AppendBatch, frame: Frame) -> Call {
+fn call_of(sql: &Sql, chunk: &Chunk<'_>, batch: &AppendBatch, position: CallPosition) -> Call {
     let now = batch.now.as_micros();
-    let [begin, commit] = frame.parts();
-    match piece {
-        Piece::Fresh(events) => {
+    let [begin, commit] = position.parts();
+    match chunk {
+        Chunk::Fresh(events) => {
             let rows = events.len().next_power_of_two();
-            let mut binds = Binds::with_capacity(rows * BINDS_AN_EVENT + 1);
+            let mut binds = Binds::with_capacity(rows * BINDS_PER_EVENT + 1);
             binds.push("version", batch.subscriptions_version);
             let mut lists = HandlerLists::default();
             for event in *events {
                 bind_event(&mut binds, &mut lists, event, now);
             }
-            binds.fill((rows - events.len()) * BINDS_AN_EVENT);
+            binds.fill((rows - events.len()) * BINDS_PER_EVENT);
             let name: &str = if rows == 1 { "append_one" } else { "append" };
-            Call::new(&sql.shaped(name, &[begin, ("rows", rows), commit]), binds)
+            Call::new(&sql.variant(name, &[begin, ("rows", rows), commit]), binds)
         }
-        Piece::Known(event) => known_call(sql, event, event.alias.as_ref(), batch, frame),
+        Chunk::MaybeDuplicate(event) => {
+            known_call(sql, event, event.alias.as_ref(), batch, position)
+        }
     }
 }
 
@@ -261,10 +268,10 @@ fn known_call(
     event: &NewEvent,
     alias: Option<&EventId>,
     batch: &AppendBatch,
-    frame: Frame,
+    position: CallPosition,
 ) -> Call {
-    let [begin, commit] = frame.parts();
-    let mut binds = Binds::with_capacity(BINDS_AN_EVENT + 4);
+    let [begin, commit] = position.parts();
+    let mut binds = Binds::with_capacity(BINDS_PER_EVENT + 4);
     binds.push("version", batch.subscriptions_version);
     bind_event(
         &mut binds,
@@ -276,7 +283,10 @@ fn known_call(
     binds.push("other_names", json_list(others));
     binds.push("alias", alias.map(|alias| encode_id(alias.as_str())));
     binds.push("erased", ERASED_HEADERS);
-    Call::new(&sql.shaped("receive", &[begin, ("rows", 1), commit]), binds)
+    Call::new(
+        &sql.variant("receive", &[begin, ("rows", 1), commit]),
+        binds,
+    )
 }
 
 /// Caches the JSON encoding of the most recent handler list, because the events of a batch usually share one list.

@@ -10,8 +10,8 @@
 //!
 //! Races, and how each is handled:
 //! - *The result is lost*, because the future is dropped. Rows are then claimed, but no handler runs them. The session
-//!   sets `unanswered` before it sends the call, so its next cycle first releases every row of the session for which
-//!   this process has not returned a lease.
+//!   sets `in_flight_uncertain` before it sends the call, so its next cycle first releases every row of the session for
+//!   which this process has not returned a lease.
 //! - *A completion matches no delivery*, because the session was taken over or an earlier result was lost. The whole
 //!   transaction is rolled back, and the completions are repeated one at a time to find the result of each.
 //! - *A delivery is inserted between a head and its followers after the claim.* The run continues with the followers
@@ -34,16 +34,16 @@ use sqlx::Row;
 
 use super::connection::call::{rows, run};
 use super::connection::fair_lock::Role;
-use super::error::is_missed;
+use super::error::is_unmatched;
 use super::inner::Inner;
 use super::lease::session::SqliteSession;
 use crate::background::instant;
 use crate::sqlite::encoding::args::Binds;
-use statement::Wanted;
+use statement::ClaimPlan;
 
 /// The maximum number of handlers in one claim statement, where each is one arm of a `UNION ALL`. Further handlers are
 /// claimed in further transactions.
-const MAX_ARMS: usize = 256;
+const MAX_HANDLERS_PER_STATEMENT: usize = 256;
 /// The maximum number of runs that one claim returns.
 const MAX_RUNS: usize = 512;
 
@@ -54,17 +54,17 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         let began = instant();
-        self.forget(request.finished);
+        self.untrack(request.finished);
         session.note_blocked(self.counters.note_blocked(), request.steady);
-        if session.unanswered {
-            self.free_unknown(session, request.now).await?;
+        if session.in_flight_uncertain {
+            self.release_untracked(session, request.now).await?;
         }
-        let looks_at_pauses = request.sweep || session.paused.is_none();
+        let reads_pauses = request.sweep || session.paused.is_none();
         let mut turn = Turn::default();
         if request.sweep {
             self.check_file()?;
             self.keep_log_small().await;
-            self.look_around(session, request, began, &mut turn).await?;
+            self.sweep(session, request, began, &mut turn).await?;
         }
         for search in request.searches {
             turn.found
@@ -72,12 +72,15 @@ impl Inner {
         }
         let groups = session.groups(request.claim.as_ref());
         let limit = request.claim.as_ref().map_or(0, |claim| {
-            claim.limit.min(MAX_RUNS).min(session.fitting(claim.bytes))
+            claim
+                .limit
+                .min(MAX_RUNS)
+                .min(session.events_fitting_in(claim.bytes))
         });
         let mut settles = !request.completed.is_empty() || request.renew.is_some();
         if settles && session.paused.is_none() {
-            let seen = self.read(&self.sql.fixed.paused, Binds::default()).await?;
-            session.paused = Some(self.column(crate::sqlite::lease::paused::read(&seen))?);
+            let outcomes = self.read(&self.sql.fixed.paused, Binds::default()).await?;
+            session.paused = Some(self.column(crate::sqlite::lease::paused::read(&outcomes))?);
         }
         // If there are more handlers than fit into one statement, claim for one group of handlers at a time.
         for (index, mut handlers) in groups.into_iter().enumerate() {
@@ -94,9 +97,9 @@ impl Inner {
             }
             // In a session's first cycle, the pauses have only just been loaded, so filter the handlers again.
             handlers.retain(|slots| session.may_claim(slots));
-            let wanted = match &request.claim {
+            let plan = match &request.claim {
                 Some(claim) if !handlers.is_empty() => {
-                    Some(Wanted::new(claim, handlers, left, session))
+                    Some(ClaimPlan::new(claim, handlers, left, session))
                 }
                 _ => None,
             };
@@ -105,17 +108,17 @@ impl Inner {
             } else {
                 &[]
             };
-            self.write_turn(session, request, completed, wanted.as_ref(), &mut turn)
+            self.write_turn(session, request, completed, plan.as_ref(), &mut turn)
                 .await?;
         }
         if request.claim.is_some_and(|claim| claim.queues.is_some()) {
             queues::name_queues(&mut turn.runs);
         }
-        if looks_at_pauses {
+        if reads_pauses {
             turn.paused = session.paused.as_ref().map(PauseSet::targets);
         }
-        self.hold(&turn.runs);
-        session.unanswered = false;
+        self.track_leases(&turn.runs);
+        session.in_flight_uncertain = false;
         Ok(turn)
     }
 
@@ -158,43 +161,43 @@ impl Inner {
         session: &mut SqliteSession,
         request: &TurnRequest<'_>,
         completed: &[Completed],
-        wanted: Option<&Wanted<'_>>,
+        plan: Option<&ClaimPlan<'_>>,
         turn: &mut Turn,
     ) -> Result<()> {
-        let call = statement::turn(self, session.id, request, completed, wanted);
-        session.unanswered = true;
+        let call = statement::turn(self, session.id, request, completed, plan);
+        session.in_flight_uncertain = true;
         let outcomes = match self.writer.run(Role::Background, vec![call]).await {
-            Ok(answers) => answers.into_iter().next().unwrap_or_default(),
-            Err(error) if is_missed(&error) => {
-                (session.unanswered, session.has_missed) = (false, true);
+            Ok(results) => results.into_iter().next().unwrap_or_default(),
+            Err(error) if is_unmatched(&error) => {
+                (session.in_flight_uncertain, session.had_unmatched_write) = (false, true);
                 turn.completed
                     .extend(self.complete_singly(session, request, completed).await?);
-                turn.more = wanted.is_some();
+                turn.more = plan.is_some();
                 return Ok(());
             }
             Err(error) => return Err(self.error("complete and claim deliveries", error)),
         };
-        let claim = self.read_claim(&outcomes, wanted)?;
-        self.forget(completed.iter().map(|done| &done.lease));
+        let claim = self.read_claim(&outcomes, plan)?;
+        self.untrack(completed.iter().map(|done| &done.lease));
         let Some(claim) = claim else {
-            session.unanswered = false;
+            session.in_flight_uncertain = false;
             return Err(self.lost(session));
         };
         turn.completed
             .extend(completed.iter().map(|_| Settled::Applied));
-        if !claim.broken.is_empty() {
-            self.bury_broken(session, &claim.broken, request.now)
+        if !claim.unreadable.is_empty() {
+            self.dead_letter_unreadable(session, &claim.unreadable, request.now)
                 .await?;
         }
-        if let Some(wanted) = wanted {
-            let found = claim.heads.len() + claim.broken.len();
+        if let Some(plan) = plan {
+            let found = claim.heads.len() + claim.unreadable.len();
             let keyed = claim.heads.iter().any(|head| head.key.is_some());
             session.keyed = keyed || (session.keyed && found == 0);
             session.found = found;
-            session.usual_bytes =
+            session.average_bytes =
                 claim.heads.iter().map(|head| head.bytes).sum::<usize>() / claim.heads.len().max(1);
-            turn.more |= found >= wanted.limit || !claim.broken.is_empty();
-            self.hand_out(session, request.now, claim, wanted.bytes, turn)
+            turn.more |= found >= plan.limit || !claim.unreadable.is_empty();
+            self.build_runs(session, request.now, claim, plan.bytes, turn)
                 .await?;
         }
         Ok(())
@@ -215,16 +218,16 @@ impl Inner {
             let call = statement::turn(self, session.id, &alone, one, None);
             settled.push(match self.writer.run(Role::Background, vec![call]).await {
                 Ok(_) => Settled::Applied,
-                Err(error) if is_missed(&error) => self.gone_or_lost(&done.lease).await?,
+                Err(error) if is_unmatched(&error) => self.gone_or_lost(&done.lease).await?,
                 Err(error) => return Err(self.error("record the outcome of deliveries", error)),
             });
-            self.forget([&done.lease]);
+            self.untrack([&done.lease]);
         }
         // Repeat the renewal, which was rolled back with the batch, and check that the session is still alive.
         let call = statement::turn(self, session.id, request, &[], None);
-        let answers = self.write("renew a session", vec![call]).await?;
-        let answer = answers.first().map_or(&[][..], Vec::as_slice);
-        match self.read_claim(answer, None)? {
+        let results = self.write("renew a session", vec![call]).await?;
+        let result = results.first().map_or(&[][..], Vec::as_slice);
+        match self.read_claim(result, None)? {
             Some(_) => Ok(settled),
             None => Err(self.lost(session)),
         }
@@ -239,16 +242,16 @@ impl SqliteSession {
 
     /// Estimates how many events fit into `bytes`, from the average event size of the last claim. Claiming more would
     /// be wasteful, because the excess has to be released again.
-    fn fitting(&self, bytes: usize) -> usize {
+    fn events_fitting_in(&self, bytes: usize) -> usize {
         bytes
-            .checked_div(self.usual_bytes)
+            .checked_div(self.average_bytes)
             .map_or(usize::MAX, |whole| whole.saturating_add(1))
     }
 
-    /// Splits the claimable handlers into groups of at most [`MAX_ARMS`]. Always returns at least one group, which may
-    /// be empty. The first group rotates from cycle to cycle, so that no group starves.
+    /// Splits the claimable handlers into groups of at most [`MAX_HANDLERS_PER_STATEMENT`]. Always returns at least one
+    /// group, which may be empty. The first group rotates from cycle to cycle, so that no group starves.
     fn groups<'a>(&mut self, claim: Option<&ClaimRequest<'a>>) -> Vec<Vec<&'a HandlerSlots>> {
-        let wanted: Vec<&HandlerSlots> = match claim {
+        let claimable: Vec<&HandlerSlots> = match claim {
             Some(claim) if claim.limit > 0 => claim
                 .handlers
                 .iter()
@@ -257,12 +260,15 @@ impl SqliteSession {
                 .collect(),
             _ => Vec::new(),
         };
-        if wanted.len() <= MAX_ARMS {
-            return vec![wanted];
+        if claimable.len() <= MAX_HANDLERS_PER_STATEMENT {
+            return vec![claimable];
         }
-        let mut groups: Vec<_> = wanted.chunks(MAX_ARMS).map(<[_]>::to_vec).collect();
-        self.turns = (self.turns + 1) % groups.len();
-        groups.rotate_left(self.turns);
+        let mut groups: Vec<_> = claimable
+            .chunks(MAX_HANDLERS_PER_STATEMENT)
+            .map(<[_]>::to_vec)
+            .collect();
+        self.first_group = (self.first_group + 1) % groups.len();
+        groups.rotate_left(self.first_group);
         groups
     }
 }

@@ -45,16 +45,16 @@ fn entry(row: &SqliteRow) -> sqlx::Result<QueueEntry> {
     ))
 }
 
-/// Adds the binds of `queued_candidates`. The statement has `room` queue reads, and the unused ones are padded.
-pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, room: usize) {
+/// Adds the binds of `queued_candidates`. The statement has `padded` queue reads, and the unused ones are padded.
+pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padded: usize) {
     binds.push("handler", claim.handler.as_str());
     binds.push(
         "skipped",
         json_list(claim.skipped_tenants.iter().map(String::as_str)),
     );
     binds.push("paused", paused);
-    for place in 0..room {
-        let read = claim.reads.get(place);
+    for index in 0..padded {
+        let read = claim.reads.get(index);
         // A read's cursor is the position up to which the queue may be skipped. SQLite keeps no index entries of
         // deleted rows, so only the high-priority queue gains from it, by not rereading skipped tenants. The default
         // queue must ignore it, because a key's next head can be older than the previous one.

@@ -18,7 +18,7 @@ use crate::sqlite::encoding::args::decode_id;
 
 /// A claimed delivery with its event.
 #[derive(Debug)]
-pub(crate) struct Candidate {
+pub(crate) struct ClaimedRow {
     pub(crate) handler: HandlerId,
     pub(crate) due_at: Timestamp,
     pub(crate) position: i64,
@@ -36,7 +36,7 @@ pub(crate) struct Candidate {
 
 /// A delivery whose stored event cannot be decoded, for example because another program has modified the row.
 #[derive(Debug)]
-pub(crate) struct Broken {
+pub(crate) struct UnreadableRow {
     pub(crate) handler: String,
     pub(crate) due_at: i64,
     pub(crate) position: i64,
@@ -76,9 +76,9 @@ impl<'r> Unpacker<'r> {
         }
     }
 
-    /// Decodes the next delivery, or returns `None` at the end. [`Broken`] affects only that delivery, whereas
+    /// Decodes the next delivery, or returns `None` at the end. [`UnreadableRow`] affects only that delivery, whereas
     /// [`Malformed`] makes the rest of the value unreadable.
-    pub(crate) fn next(&mut self) -> Result<Option<Result<Candidate, Broken>>, Malformed> {
+    pub(crate) fn next(&mut self) -> Result<Option<Result<ClaimedRow, UnreadableRow>>, Malformed> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -98,7 +98,7 @@ impl<'r> Unpacker<'r> {
         }
         let delivery = self.delivery(&numbers, &parts, headers.saturating_add(payload));
         Ok(Some(delivery.map_err(|reason| {
-            Broken {
+            UnreadableRow {
                 handler: String::from_utf8_lossy(parts[0].unwrap_or_default()).into_owned(),
                 due_at: numbers[1].unwrap_or(0),
                 position: numbers[2].unwrap_or(0),
@@ -141,7 +141,7 @@ impl<'r> Unpacker<'r> {
         numbers: &[Option<i64>; NUMBERS],
         parts: &[Option<&[u8]>; 9],
         bytes: usize,
-    ) -> Result<Candidate, String> {
+    ) -> Result<ClaimedRow, String> {
         let [
             handler,
             key,
@@ -153,7 +153,7 @@ impl<'r> Unpacker<'r> {
             headers,
             payload,
         ] = *parts;
-        let number = |place: usize| numbers[place].ok_or("a number of it is missing");
+        let number = |index: usize| numbers[index].ok_or("a number of it is missing");
         let stored_at = number(7)?;
         let id = id
             .and_then(decode_id)
@@ -197,7 +197,7 @@ impl<'r> Unpacker<'r> {
             )),
             _ => None,
         };
-        Ok(Candidate {
+        Ok(ClaimedRow {
             handler,
             due_at: Timestamp::from_micros(number(1)?),
             position: number(2)?,
@@ -244,7 +244,7 @@ fn length(number: Option<i64>) -> Result<Option<usize>, Malformed> {
         .transpose()
 }
 
-impl Candidate {
+impl ClaimedRow {
     /// Converts this into a delivery claimed by `session`. `body` supplies the headers and payload of a large event,
     /// which were read separately.
     pub(crate) fn claimed(self, session: i64, body: Option<(Headers, RawPayload)>) -> Claimed {
@@ -316,10 +316,10 @@ mod tests {
         assert_eq!((claimed.event.id.as_str(), claimed.attempts), (ID, 3));
         assert_eq!(claimed.lease.key.as_ref().unwrap().as_str(), "k:1,");
         assert_eq!(claimed.event.occurred_at, claimed.stored_at);
-        let broken = unpacker.next().unwrap().unwrap().unwrap_err();
+        let unreadable = unpacker.next().unwrap().unwrap().unwrap_err();
         assert!(
-            broken.position == 6 && broken.reason.contains("UTF-8"),
-            "{broken:?}"
+            unreadable.position == 6 && unreadable.reason.contains("UTF-8"),
+            "{unreadable:?}"
         );
         assert_eq!(unpacker.next().unwrap().unwrap().unwrap().position, 7);
         assert!(unpacker.next().unwrap().is_none());
@@ -330,8 +330,8 @@ mod tests {
         let whole = packed(None, b"\"0123456789\"", 5);
         let small = &whole[..whole.len() - 14];
         let mut unpacker = Unpacker::new(small, 10);
-        let candidate = unpacker.next().unwrap().unwrap().unwrap();
-        assert!(candidate.body.is_none() && candidate.bytes == 14);
+        let row = unpacker.next().unwrap().unwrap().unwrap();
+        assert!(row.body.is_none() && row.bytes == 14);
         assert!(unpacker.next().unwrap().is_none());
         assert!(Unpacker::new(small, 100).next().is_err());
         assert!(Unpacker::new(b"1,2:", 100).next().is_err());

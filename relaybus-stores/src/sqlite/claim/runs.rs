@@ -11,25 +11,25 @@ use relaybus::{
 };
 use sqlx::Row;
 
-use super::result::{Broken, Candidate, Malformed, Unpacker};
-use super::statement::{RUN_BYTES, Wanted};
+use super::result::{ClaimedRow, Malformed, Unpacker, UnreadableRow};
+use super::statement::{ClaimPlan, RUN_BYTES};
 use crate::sqlite::connection::call::{Outcome, first_row, rows};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
-use crate::sqlite::lease::free::{Freeing, HeldRow};
 use crate::sqlite::lease::held::{Held, held_key};
+use crate::sqlite::lease::release::{ReleaseReason, RowToRelease};
 use crate::sqlite::lease::session::SqliteSession;
 
 /// The decoded result of one claim transaction.
 #[derive(Default)]
 pub(super) struct Claim {
-    pub(super) heads: Vec<Candidate>,
-    followers: HashMap<(HandlerId, OrderingKey), Vec<Candidate>>,
-    pub(super) broken: Vec<Broken>,
+    pub(super) heads: Vec<ClaimedRow>,
+    followers: HashMap<(HandlerId, OrderingKey), Vec<ClaimedRow>>,
+    pub(super) unreadable: Vec<UnreadableRow>,
 }
 
 impl Claim {
-    fn add_follower(&mut self, follower: Candidate) {
+    fn add_follower(&mut self, follower: ClaimedRow) {
         if let Some(key) = follower.key.clone() {
             let run = self.followers.entry((follower.handler.clone(), key));
             run.or_default().push(follower);
@@ -38,11 +38,14 @@ impl Claim {
 
     /// Cuts a run off before a follower that cannot be decoded. That follower is dead-lettered once it becomes the
     /// head. It may then park its key, so later deliveries must not overtake it.
-    fn end_run_before(&mut self, broken: Broken) {
-        let Some(key) = broken.key else { return };
-        let name = (HandlerId::stored(broken.handler), OrderingKey::stored(key));
+    fn end_run_before(&mut self, unreadable: UnreadableRow) {
+        let Some(key) = unreadable.key else { return };
+        let name = (
+            HandlerId::stored(unreadable.handler),
+            OrderingKey::stored(key),
+        );
         if let Some(run) = self.followers.get_mut(&name) {
-            run.retain(|follower| follower.position < broken.position);
+            run.retain(|follower| follower.position < unreadable.position);
         }
     }
 }
@@ -50,16 +53,16 @@ impl Claim {
 impl Inner {
     /// Records the leases of `runs` as held. Call this only after the whole dispatch cycle has succeeded, so that the
     /// rows claimed by a failed cycle stay unknown and the next cycle releases them.
-    pub(super) fn hold(&self, runs: &[Run]) {
+    pub(super) fn track_leases(&self, runs: &[Run]) {
         if runs.is_empty() {
             return;
         }
         let mut held = self.held();
         for run in runs {
-            for (place, claimed) in run.deliveries.iter().enumerate() {
+            for (index, claimed) in run.deliveries.iter().enumerate() {
                 let next = run
                     .deliveries
-                    .get(place + 1)
+                    .get(index + 1)
                     .map(|next| next.lease.position);
                 held.insert(
                     held_key(&claimed.lease),
@@ -77,13 +80,13 @@ impl Inner {
     pub(super) fn read_claim(
         &self,
         outcomes: &[Outcome],
-        wanted: Option<&Wanted<'_>>,
+        plan: Option<&ClaimPlan<'_>>,
     ) -> Result<Option<Claim>> {
         let Some(row) = first_row(outcomes).filter(|row| row.try_get(0).unwrap_or(false)) else {
             return Ok(None);
         };
         let mut claim = Claim::default();
-        let Some(wanted) = wanted else {
+        let Some(plan) = plan else {
             return Ok(Some(claim));
         };
         let malformed = |Malformed| {
@@ -93,36 +96,36 @@ impl Inner {
             )
         };
         let packed: Option<&[u8]> = self.column(row.try_get_unchecked(1))?;
-        let mut heads = Unpacker::new(packed.unwrap_or_default(), wanted.head_cap());
+        let mut heads = Unpacker::new(packed.unwrap_or_default(), plan.head_cap());
         while let Some(head) = heads.next().map_err(malformed)? {
             match head {
                 Ok(head) => claim.heads.push(head),
-                Err(broken) => claim.broken.push(broken),
+                Err(unreadable) => claim.unreadable.push(unreadable),
             }
         }
-        if wanted.queues.is_none() {
+        if plan.queues.is_none() {
             claim.heads.sort_by_key(|head| (head.due_at, head.position));
         }
-        if wanted.followers {
+        if plan.followers {
             let packed: Option<&[u8]> = self.column(row.try_get_unchecked(2))?;
-            let mut followers = Unpacker::new(packed.unwrap_or_default(), wanted.follower_cap());
-            let mut unreadable: Vec<Broken> = Vec::new();
+            let mut followers = Unpacker::new(packed.unwrap_or_default(), plan.follower_cap());
+            let mut unreadable_followers: Vec<UnreadableRow> = Vec::new();
             while let Some(follower) = followers.next().map_err(malformed)? {
                 match follower {
                     Ok(follower) => claim.add_follower(follower),
-                    Err(broken) => unreadable.push(broken),
+                    Err(unreadable) => unreadable_followers.push(unreadable),
                 }
             }
-            unreadable
+            unreadable_followers
                 .into_iter()
-                .for_each(|broken| claim.end_run_before(broken));
+                .for_each(|unreadable| claim.end_run_before(unreadable));
         }
         Ok(Some(claim))
     }
 
     /// Builds runs from the claimed heads and adds them to `turn`. Heads beyond the byte limit `bytes` are released
     /// again.
-    pub(super) async fn hand_out(
+    pub(super) async fn build_runs(
         &self,
         session: &SqliteSession,
         now: Timestamp,
@@ -130,21 +133,21 @@ impl Inner {
         mut bytes: usize,
         turn: &mut Turn,
     ) -> Result<()> {
-        let excess = excess_of(&claim.heads, &mut bytes);
-        if excess < claim.heads.len() {
-            let rows: Vec<HeldRow> = claim
+        let fitting_heads = heads_within_budget(&claim.heads, &mut bytes);
+        if fitting_heads < claim.heads.len() {
+            let rows: Vec<RowToRelease> = claim
                 .heads
-                .drain(excess..)
-                .map(|head| HeldRow::of(&head, session.id))
+                .drain(fitting_heads..)
+                .map(|head| row_to_release(&head, session.id))
                 .collect();
-            self.free(&rows, Freeing::Unstarted, now).await?;
+            self.release(&rows, ReleaseReason::Unstarted, now).await?;
             turn.more = true;
         }
         let mut runs = Vec::with_capacity(claim.heads.len());
-        let mut apart = HashMap::new();
+        let mut large_bodies = HashMap::new();
         for head in &claim.heads {
             if head.body.is_none() {
-                apart.insert(head.position, self.read_large(head.position).await?);
+                large_bodies.insert(head.position, self.read_large(head.position).await?);
             }
         }
         for head in claim.heads {
@@ -153,8 +156,8 @@ impl Inner {
                 .clone()
                 .and_then(|key| claim.followers.remove(&(head.handler.clone(), key)));
             let run = run_of(head, behind.unwrap_or_default(), &mut bytes, now);
-            let claimed = |delivery: Candidate| {
-                let body = apart.get(&delivery.position).cloned();
+            let claimed = |delivery: ClaimedRow| {
+                let body = large_bodies.get(&delivery.position).cloned();
                 delivery.claimed(session.id, body)
             };
             runs.push(Run {
@@ -185,13 +188,13 @@ impl Inner {
 /// claimed before, or is too large.
 ///
 /// A head that was claimed before runs alone, so that another crash counts an attempt only for the delivery that was
-/// running. `room` is the claim's remaining byte budget, and the follower that exhausts it is the last one included.
+/// running. `budget` is the claim's remaining byte budget, and the follower that exhausts it is the last one included.
 fn run_of(
-    head: Candidate,
-    followers: Vec<Candidate>,
-    room: &mut usize,
+    head: ClaimedRow,
+    followers: Vec<ClaimedRow>,
+    budget: &mut usize,
     now: Timestamp,
-) -> Vec<Candidate> {
+) -> Vec<ClaimedRow> {
     let mut run = vec![head];
     if run.first().is_some_and(|head| head.claims > 0) {
         return run;
@@ -204,7 +207,7 @@ fn run_of(
         let behind = run
             .last()
             .is_some_and(|last| follower.position > last.position);
-        let fits = *room > 0 && bytes <= RUN_BYTES;
+        let fits = *budget > 0 && bytes <= RUN_BYTES;
         if !behind
             || follower.due_at > now
             || follower.claims > 0
@@ -213,19 +216,31 @@ fn run_of(
         {
             break;
         }
-        *room = room.saturating_sub(follower.bytes);
+        *budget = budget.saturating_sub(follower.bytes);
         run.push(follower);
     }
     run
 }
 
-/// Returns how many heads fit into the byte budget `room`, and subtracts their sizes from it. The head that exhausts
+/// Returns how many heads fit into `budget`, in bytes, and subtracts their sizes from it. The head that exhausts
 /// the budget is still included.
-fn excess_of(heads: &[Candidate], room: &mut usize) -> usize {
+fn heads_within_budget(heads: &[ClaimedRow], budget: &mut usize) -> usize {
     let fits = heads.iter().take_while(|head| {
-        let fits = *room > 0;
-        *room = room.saturating_sub(head.bytes);
+        let fits = *budget > 0;
+        *budget = budget.saturating_sub(head.bytes);
         fits
     });
     fits.count()
+}
+
+fn row_to_release(head: &ClaimedRow, session: i64) -> RowToRelease {
+    RowToRelease {
+        handler: head.handler.as_str().to_owned(),
+        due_at: head.due_at.as_micros(),
+        position: head.position,
+        claims: head.claims,
+        session,
+        key: head.key.as_ref().map(|key| key.as_str().to_owned()),
+        ..Default::default()
+    }
 }

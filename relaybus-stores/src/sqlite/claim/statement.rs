@@ -14,7 +14,7 @@ use crate::sqlite::inner::Inner;
 use crate::sqlite::lease::held::held_key;
 use crate::sqlite::lease::paused::{KeyList, key_list};
 use crate::sqlite::lease::session::SqliteSession;
-use crate::sqlite::retention::purge::latest_creation;
+use crate::sqlite::retention::purge::late_completion_threshold;
 
 /// The maximum number of binds in a dispatch cycle, not counting those of its completions and handlers.
 const FIXED_BINDS: usize = 7;
@@ -25,7 +25,7 @@ const COMPLETION_BINDS: usize = 7;
 const CLAIM_BYTES: usize = 32 * 1024 * 1024;
 /// The minimum byte budget for payloads in a claim's result. Without it, a claim with a low byte limit would have to
 /// read even small events separately.
-const LEAST_BYTES: usize = 1024 * 1024;
+const MIN_INLINE_BYTES: usize = 1024 * 1024;
 /// The maximum size of one head's payload and headers in a claim's result, in bytes. Larger ones are read separately.
 const HEAD_BYTES: usize = 256 * 1024;
 /// The maximum total size of the followers of one run, in bytes.
@@ -34,13 +34,13 @@ pub(crate) const RUN_BYTES: usize = 1024 * 1024;
 const FOLLOWERS_BYTES: usize = 64 * 1024 * 1024;
 /// The maximum number of heads and followers in a claim that reads followers. It bounds how long the claim holds the
 /// write lock.
-const MOST_DELIVERIES: usize = 10_240;
-/// A claim that [`Wanted::narrow`] reduces may take twice as many runs as the previous claim found, plus this many.
-const NEW_KEYS: usize = 32;
+const MAX_DELIVERIES: usize = 10_240;
+/// A claim that [`ClaimPlan::narrow`] reduces may take twice as many runs as the previous claim found, plus this many.
+const EXTRA_RUNS: usize = 32;
 
 /// The handlers and the limits of one claim statement.
 #[derive(Debug)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct ClaimPlan<'a> {
     pub(crate) handlers: Vec<&'a HandlerSlots>,
     pub(crate) limit: usize,
     pub(crate) run_length: usize,
@@ -51,7 +51,7 @@ pub(crate) struct Wanted<'a> {
     paused_keys: Vec<KeyList>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> ClaimPlan<'a> {
     pub(crate) fn new(
         claim: &ClaimRequest<'a>,
         handlers: Vec<&'a HandlerSlots>,
@@ -59,7 +59,7 @@ impl<'a> Wanted<'a> {
         session: &SqliteSession,
     ) -> Self {
         let followers = claim.run_length > 1 && session.keyed;
-        let mut wanted = Self {
+        let mut plan = Self {
             paused_keys: paused_keys(session, &handlers),
             handlers,
             limit,
@@ -68,22 +68,22 @@ impl<'a> Wanted<'a> {
             queues: claim.queues,
             followers,
         };
-        if followers && limit.saturating_mul(claim.run_length) > MOST_DELIVERIES {
-            wanted.narrow(session);
+        if followers && limit.saturating_mul(claim.run_length) > MAX_DELIVERIES {
+            plan.narrow(session);
         }
-        wanted
+        plan
     }
 
-    /// Reduces a claim that could exceed [`MOST_DELIVERIES`], using the previous claim as an estimate. With few keys
+    /// Reduces a claim that could exceed [`MAX_DELIVERIES`], using the previous claim as an estimate. With few keys
     /// the runs stay long. With many keys or large events they get shorter.
     fn narrow(&mut self, session: &SqliteSession) {
-        self.limit = self.limit.min(2 * session.found + NEW_KEYS);
+        self.limit = self.limit.min(2 * session.found + EXTRA_RUNS);
         let run_bytes = RUN_BYTES.min(self.at_most(FOLLOWERS_BYTES) / self.limit);
-        let fitting = 1 + run_bytes / session.usual_bytes.saturating_mul(2).max(1);
+        let fitting = 1 + run_bytes / session.average_bytes.saturating_mul(2).max(1);
         self.run_length = self
             .run_length
             .min(fitting)
-            .min(MOST_DELIVERIES / self.limit);
+            .min(MAX_DELIVERIES / self.limit);
     }
 
     fn prefetch(&self) -> usize {
@@ -102,7 +102,7 @@ impl<'a> Wanted<'a> {
     }
 
     fn at_most(&self, bytes: usize) -> usize {
-        bytes.min(self.bytes.max(LEAST_BYTES))
+        bytes.min(self.bytes.max(MIN_INLINE_BYTES))
     }
 
     /// Whether some handler's own limit is below the claim's.
@@ -110,9 +110,9 @@ impl<'a> Wanted<'a> {
         self.handlers.iter().any(|slots| slots.limit < self.limit)
     }
 
-    /// Adds the claim's binds. The statement has `room` places for handlers, or for queues, and the unused ones are
+    /// Adds the claim's binds. The statement has `padded` places for handlers, or for queues, and the unused ones are
     /// padded.
-    fn bind(&self, binds: &mut Binds, room: usize) {
+    fn bind(&self, binds: &mut Binds, padded: usize) {
         binds.push("limit", integer(self.limit));
         if self.followers {
             binds.push("followers", integer(self.prefetch()));
@@ -126,14 +126,14 @@ impl<'a> Wanted<'a> {
                 binds,
                 claim,
                 self.paused_keys.first().cloned().flatten(),
-                room,
+                padded,
             );
         }
         let limited = self.limited();
-        for place in 0..room {
-            bind_handler(binds, &self.handlers, &self.paused_keys, place);
+        for index in 0..padded {
+            bind_handler(binds, &self.handlers, &self.paused_keys, index);
             if limited {
-                let slots = self.handlers.get(place);
+                let slots = self.handlers.get(index);
                 let limit = slots.map_or(0, |slots| integer(slots.limit.min(self.limit)));
                 binds.push("handlers.limit", limit);
             }
@@ -142,33 +142,33 @@ impl<'a> Wanted<'a> {
 }
 
 /// Builds the call for a dispatch cycle's transaction, which renews the lease, completes `completed` and claims
-/// `wanted`.
+/// `plan`.
 pub(crate) fn turn(
     inner: &Inner,
     session: i64,
     request: &TurnRequest<'_>,
     completed: &[Completed],
-    wanted: Option<&Wanted<'_>>,
+    plan: Option<&ClaimPlan<'_>>,
 ) -> Call {
-    let done = room(completed.len());
-    let queues = wanted.and_then(|wanted| wanted.queues);
-    let (arms, arm_count) = match (queues, wanted) {
-        (Some(claim), _) => ("reads", room(claim.reads.len().max(1))),
-        (None, wanted) => (
+    let done = padded_len(completed.len());
+    let queues = plan.and_then(|plan| plan.queues);
+    let (arms, arm_count) = match (queues, plan) {
+        (Some(claim), _) => ("reads", padded_len(claim.reads.len().max(1))),
+        (None, plan) => (
             "handlers",
-            wanted.map_or(0, |wanted| room(wanted.handlers.len())),
+            plan.map_or(0, |plan| padded_len(plan.handlers.len())),
         ),
     };
-    let limited = wanted.is_some_and(Wanted::limited);
-    let followers = wanted.is_some_and(|wanted| wanted.followers);
-    let has_paused_keys = wanted.is_some_and(|wanted| !wanted.paused_keys.is_empty());
-    let statement = inner.sql.shaped(
+    let limited = plan.is_some_and(ClaimPlan::limited);
+    let followers = plan.is_some_and(|plan| plan.followers);
+    let has_paused_keys = plan.is_some_and(|plan| !plan.paused_keys.is_empty());
+    let statement = inner.sql.variant(
         "turn",
         &[
             ("renewal", usize::from(request.renew.is_some())),
             ("completes", usize::from(done > 0)),
             ("done", done),
-            ("claim", usize::from(wanted.is_some())),
+            ("claim", usize::from(plan.is_some())),
             ("with_followers", usize::from(followers)),
             ("limited", usize::from(limited)),
             ("paused_keys", usize::from(has_paused_keys)),
@@ -180,14 +180,14 @@ pub(crate) fn turn(
     bind_completions(inner, &mut binds, completed, request.now);
     binds.fill((done - completed.len()) * COMPLETION_BINDS);
     binds.push("session", session);
-    if done > 0 || wanted.is_some() {
+    if done > 0 || plan.is_some() {
         binds.push("now", request.now.as_micros());
     }
     if let Some(until) = request.renew {
         binds.push("renew", until.as_micros());
     }
-    if let Some(wanted) = wanted {
-        wanted.bind(&mut binds, arm_count);
+    if let Some(plan) = plan {
+        plan.bind(&mut binds, arm_count);
     }
     Call::new(&statement, binds)
 }
@@ -212,18 +212,18 @@ pub(crate) fn probe(
             binds,
         );
     }
-    let room = room(handlers.len());
+    let padded = padded_len(handlers.len());
     let paused = paused_keys(session, handlers);
     let mut binds = binds.with("now", now.as_micros());
-    for place in 0..room {
-        bind_handler(&mut binds, handlers, &paused, place);
+    for index in 0..padded {
+        bind_handler(&mut binds, handlers, &paused, index);
     }
     let parts = [
         ("first", usize::from(is_first)),
         ("paused_keys", usize::from(!paused.is_empty())),
-        ("handlers", room),
+        ("handlers", padded),
     ];
-    Call::new(&inner.sql.shaped("probe", &parts), binds)
+    Call::new(&inner.sql.variant("probe", &parts), binds)
 }
 
 /// Returns each handler's paused keys, or an empty vector if none of the handlers has a paused key.
@@ -238,12 +238,12 @@ fn paused_keys(session: &SqliteSession, handlers: &[&HandlerSlots]) -> Vec<KeyLi
     }
 }
 
-/// Binds the handler at index `place`, or null as padding. Also binds its paused keys if any handler has some.
-fn bind_handler(binds: &mut Binds, handlers: &[&HandlerSlots], paused: &[KeyList], place: usize) {
-    let slots = handlers.get(place);
+/// Binds the handler at `index`, or null as padding. Also binds its paused keys if any handler has some.
+fn bind_handler(binds: &mut Binds, handlers: &[&HandlerSlots], paused: &[KeyList], index: usize) {
+    let slots = handlers.get(index);
     binds.push("handlers.id", slots.map(|slots| slots.handler.as_str()));
     if !paused.is_empty() {
-        binds.push("handlers.paused", paused.get(place).cloned().flatten());
+        binds.push("handlers.paused", paused.get(index).cloned().flatten());
     }
 }
 
@@ -254,7 +254,7 @@ pub(crate) fn bind_completions(
     completed: &[Completed],
     now: Timestamp,
 ) {
-    let latest = latest_creation(now);
+    let latest = late_completion_threshold(now);
     let held = inner.held();
     let mut last: Option<(&HandlerId, Arc<str>)> = None;
     for done in completed {
@@ -293,7 +293,7 @@ pub(crate) fn bind_completions(
 
 /// Rounds a number of rows up to a statement size: 0, a power of two, or 1.5 times a power of two. A few prepared
 /// statements then serve every batch, and at most a third of a statement's rows are padding.
-fn room(items: usize) -> usize {
+fn padded_len(items: usize) -> usize {
     let power = items.next_power_of_two();
     match items {
         0 => 0,
@@ -305,16 +305,16 @@ fn room(items: usize) -> usize {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn room_is_tight_and_takes_few_sizes() {
-        let sizes: std::collections::BTreeSet<usize> = (0..=512).map(super::room).collect();
+    fn padding_is_small_and_yields_few_sizes() {
+        let sizes: std::collections::BTreeSet<usize> = (0..=512).map(super::padded_len).collect();
         assert!(sizes.len() < 20, "{sizes:?}");
-        assert!((0..=512).all(|items| super::room(items) >= items));
+        assert!((0..=512).all(|items| super::padded_len(items) >= items));
         assert_eq!(
             [
-                super::room(0),
-                super::room(1),
-                super::room(10),
-                super::room(200)
+                super::padded_len(0),
+                super::padded_len(1),
+                super::padded_len(10),
+                super::padded_len(200)
             ],
             [0, 1, 12, 256]
         );

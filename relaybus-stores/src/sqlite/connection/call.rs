@@ -59,7 +59,7 @@ pub(crate) fn first_row(outcomes: &[Outcome]) -> Option<&SqliteRow> {
 ///
 /// sqlx's connection thread sends each row and each statement's completion as a separate message, about one per
 /// microsecond. If every message woke the reading task, the two threads would spend most of their time on wake-ups.
-const LOOKS: u32 = 24;
+const MAX_POLLS: u32 = 24;
 /// The number of results after which [`run`] starts to poll in that way. Each poll costs a system call, which is not
 /// worthwhile for a short response.
 const LONG_RESPONSE: usize = 8;
@@ -79,18 +79,18 @@ pub(crate) async fn run(
     let mut stream = connection.fetch_many(query);
     let mut outcomes = Vec::new();
     let mut rows = Vec::new();
-    let mut looks = 0;
+    let mut polls = 0;
     loop {
         let step = match stream.try_next().now_or_never() {
             Some(step) => step?,
-            None if looks < LOOKS && rows.len() + outcomes.len() >= LONG_RESPONSE => {
-                looks += 1;
+            None if polls < MAX_POLLS && rows.len() + outcomes.len() >= LONG_RESPONSE => {
+                polls += 1;
                 tokio::task::yield_now().await;
                 continue;
             }
             None => stream.try_next().await?,
         };
-        looks = 0;
+        polls = 0;
         match step {
             Some(Either::Right(row)) => rows.push(row),
             Some(Either::Left(result)) => {

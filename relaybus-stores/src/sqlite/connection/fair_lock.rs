@@ -16,12 +16,12 @@
 //!
 //! A worker also pauses so that connections which do not use the gate can write: see `breaks`. If other processes are
 //! waiting at the gate, the worker holds the gate during its break. Their handlers then keep retrying the gate for up
-//! to [`OWN_PATIENCE`], so that none of them writes during the break. Between retries, they let the other writers of
-//! their process go first.
+//! to [`IN_PROCESS_TIMEOUT`], so that none of them writes during the break. Between retries, they let the other writers
+//! of their process go first.
 //!
 //! Invariant: the gate provides fairness only, and correctness never depends on it. A writer that does not get the gate
-//! within [`PATIENCE`], or its turn in the process within [`OWN_PATIENCE`], continues without it and relies on SQLite's
-//! own lock. A frozen process that holds the gate therefore cannot block the others.
+//! within [`GATE_TIMEOUT`], or its turn in the process within [`IN_PROCESS_TIMEOUT`], continues without it and relies
+//! on SQLite's own lock. A frozen process that holds the gate therefore cannot block the others.
 //!
 //! Races: a helper thread does the blocking wait for the file locks, so the kernel can grant the gate after the writer
 //! has timed out. The thread then passes the gate to the writer that is waiting by then, or unlocks it immediately.
@@ -44,13 +44,13 @@ use crate::background::{elapsed_since, instant, timeout};
 use crate::sqlite::options::BUSY_TIMEOUT;
 
 /// How long a writer waits for the gate's file lock before it continues without it.
-const PATIENCE: Duration = Duration::from_millis(250);
+const GATE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a writer waits for the other writers of its process. It also limits how long handlers keep retrying a gate
 /// that another process holds.
-const OWN_PATIENCE: Duration = BUSY_TIMEOUT;
-/// Replaces [`PATIENCE`] while an earlier wait for the gate has timed out and is still pending. That indicates that
+const IN_PROCESS_TIMEOUT: Duration = BUSY_TIMEOUT;
+/// Replaces [`GATE_TIMEOUT`] while an earlier wait for the gate has timed out and is still pending. That indicates that
 /// another process is frozen or has a long transaction open.
-const SHORT_PATIENCE: Duration = Duration::from_millis(20);
+const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
 /// Appended to the database's path to name the queue file, which a process locks while it waits for the gate.
@@ -64,15 +64,15 @@ pub(crate) enum Role {
     /// The store's own work, such as a dispatch cycle or a purge.
     Background,
     /// A caller that waits for the result, such as a publisher. It never pauses for other connections (see `breaks`).
-    Other,
+    Foreground,
 }
 
 /// One store's access to the fair lock that writers take before SQLite's write lock.
 #[derive(Debug)]
 pub(crate) struct FairLock {
     /// Admits one writer of this store at a time, in FIFO order.
-    turn: Arc<Semaphore>,
-    /// Lets only one handler transaction at a time hold or wait for `turn`.
+    writer_slot: Arc<Semaphore>,
+    /// Lets only one handler transaction at a time hold or wait for `writer_slot`.
     handlers: Arc<Semaphore>,
     opened: Mutex<Option<Opened>>,
     paths: [PathBuf; 2],
@@ -117,16 +117,16 @@ impl Drop for Locked {
 
 /// A writer's permission to start its transaction. Dropping it releases the gate.
 #[derive(Debug)]
-pub(crate) struct Pass {
+pub(crate) struct WritePermit {
     _locked: Option<Locked>,
-    _turn: Option<OwnedSemaphorePermit>,
+    _writer_slot: Option<OwnedSemaphorePermit>,
     _handler: Option<OwnedSemaphorePermit>,
     role: Role,
     since: Instant,
     breaks: Arc<Breaks>,
 }
 
-impl Pass {
+impl WritePermit {
     /// Records that SQLite has granted the write lock. The time before that does not count as holding the lock, because
     /// other connections could still take it.
     pub(crate) fn has_begun(&mut self) {
@@ -135,19 +135,19 @@ impl Pass {
     }
 }
 
-impl Drop for Pass {
+impl Drop for WritePermit {
     fn drop(&mut self) {
         self.breaks.released(match self.role {
             Role::Handler | Role::Background => elapsed_since(self.since),
-            Role::Other => Duration::ZERO,
+            Role::Foreground => Duration::ZERO,
         });
     }
 }
 
-async fn acquire(turn: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
-    match Arc::clone(turn).try_acquire_owned() {
+async fn acquire(writer_slot: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    match Arc::clone(writer_slot).try_acquire_owned() {
         Ok(permit) => Some(permit),
-        Err(_) => timeout(OWN_PATIENCE, Arc::clone(turn).acquire_owned())
+        Err(_) => timeout(IN_PROCESS_TIMEOUT, Arc::clone(writer_slot).acquire_owned())
             .await
             .and_then(Result::ok),
     }
@@ -156,7 +156,7 @@ async fn acquire(turn: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
 impl FairLock {
     pub(crate) fn new(database: &Path, neighbours: Arc<Neighbours>) -> Self {
         Self {
-            turn: Arc::new(Semaphore::new(1)),
+            writer_slot: Arc::new(Semaphore::new(1)),
             handlers: Arc::new(Semaphore::new(1)),
             opened: Mutex::new(None),
             paths: [GATE_SUFFIX, QUEUE_SUFFIX].map(|suffix| beside(database, suffix)),
@@ -165,24 +165,24 @@ impl FairLock {
         }
     }
 
-    /// Waits until it is this writer's turn, or for about [`OWN_PATIENCE`] at most. A handler first waits for the
+    /// Waits until it is this writer's turn, or for about [`IN_PROCESS_TIMEOUT`] at most. A handler first waits for the
     /// handlers before it, without a timeout.
-    pub(crate) async fn enter(&self, role: Role) -> Pass {
+    pub(crate) async fn enter(&self, role: Role) -> WritePermit {
         let handler = match role {
             Role::Handler => Arc::clone(&self.handlers).acquire_owned().await.ok(),
-            Role::Background | Role::Other => None,
+            Role::Background | Role::Foreground => None,
         };
-        let takes_breaks: bool = role != Role::Other;
+        let takes_breaks: bool = role != Role::Foreground;
         if takes_breaks && !self.is_contended.load(Ordering::Relaxed) {
             // Take a due break before entering the gate, so that it does not delay the application's transactions.
             self.breaks.take().await;
         }
-        let (turn, locked) = loop {
-            let turn = acquire(&self.turn).await;
+        let (writer_slot, locked) = loop {
+            let writer_slot = acquire(&self.writer_slot).await;
             self.breaks.wanted();
-            // If the wait for `turn` timed out, another writer of this process is still at the gate, so waiting for the
-            // file lock would be pointless.
-            let locked = if turn.is_some() {
+            // If the wait for `writer_slot` timed out, another writer of this process is still at the gate, so waiting
+            // for the file lock would be pointless.
+            let locked = if writer_slot.is_some() {
                 self.lock_file().await
             } else {
                 None
@@ -190,15 +190,15 @@ impl FairLock {
             // Time spent waiting for another process must not count as time in which the write lock was free.
             self.breaks.released(Duration::ZERO);
             if locked.is_some() || role != Role::Handler || !self.is_worth_waiting() {
-                break (turn, locked);
+                break (writer_slot, locked);
             }
         };
         if takes_breaks && self.is_contended.load(Ordering::Relaxed) {
             self.breaks.take().await;
         }
-        Pass {
+        WritePermit {
             _locked: locked,
-            _turn: turn,
+            _writer_slot: writer_slot,
             _handler: handler,
             role,
             since: instant(),
@@ -214,12 +214,13 @@ impl FairLock {
             let waiting = opened.files.waiting.lock();
             waiting.unwrap_or_else(PoisonError::into_inner).since
         });
-        self.breaks.are_needed() && since.is_some_and(|since| elapsed_since(since) < OWN_PATIENCE)
+        self.breaks.are_needed()
+            && since.is_some_and(|since| elapsed_since(since) < IN_PROCESS_TIMEOUT)
     }
 
     async fn lock_file(&self) -> Option<Locked> {
         let (wanted, mut granted) = oneshot::channel();
-        let patience = {
+        let limit = {
             let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
             if opened.is_none() {
                 *opened = Opened::new(&self.paths);
@@ -243,9 +244,13 @@ impl FairLock {
             waiting.wanted = Some(wanted);
             let is_first: bool = waiting.since.is_none();
             waiting.since.get_or_insert_with(instant);
-            if is_first { PATIENCE } else { SHORT_PATIENCE }
+            if is_first {
+                GATE_TIMEOUT
+            } else {
+                STALLED_GATE_TIMEOUT
+            }
         };
-        match timeout(patience, &mut granted).await {
+        match timeout(limit, &mut granted).await {
             Some(locked) => locked.ok(),
             // The helper thread may have delivered the lock just after the timeout.
             None => granted.try_recv().ok(),

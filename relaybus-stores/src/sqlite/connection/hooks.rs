@@ -69,8 +69,8 @@ impl Hooks {
     }
 
     /// Assigns the next number to a transaction that has just taken the write lock.
-    pub(crate) fn began(self: &Arc<Self>) -> Watch {
-        Watch {
+    pub(crate) fn began(self: &Arc<Self>) -> CommitGuard {
+        CommitGuard {
             hooks: Arc::clone(self),
             number: self.latest.fetch_add(1, SeqCst) + 1,
             is_running: true,
@@ -78,17 +78,18 @@ impl Hooks {
     }
 }
 
-/// One transaction's view of the hooks. Dropping it before [`Watch::commit`] interrupts the transaction's statements.
+/// One transaction's view of the hooks. Dropping it before [`CommitGuard::commit`] interrupts the transaction's
+/// statements.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct CommitGuard {
     hooks: Arc<Hooks>,
     number: u64,
     is_running: bool,
 }
 
-impl Watch {
+impl CommitGuard {
     /// Whether the transaction may have been rolled back.
-    pub(crate) fn is_suspect(&self) -> bool {
+    pub(crate) fn may_be_rolled_back(&self) -> bool {
         self.hooks.rolled_back.load(SeqCst) >= self.number
     }
 
@@ -108,11 +109,11 @@ impl Watch {
             .permitted
             .compare_exchange(self.number, 0, SeqCst, SeqCst)
             .is_ok();
-        ended.map(|result| (!is_unused || !self.is_suspect()).then_some(result))
+        ended.map(|result| (!is_unused || !self.may_be_rolled_back()).then_some(result))
     }
 }
 
-impl Drop for Watch {
+impl Drop for CommitGuard {
     fn drop(&mut self) {
         if self.is_running {
             self.hooks.abandoned.fetch_max(self.number, SeqCst);

@@ -12,8 +12,8 @@ use sqlx::{Connection, Row, SqlitePool};
 use super::call::{Call, Outcome, first_row, run};
 use super::hooks::Hooks;
 use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::error::is_plain;
-use crate::sqlite::options::CONNECTION_WAIT;
+use crate::sqlite::error::is_generic_error;
+use crate::sqlite::options::ACQUIRE_TIMEOUT;
 use crate::statements::Statement;
 
 /// The size of each of the three read pools: for the store, for admin queries and for the application. Each session has
@@ -41,8 +41,8 @@ pub(crate) fn readers(options: SqliteConnectOptions) -> SqlitePool {
 }
 
 /// Creates the pool for the application's reads. `state` is the query that detects changed connection settings.
-pub(crate) fn lent_readers(options: SqliteConnectOptions, state: &Statement) -> SqlitePool {
-    watched(READERS, None, state, Arc::default()).connect_lazy_with(options)
+pub(crate) fn application_readers(options: SqliteConnectOptions, state: &Statement) -> SqlitePool {
+    state_checked_pool(READERS, None, state, Arc::default()).connect_lazy_with(options)
 }
 
 /// Creates the pool for transactions, whose connections have the commit and rollback `hooks` installed.
@@ -52,28 +52,28 @@ pub(super) fn transactions(
     first_state: Arc<OnceLock<String>>,
     hooks: Arc<Hooks>,
 ) -> SqlitePool {
-    watched(TRANSACTIONS, Some(hooks), state, first_state).connect_lazy_with(options)
+    state_checked_pool(TRANSACTIONS, Some(hooks), state, first_state).connect_lazy_with(options)
 }
 
 fn pool(size: u32) -> SqlitePoolOptions {
     SqlitePoolOptions::new()
         .max_connections(size)
-        .acquire_timeout(CONNECTION_WAIT)
+        .acquire_timeout(ACQUIRE_TIMEOUT)
         .test_before_acquire(false)
 }
 
 /// Returns the options of a pool that closes a returned connection if it has an open transaction, or if the result of
-/// the query `state` has changed. All connections start with the same settings, so `made` stores the first connection's
-/// result as the reference. Only the pool for transactions passes `hooks`.
-fn watched(
+/// the query `state` has changed. All connections start with the same settings, so `initial_state` stores the first
+/// connection's result as the reference. Only the pool for transactions passes `hooks`.
+fn state_checked_pool(
     size: u32,
     hooks: Option<Arc<Hooks>>,
     state: &Statement,
-    made: Arc<OnceLock<String>>,
+    initial_state: Arc<OnceLock<String>>,
 ) -> SqlitePoolOptions {
     // The store ends the transactions on its connections, including any that application code began.
     let is_ended_by_store: bool = hooks.is_some();
-    let first = Arc::clone(&made);
+    let first = Arc::clone(&initial_state);
     let (read_first, read_again) = (state.clone(), state.clone());
     pool(size)
         .after_connect(move |connection, _| {
@@ -90,7 +90,7 @@ fn watched(
             })
         })
         .after_release(move |connection, _| {
-            let (made, read) = (Arc::clone(&made), read_again.clone());
+            let (initial_state, read) = (Arc::clone(&initial_state), read_again.clone());
             Box::pin(async move {
                 // This query also waits for the rollback of the previous transaction, which sqlx may only have queued
                 // on the connection's thread.
@@ -99,7 +99,7 @@ fn watched(
                 // must be closed too.
                 let open = connection.is_in_transaction()
                     || (!is_ended_by_store && is_open_on(connection).await?);
-                Ok(!open && Some(&state) == made.get())
+                Ok(!open && Some(&state) == initial_state.get())
             })
         })
 }
@@ -111,7 +111,9 @@ fn watched(
 /// and whose error depends on whether a transaction is open.
 pub(crate) async fn is_open_on(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
     match sqlx::query("VACUUM INTO NULL").execute(connection).await {
-        Err(error) if is_plain(&error) => Ok(error.to_string().contains("within a transaction")),
-        answer => answer.map(|_| false),
+        Err(error) if is_generic_error(&error) => {
+            Ok(error.to_string().contains("within a transaction"))
+        }
+        result => result.map(|_| false),
     }
 }

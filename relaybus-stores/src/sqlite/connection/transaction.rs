@@ -26,14 +26,16 @@ use sqlx::pool::PoolConnection;
 use sqlx::sqlite::SqliteConnection;
 
 use super::call::{Call, run};
-use super::fair_lock::{Pass, Role};
-use super::hooks::Watch;
-use super::lender::{Lender, LentConnection};
+use super::fair_lock::{Role, WritePermit};
+use super::hooks::CommitGuard;
 use super::pool::is_open_on;
+use super::transaction_pool::{StoreConnection, TransactionPool};
 use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::error::{ends_transaction, in_doubt, is_missed, refuse_inside, store_error};
+use crate::sqlite::error::{
+    ends_transaction, in_doubt, is_unmatched, reject_nested_write, store_error,
+};
 use crate::sqlite::inner::Inner;
-use crate::sqlite::wakeups::foreign_commits::Own;
+use crate::sqlite::wakeups::foreign_commits::OwnCommits;
 
 /// A marker type for the SQLite store. It tells the compiler which sqlx connection and transaction types you can use to
 /// publish events.
@@ -95,15 +97,15 @@ enum State {
 pub struct SqliteTransaction {
     /// The connection with its open transaction, which rolls back when dropped. If that rollback fails, the pool closes
     /// the connection.
-    transaction: LentConnection,
+    transaction: StoreConnection,
     state: State,
-    watch: Watch,
+    commit_guard: CommitGuard,
     path: Arc<PathBuf>,
     database: Database,
     watchers: Watchers,
-    own: Arc<Own>,
-    lender: Arc<Lender>,
-    pass: Pass,
+    own_commits: Arc<OwnCommits>,
+    transactions: Arc<TransactionPool>,
+    permit: WritePermit,
 }
 
 impl fmt::Debug for SqliteTransaction {
@@ -130,27 +132,28 @@ impl DerefMut for SqliteTransaction {
 
 impl Inner {
     pub(crate) async fn begin(&self, options: &TransactionOptions) -> Result<SqliteTransaction> {
-        refuse_inside(&self.database).map_err(|error| self.error("open a transaction", error))?;
+        reject_nested_write(&self.database)
+            .map_err(|error| self.error("open a transaction", error))?;
         let role: Role = if options.completes {
             Role::Handler
         } else {
-            Role::Other
+            Role::Foreground
         };
-        let mut pass: Pass = self.gate.enter(role).await;
-        let transaction = self.lender.begin().await;
+        let mut permit: WritePermit = self.gate.enter(role).await;
+        let transaction = self.transactions.begin().await;
         let transaction = transaction.map_err(|error| self.error("open a transaction", error))?;
-        pass.has_begun();
-        self.own.began();
+        permit.has_begun();
+        self.own_commits.began();
         Ok(SqliteTransaction {
             transaction,
             state: State::Open,
-            watch: self.lender.hooks.began(),
-            lender: Arc::clone(&self.lender),
+            commit_guard: self.transactions.hooks.began(),
+            transactions: Arc::clone(&self.transactions),
             path: Arc::clone(&self.path),
             database: self.database.clone(),
             watchers: self.watchers.clone(),
-            own: Arc::clone(&self.own),
-            pass,
+            own_commits: Arc::clone(&self.own_commits),
+            permit,
         })
     }
 }
@@ -177,7 +180,7 @@ impl SqliteTransaction {
                 self.state = State::Open;
                 Ok(true)
             }
-            Err(error) if is_missed(&error) => {
+            Err(error) if is_unmatched(&error) => {
                 self.state = State::Open;
                 Ok(false)
             }
@@ -199,20 +202,24 @@ impl SqliteTransaction {
             self.rollback().await.map_err(CommitError::RolledBack)?;
             return Err(CommitError::RolledBack(error));
         }
-        let (commit, is_due) = self.own.committing();
+        let (commit, is_due) = self.own_commits.committing();
         let failed = |error| store_error(&self.path, "commit a transaction", error);
-        let error = match self.watch.commit(run(&mut self.transaction, call)).await {
+        let error = match self
+            .commit_guard
+            .commit(run(&mut self.transaction, call))
+            .await
+        {
             Ok(Some(outcomes)) => {
                 commit.done();
-                self.lender.committed(self.transaction, &outcomes);
-                drop(self.pass);
+                self.transactions.committed(self.transaction, &outcomes);
+                drop(self.permit);
                 if is_due {
                     self.watchers.wake();
                 }
                 return Ok(());
             }
             Ok(None) => CommitError::RolledBack(Error::transaction_ended(None)),
-            Err(error) if is_missed(&error) => CommitError::RolledBack(Error::LeaseLost),
+            Err(error) if is_unmatched(&error) => CommitError::RolledBack(Error::LeaseLost),
             Err(error) if in_doubt(&error) => CommitError::InDoubt(failed(error)),
             Err(error) => CommitError::RolledBack(failed(error)),
         };
@@ -238,12 +245,12 @@ impl SqliteTransaction {
 
 impl StoreTransaction for SqliteTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
-        let call: Call = Call::new(&self.lender.checked_commit, Binds::default());
+        let call: Call = Call::new(&self.transactions.checked_commit, Binds::default());
         self.commit_with(call).await
     }
 
     async fn rollback(self) -> Result<()> {
-        drop(self.watch);
+        drop(self.commit_guard);
         roll_back(self.transaction).await;
         Ok(())
     }
@@ -263,7 +270,7 @@ impl StoreTransaction for SqliteTransaction {
         if self.state != State::Open {
             return Err(self.unusable());
         }
-        if self.watch.is_suspect() {
+        if self.commit_guard.may_be_rolled_back() {
             let is_open = is_open_on(&mut self.transaction).await;
             if !is_open.map_err(|error| store_error(&self.path, "use a transaction", error))? {
                 return Err(Error::transaction_ended(None));
@@ -279,7 +286,7 @@ impl StoreTransaction for SqliteTransaction {
 
 /// Rolls back with a raw `ROLLBACK` instead of sqlx's method, because application code may have left sqlx with a wrong
 /// count of nested transactions.
-async fn roll_back(mut transaction: LentConnection) {
+async fn roll_back(mut transaction: StoreConnection) {
     // It fails if the transaction has already ended, and then nothing is left to undo.
     drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
 }

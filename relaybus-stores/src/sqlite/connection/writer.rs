@@ -36,7 +36,7 @@ use crate::sqlite::error;
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 
 /// The results of one transaction: a list for each call, with one [`Outcome`] per statement.
-type Answers = Vec<Vec<Outcome>>;
+type CallResults = Vec<Vec<Outcome>>;
 
 /// Owns a store's write connection, and runs one transaction at a time on it.
 #[derive(Debug)]
@@ -53,12 +53,12 @@ pub(crate) struct Counters {
     pub(crate) writes: AtomicU64,
     pub(crate) reads: AtomicU64,
     /// The totals of slow writes: first the current ones, then a snapshot from the last dispatch cycle of any session.
-    blocked: std::sync::Mutex<[Blocked; 2]>,
+    blocked: std::sync::Mutex<[SlowWrites; 2]>,
 }
 
 /// The duration of the store's slow writes, and how many of them failed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Blocked {
+pub(crate) struct SlowWrites {
     pub(crate) time: Duration,
     pub(crate) failures: u64,
 }
@@ -74,7 +74,7 @@ impl Counters {
 
     /// Returns the current totals of slow writes for a dispatch cycle, and saves them as the snapshot for
     /// [`Self::noted`].
-    pub(crate) fn note_blocked(&self) -> Blocked {
+    pub(crate) fn note_blocked(&self) -> SlowWrites {
         let [total, noted] = &mut *self.blocked();
         *noted = *total;
         *total
@@ -82,11 +82,11 @@ impl Counters {
 
     /// Returns the totals of slow writes as of the last dispatch cycle. A new session starts from this baseline, so its
     /// first cycle also sees how long `setup` and opening the session waited for the write lock.
-    pub(crate) fn noted(&self) -> Blocked {
+    pub(crate) fn noted(&self) -> SlowWrites {
         self.blocked()[1]
     }
 
-    fn blocked(&self) -> std::sync::MutexGuard<'_, [Blocked; 2]> {
+    fn blocked(&self) -> std::sync::MutexGuard<'_, [SlowWrites; 2]> {
         self.blocked
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -115,24 +115,28 @@ impl Writer {
 
     /// Runs calls one after another on the writer's connection. The first begins a transaction and
     /// the last commits it.
-    pub(crate) async fn run(&self, role: Role, calls: Vec<Call>) -> Result<Answers, sqlx::Error> {
-        error::refuse_inside(&self.database)?;
+    pub(crate) async fn run(
+        &self,
+        role: Role,
+        calls: Vec<Call>,
+    ) -> Result<CallResults, sqlx::Error> {
+        error::reject_nested_write(&self.database)?;
         let mut state = Arc::clone(&self.state).lock_owned().await;
         if self.closed.load(Ordering::Acquire) {
             return Err(sqlx::Error::PoolClosed);
         }
-        Carried::new(async move {
+        FinishOnDrop::new(async move {
             let began = instant();
-            let answers = state.transact(role, calls).await;
-            state.counters.write_took(elapsed_since(began), &answers);
-            answers
+            let results = state.transact(role, calls).await;
+            state.counters.write_took(elapsed_since(began), &results);
+            results
         })
         .await
     }
 
     /// Opens the connection if it is not open yet.
     pub(crate) async fn open(&self) -> Result<(), sqlx::Error> {
-        self.run(Role::Other, Vec::new()).await.map(drop)
+        self.run(Role::Foreground, Vec::new()).await.map(drop)
     }
 
     /// Waits for the running and queued transactions to end, then closes the connection.
@@ -152,15 +156,15 @@ impl Writer {
 }
 
 /// Wraps a future so that, if it is dropped before it completes, a spawned task runs it to completion.
-struct Carried<T: Send + 'static>(Option<BoxFuture<'static, T>>);
+struct FinishOnDrop<T: Send + 'static>(Option<BoxFuture<'static, T>>);
 
-impl<T: Send + 'static> Carried<T> {
+impl<T: Send + 'static> FinishOnDrop<T> {
     fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self(Some(Box::pin(future)))
     }
 }
 
-impl<T: Send + 'static> Future for Carried<T> {
+impl<T: Send + 'static> Future for FinishOnDrop<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
@@ -173,7 +177,7 @@ impl<T: Send + 'static> Future for Carried<T> {
     }
 }
 
-impl<T: Send + 'static> Drop for Carried<T> {
+impl<T: Send + 'static> Drop for FinishOnDrop<T> {
     fn drop(&mut self) {
         // Without a runtime, no task can be spawned. Dropping the future then closes the connection, which rolls the
         // transaction back.
@@ -193,17 +197,17 @@ struct State {
 }
 
 impl State {
-    async fn transact(&mut self, role: Role, calls: Vec<Call>) -> Result<Answers, sqlx::Error> {
+    async fn transact(&mut self, role: Role, calls: Vec<Call>) -> Result<CallResults, sqlx::Error> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.options.connect().await?,
         };
-        let pass = self.gate.enter(role).await;
-        let mut answers = Vec::with_capacity(calls.len());
+        let permit = self.gate.enter(role).await;
+        let mut results = Vec::with_capacity(calls.len());
         for call in calls {
             self.counters.writes.fetch_add(1, Ordering::Relaxed);
             match run(&mut connection, call).await {
-                Ok(outcomes) => answers.push(outcomes),
+                Ok(outcomes) => results.push(outcomes),
                 Err(failure) => {
                     // If SQLite has already rolled back, this `ROLLBACK` fails harmlessly.
                     let rolled_back = connection.execute("ROLLBACK").await;
@@ -215,8 +219,8 @@ impl State {
                 }
             }
         }
-        drop(pass);
+        drop(permit);
         self.connection = Some(connection);
-        Ok(answers)
+        Ok(results)
     }
 }

@@ -33,33 +33,33 @@ use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 
 /// A backward clock jump up to this size is ignored, because the affected deliveries become due soon anyway.
-const SMALL_STEP: Duration = Duration::from_secs(1);
+const JUMP_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// How long a session keeps checking for deliveries that a backward clock jump has delayed. The period starts at the
 /// jump, and restarts whenever a check finds such a delivery.
-const LOOK_AGAIN: Duration = Duration::from_secs(600);
+const RECHECK_PERIOD: Duration = Duration::from_secs(600);
 
 /// A session's past observations of the wall clock, with which it detects a backward jump.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ClockWatch {
     /// The wall-clock time of the last sweep or, before the first sweep, of the session's opening.
     last: Timestamp,
     has_swept: bool,
     /// The timestamp of the event that was the newest at the last sweep.
     newest: Option<Timestamp>,
     /// The monotonic time until which every sweep checks for deliveries that a clock jump has delayed.
-    look_until: Option<Timestamp>,
+    recheck_until: Option<Timestamp>,
     /// The last backward jump: the sequence number of the newest event at that moment, and the time before the jump.
     jump: (i64, Timestamp),
 }
 
-impl Seen {
+impl ClockWatch {
     pub(crate) fn new(now: Timestamp) -> Self {
         Self {
             last: now,
             has_swept: false,
             newest: None,
-            look_until: None,
+            recheck_until: None,
             jump: (0, now),
         }
     }
@@ -71,40 +71,42 @@ impl Inner {
     /// `newest` is the timestamp and the sequence number of the newest event. `began` is when the dispatch cycle
     /// started. Events that were stored since then, for example while the cycle waited for a lock, are later than
     /// `request.now` without any jump, so the comparison allows for that time.
-    pub(crate) async fn follow_the_clock(
+    pub(crate) async fn handle_clock_jump(
         &self,
-        clock: &mut Seen,
+        clock: &mut ClockWatch,
         request: &TurnRequest<'_>,
         newest: Option<(Timestamp, i64)>,
         began: Instant,
     ) -> Result<()> {
         let now = request.now;
-        let soon = now.after(elapsed_since(began)).after(SMALL_STEP);
-        let seen = *clock;
+        let soon = now.after(elapsed_since(began)).after(JUMP_TOLERANCE);
+        let previous = *clock;
         let (newest, newest_seq) = newest.unzip();
-        let jump = if seen.last > soon {
-            (newest_seq.unwrap_or(0), seen.last)
+        let jump = if previous.last > soon {
+            (newest_seq.unwrap_or(0), previous.last)
         } else {
-            seen.jump
+            previous.jump
         };
-        *clock = Seen {
+        *clock = ClockWatch {
             last: now,
             has_swept: true,
             newest,
             jump,
-            ..seen
+            ..previous
         };
         // Each newest event counts only once. Otherwise one future timestamp would look like a new jump at every sweep.
         let latest = newest
-            .filter(|_| newest != seen.newest)
-            .map_or(seen.last, |newest| newest.max(seen.last));
-        let looks_again = seen.look_until.is_some_and(|until| request.steady < until);
+            .filter(|_| newest != previous.newest)
+            .map_or(previous.last, |newest| newest.max(previous.last));
+        let rechecks = previous
+            .recheck_until
+            .is_some_and(|until| request.steady < until);
         let went_back = latest > soon;
-        if !seen.has_swept || went_back || looks_again {
+        if !previous.has_swept || went_back || rechecks {
             let binds = |from: Timestamp| {
                 Binds::default()
                     .with("now", from.as_micros())
-                    .with("was_due", seen.last.as_micros())
+                    .with("was_due", previous.last.as_micros())
                     .with("retries", went_back)
                     .with("jump_seq", jump.0)
                     .with("jump_time", jump.1.as_micros())
@@ -116,7 +118,7 @@ impl Inner {
             };
             let (is_late, has_late_followers) = (flag(0)?, flag(1)?);
             if went_back || is_late || has_late_followers {
-                clock.look_until = Some(request.steady.after(LOOK_AGAIN));
+                clock.recheck_until = Some(request.steady.after(RECHECK_PERIOD));
             }
             if is_late {
                 let text = &self.sql.fixed.bring_forward;

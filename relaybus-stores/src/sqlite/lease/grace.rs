@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use relaybus::clock::Timestamp;
 
-use crate::sqlite::connection::writer::Blocked;
+use crate::sqlite::connection::writer::SlowWrites;
 
 /// The grace period, in which a session does not take over a live process whose lease has expired. Its times are
 /// monotonic.
@@ -16,12 +16,12 @@ use crate::sqlite::connection::writer::Blocked;
 pub(crate) struct Grace {
     lease: Duration,
     /// The store's totals of slow writes as of the previous dispatch cycle.
-    blocked: Blocked,
+    blocked: SlowWrites,
     until: Option<Timestamp>,
 }
 
 impl Grace {
-    pub(super) fn new(lease: Duration, blocked: Blocked) -> Self {
+    pub(super) fn new(lease: Duration, blocked: SlowWrites) -> Self {
         Self {
             lease,
             blocked,
@@ -34,8 +34,8 @@ impl Grace {
     ///
     /// A transaction must hold the write lock for two thirds of a lease to make a lease expire. Every session tries to
     /// renew during the first half of that time, so every session notices such a transaction.
-    pub(super) fn note(&mut self, total: Blocked, now: Timestamp) -> bool {
-        let before: Blocked = std::mem::replace(&mut self.blocked, total);
+    pub(super) fn note(&mut self, total: SlowWrites, now: Timestamp) -> bool {
+        let before: SlowWrites = std::mem::replace(&mut self.blocked, total);
         let waited: Duration = total.time.saturating_sub(before.time);
         let has_failed: bool = total.failures > before.failures;
         if has_failed || waited >= self.lease / 6 {

@@ -23,25 +23,25 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// A lock file's path is the database's path, this suffix, and the random part of the session's name.
 const SUFFIX: &str = ".relaybus-session-";
 /// The number of hexadecimal digits in the random part at the end of a session's name.
-const RANDOM: usize = 32;
+const RANDOM_SUFFIX_LEN: usize = 32;
 
 /// Creates and checks the liveness locks of the sessions on one database file.
 #[derive(Debug)]
-pub(crate) struct Signs {
+pub(crate) struct LivenessLocks {
     /// The common prefix of the lock files' paths: the database's path followed by [`SUFFIX`].
     stem: OsString,
     /// The liveness locks of this store's own sessions, by session id.
-    held: Mutex<HashMap<i64, Sign>>,
+    held: Mutex<HashMap<i64, LivenessLock>>,
 }
 
 /// One session's liveness lock: a file that stays locked until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Sign {
+pub(crate) struct LivenessLock {
     _locked: File,
     path: PathBuf,
 }
 
-impl Signs {
+impl LivenessLocks {
     pub(crate) fn new(database: &Path) -> Self {
         let mut stem = database.as_os_str().to_owned();
         stem.push(SUFFIX);
@@ -53,7 +53,7 @@ impl Signs {
 
     /// Returns the path of a session's lock file, or `None` if the name `owner` does not end in a random part.
     fn path_of(&self, owner: &str) -> Option<PathBuf> {
-        let random = owner.get(owner.len().checked_sub(RANDOM)?..)?;
+        let random = owner.get(owner.len().checked_sub(RANDOM_SUFFIX_LEN)?..)?;
         let mut path = self.stem.clone();
         path.push(random);
         random
@@ -63,7 +63,7 @@ impl Signs {
     }
 
     /// Creates and locks the file for a new session. Returns `None` if that is not possible.
-    pub(crate) fn begin(&self, owner: &str) -> Option<Sign> {
+    pub(crate) fn acquire(&self, owner: &str) -> Option<LivenessLock> {
         let path = self.path_of(owner)?;
         let file = OpenOptions::new()
             .read(true)
@@ -76,21 +76,21 @@ impl Signs {
             return None;
         }
         locked_here().insert(path.clone());
-        Some(Sign {
+        Some(LivenessLock {
             _locked: file,
             path,
         })
     }
 
-    /// Stores the liveness lock of a newly opened session, so that it stays locked until [`Self::end`].
-    pub(crate) fn keep(&self, session: i64, sign: Sign) {
-        self.lock().insert(session, sign);
+    /// Stores the liveness lock of a newly opened session, so that it stays locked until [`Self::release`].
+    pub(crate) fn keep(&self, session: i64, lock: LivenessLock) {
+        self.lock().insert(session, lock);
     }
 
     /// Deletes the lock file of one of this store's sessions, after that session was closed or lost.
-    pub(crate) fn end(&self, session: i64) {
-        if let Some(sign) = self.lock().remove(&session) {
-            sign.end();
+    pub(crate) fn release(&self, session: i64) {
+        if let Some(lock) = self.lock().remove(&session) {
+            lock.release();
         }
     }
 
@@ -103,12 +103,15 @@ impl Signs {
 
     /// Whether the process of this session is certainly dead.
     pub(crate) fn is_dead(&self, owner: &str) -> bool {
-        matches!(self.look(owner), Some(Ok(())))
+        matches!(self.try_lock_file(owner), Some(Ok(())))
     }
 
     /// Whether the process of this session is certainly alive, because it holds its liveness lock.
     pub(crate) fn is_alive(&self, owner: &str) -> bool {
-        matches!(self.look(owner), Some(Err(TryLockError::WouldBlock)))
+        matches!(
+            self.try_lock_file(owner),
+            Some(Err(TryLockError::WouldBlock))
+        )
     }
 
     /// Whether the session holds its liveness lock, or was opened without one, so that its state is unknown.
@@ -124,24 +127,24 @@ impl Signs {
 
     /// Tries to lock the session's file, and returns `None` if there is no file to open. The lock is shared and is
     /// released on return, so concurrent checks do not disturb each other.
-    fn look(&self, owner: &str) -> Option<Result<(), TryLockError>> {
+    fn try_lock_file(&self, owner: &str) -> Option<Result<(), TryLockError>> {
         let file = self.path_of(owner).and_then(|path| File::open(path).ok());
         file.map(|file| file.try_lock_shared())
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<i64, Sign>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<i64, LivenessLock>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Sign {
+impl LivenessLock {
     /// Deletes the file before unlocking it, because an existing, unlocked file would look like a crashed session.
-    pub(crate) fn end(self) {
+    pub(crate) fn release(self) {
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-impl Drop for Sign {
+impl Drop for LivenessLock {
     fn drop(&mut self) {
         locked_here().remove(&self.path);
     }
@@ -162,24 +165,32 @@ mod tests {
     #[test]
     fn a_session_is_dead_when_its_file_is_there_and_not_locked() {
         let folder = tempfile::tempdir().unwrap();
-        let signs = Signs::new(&folder.path().join("bus.db"));
-        let is_known = |signs: &Signs| signs.is_dead(OWNER) || signs.is_alive(OWNER);
-        assert!(!is_known(&signs), "it has no file");
-        let sign = signs.begin(OWNER).unwrap();
-        assert!(signs.is_alive(OWNER) && !signs.is_dead(OWNER));
-        assert!(signs.begin(OWNER).is_none(), "a name is used once");
-        let path = sign.path.clone();
-        drop(sign);
-        assert!(signs.is_dead(OWNER), "its process has ended");
-        signs.remove(OWNER);
-        assert!(!path.exists() && !signs.is_dead(OWNER));
+        let liveness_locks = LivenessLocks::new(&folder.path().join("bus.db"));
+        let is_known = |liveness_locks: &LivenessLocks| {
+            liveness_locks.is_dead(OWNER) || liveness_locks.is_alive(OWNER)
+        };
+        assert!(!is_known(&liveness_locks), "it has no file");
+        let lock = liveness_locks.acquire(OWNER).unwrap();
+        assert!(liveness_locks.is_alive(OWNER) && !liveness_locks.is_dead(OWNER));
+        assert!(
+            liveness_locks.acquire(OWNER).is_none(),
+            "a name is used once"
+        );
+        let path = lock.path.clone();
+        drop(lock);
+        assert!(liveness_locks.is_dead(OWNER), "its process has ended");
+        liveness_locks.remove(OWNER);
+        assert!(!path.exists() && !liveness_locks.is_dead(OWNER));
         for owner in [
             "worker-1",
             "",
             "é0123456789abcdef0123456789abcde",
             "../../0123456789abcdef0123456789",
         ] {
-            assert!(signs.begin(owner).is_none(), "`{owner}` has no random part");
+            assert!(
+                liveness_locks.acquire(owner).is_none(),
+                "`{owner}` has no random part"
+            );
         }
     }
 }

@@ -59,13 +59,13 @@
 //! session over without waiting for the lease to expire.
 
 pub(super) mod clock;
-pub(super) mod free;
 mod grace;
 pub(super) mod held;
 pub(super) mod liveness_lock;
 mod locate;
 mod overdue;
 pub(super) mod paused;
+pub(super) mod release;
 pub(super) mod session;
 mod takeover;
 
@@ -76,24 +76,24 @@ use relaybus::store::{Lease, SessionRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 
-use self::clock::Seen;
+use self::clock::ClockWatch;
 use super::inner::Inner;
 use crate::sqlite::encoding::args::{Binds, json_list};
-use free::Freeing;
 use grace::Grace;
 use held::{HeldLeases, held_key};
 use overdue::Overdue;
+use release::ReleaseReason;
 use session::SqliteSession;
 
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<SqliteSession> {
         let expires_at = request.steady.after(request.lease).as_micros().max(0);
         let clock = crate::machine::clock_name().unwrap_or_default();
-        let ended = self.ended_with_their_clock(clock).await?;
-        let sign = self.signs.begin(&request.owner);
+        let ended = self.sessions_of_previous_clock(clock).await?;
+        let lock = self.liveness_locks.acquire(&request.owner);
         // Without a liveness lock, append a space to the name. It then does not end in a random part, so other workers
         // do not look for a lock file.
-        let owner = if sign.is_some() {
+        let owner = if lock.is_some() {
             request.owner.clone()
         } else {
             format!("{} ", request.owner)
@@ -109,15 +109,15 @@ impl Inner {
                 "handlers",
                 json_list(request.handlers.iter().map(|id| id.as_str())),
             );
-        let (id, schema_version) = match (self.insert_session(binds).await, sign) {
-            (Ok(opened), Some(sign)) => {
-                self.signs.keep(opened.0, sign);
+        let (id, schema_version) = match (self.insert_session(binds).await, lock) {
+            (Ok(opened), Some(lock)) => {
+                self.liveness_locks.keep(opened.0, lock);
                 opened
             }
             (Ok(opened), None) => opened,
-            (Err(error), sign) => {
-                if let Some(sign) = sign {
-                    sign.end();
+            (Err(error), lock) => {
+                if let Some(lock) = lock {
+                    lock.release();
                 }
                 return Err(error);
             }
@@ -126,15 +126,15 @@ impl Inner {
         Ok(SqliteSession {
             id,
             connection: None,
-            unanswered: false,
-            has_missed: false,
+            in_flight_uncertain: false,
+            had_unmatched_write: false,
             schema_version,
             grace: Grace::new(request.lease, self.counters.noted()),
-            turns: 0,
+            first_group: 0,
             keyed: true,
             found: 0,
-            usual_bytes: 0,
-            clock: Seen::new(request.now),
+            average_bytes: 0,
+            clock: ClockWatch::new(request.now),
             overdue: Overdue::new(request.lease),
             after_crash,
             parking: request.parking.clone(),
@@ -145,24 +145,24 @@ impl Inner {
 
     /// Returns a JSON list of the sessions to expire because the file records a different monotonic clock than `clock`,
     /// as after a reboot. Sessions whose liveness lock is held are left out.
-    async fn ended_with_their_clock(&self, clock: &str) -> Result<String> {
+    async fn sessions_of_previous_clock(&self, clock: &str) -> Result<String> {
         let binds = Binds::default().with("clock", clock);
         let text = &self.sql.fixed.sessions_of_another_clock;
         let mut owners: Vec<String> = self.read_all(text, binds, |row| row.try_get(0)).await?;
-        owners.retain(|owner| !self.signs.is_alive(owner));
+        owners.retain(|owner| !self.liveness_locks.is_alive(owner));
         Ok(json_list(owners.iter().map(String::as_str)))
     }
 
     /// Returns the session's id and SQLite's schema version.
     async fn insert_session(&self, binds: Binds) -> Result<(i64, i64)> {
-        let doing = "open a session";
+        let operation = "open a session";
         let outcomes = self
-            .write_one(doing, &self.sql.fixed.open_session, binds)
+            .write_one(operation, &self.sql.fixed.open_session, binds)
             .await?;
         let mut rows = outcomes.iter().flat_map(|outcome| &outcome.rows);
         let mut number = || rows.next().ok_or(sqlx::Error::RowNotFound)?.try_get(0);
         let numbers = number().and_then(|id| Ok((id, number()?)));
-        numbers.map_err(|error| self.error(doing, error))
+        numbers.map_err(|error| self.error(operation, error))
     }
 
     pub(crate) async fn close_session(&self, session: SqliteSession, now: Timestamp) -> Result<()> {
@@ -170,17 +170,18 @@ impl Inner {
         // would count an attempt for each of them.
         let held = self.rows_of(session.id).await?;
         if !held.is_empty() {
-            self.free(&held, Freeing::Unstarted, now).await?;
+            self.release(&held, ReleaseReason::Unstarted, now).await?;
         }
         self.fence(session.id, i64::MAX).await?;
         // Scan again only if the session can have gained a row since the first scan: through a claim whose result is
         // outstanding, or through a completion that promoted a follower.
-        let rows = match held.is_empty() && !session.unanswered {
+        let rows = match held.is_empty() && !session.in_flight_uncertain {
             true => Vec::new(),
             false => self.rows_of(session.id).await?,
         };
-        self.free(&rows, Freeing::Ended(session.id), now).await?;
-        self.signs.end(session.id);
+        self.release(&rows, ReleaseReason::Ended(session.id), now)
+            .await?;
+        self.liveness_locks.release(session.id);
         self.held().retain(|(id, _, _), _| *id != session.id);
         if !held.is_empty() || !rows.is_empty() {
             self.watchers.wake();
@@ -191,7 +192,7 @@ impl Inner {
     /// Drops the in-memory leases and the liveness lock of a session that was taken over, and returns `SessionLost`.
     pub(crate) fn lost(&self, session: &SqliteSession) -> Error {
         self.held().retain(|(id, _, _), _| *id != session.id);
-        self.signs.end(session.id);
+        self.liveness_locks.release(session.id);
         Error::SessionLost
     }
 
@@ -201,7 +202,7 @@ impl Inner {
     }
 
     /// Removes ended leases from the in-memory record. A newer lease of the same delivery is kept.
-    pub(crate) fn forget<'a>(&self, leases: impl IntoIterator<Item = &'a Lease>) {
+    pub(crate) fn untrack<'a>(&self, leases: impl IntoIterator<Item = &'a Lease>) {
         let mut held = self.held();
         for lease in leases {
             if let Entry::Occupied(known) = held.entry(held_key(lease))

@@ -5,10 +5,10 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnection;
 
-use super::clock::Seen;
+use super::clock::ClockWatch;
 use super::grace::Grace;
 use super::overdue::Overdue;
-use crate::sqlite::connection::writer::Blocked;
+use crate::sqlite::connection::writer::SlowWrites;
 use crate::sqlite::inner::Inner;
 
 /// A worker's registration with a [`SqliteStore`](crate::SqliteStore), called a session. The store uses it to track
@@ -20,24 +20,24 @@ pub struct SqliteSession {
     pub(crate) connection: Option<SqliteConnection>,
     /// Whether a dispatch cycle sent a write and did not finish. The file may then have rows that are claimed by this
     /// session but were never returned to the dispatcher.
-    pub(crate) unanswered: bool,
+    pub(crate) in_flight_uncertain: bool,
     /// Whether a completion, retry, release or dead-letter write has matched no row since the last sweep. The next
     /// sweep then releases the session's rows for which the process holds no lease.
-    pub(crate) has_missed: bool,
+    pub(crate) had_unmatched_write: bool,
     /// SQLite's schema version at the last sweep. Migrations and restores raise it.
     pub(super) schema_version: i64,
     pub(super) grace: Grace,
     /// The index of the handler group that the last claim read first. It rotates if the handlers need several
     /// statements.
-    pub(crate) turns: usize,
+    pub(crate) first_group: usize,
     /// Whether the last non-empty claim had a delivery with a key. If so, the next claim also reads followers.
     pub(crate) keyed: bool,
     /// The number of runs that the last claim found.
     pub(crate) found: usize,
     /// The average size of the heads' payloads and headers in the last claim, in bytes.
-    pub(crate) usual_bytes: usize,
+    pub(crate) average_bytes: usize,
     /// The session's past observations of the wall clock, with which it detects a backward jump.
-    pub(crate) clock: Seen,
+    pub(crate) clock: ClockWatch,
     pub(super) overdue: Overdue,
     /// The rules for deliveries that this session takes over: whether an attempt counts, and how long the retry is
     /// delayed.
@@ -54,7 +54,7 @@ pub struct SqliteSession {
 impl SqliteSession {
     /// Passes the store's totals of slow writes to the grace period. If writes were locked out, other workers could not
     /// renew either, so the time for which their leases have been overdue is reset.
-    pub(crate) fn note_blocked(&mut self, total: Blocked, now: Timestamp) {
+    pub(crate) fn note_blocked(&mut self, total: SlowWrites, now: Timestamp) {
         if self.grace.note(total, now) {
             self.overdue.retain(|_| false);
         }

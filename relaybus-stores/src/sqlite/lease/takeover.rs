@@ -8,8 +8,8 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::free::{Freeing, HeldRow};
 use super::paused;
+use super::release::{ReleaseReason, RowToRelease};
 use super::session::SqliteSession;
 use crate::machine::IS_LINUX;
 use crate::sqlite::connection::call::rows;
@@ -22,10 +22,10 @@ use relaybus::store::Turn;
 /// margin only has to cover the time between reading that clock and writing.
 const TAKEOVER_MARGIN: Duration = Duration::from_millis(100);
 /// The maximum number of sessions that one sweep takes over.
-const TAKEOVERS: usize = 32;
+const MAX_TAKEOVERS_PER_SWEEP: usize = 32;
 
 /// A session that is to be taken over.
-struct Dead {
+struct DeadSession {
     id: i64,
     owner: String,
     /// The session is fenced only if its `expires_at` is still below this value, so a renewal can prevent the takeover.
@@ -35,7 +35,7 @@ struct Dead {
 }
 
 /// The result of trying to take over a session.
-enum Ended {
+enum TakeoverOutcome {
     /// Another worker finished the takeover first, or the session renewed its lease in time.
     ByOthers,
     /// The session was already fenced and held no deliveries, as when its own process is closing it.
@@ -46,34 +46,34 @@ enum Ended {
 impl Inner {
     /// Runs the sweep of a dispatch cycle: takes over sessions whose lease has expired or whose process is dead. It
     /// also reloads the pauses and rate limits, and checks for schema changes and clock jumps.
-    pub(crate) async fn look_around(
+    pub(crate) async fn sweep(
         &self,
         session: &mut SqliteSession,
         request: &TurnRequest<'_>,
         began: Instant,
         turn: &mut Turn,
     ) -> Result<()> {
-        for look in 0..TAKEOVERS {
+        for round in 0..MAX_TAKEOVERS_PER_SWEEP {
             let binds = Binds::default().with("session", session.id);
-            let seen = self.read(&self.sql.fixed.look_around, binds).await?;
-            if look == 0 {
-                session.paused = Some(self.column(paused::read(&seen))?);
-                if let Some(limits) = seen.get(3).filter(|_| self.builder.scheduling) {
+            let state = self.read(&self.sql.fixed.look_around, binds).await?;
+            if round == 0 {
+                session.paused = Some(self.column(paused::read(&state))?);
+                if let Some(limits) = state.get(3).filter(|_| self.builder.scheduling) {
                     turn.rate_limits =
                         Some(self.column(limits.rows.iter().map(rate_limit).collect())?);
                 }
-                let version = seen.get(2).and_then(|outcome| outcome.rows.first());
+                let version = state.get(2).and_then(|outcome| outcome.rows.first());
                 let version = self.column(version.map(|row| row.try_get(0)).transpose())?;
-                self.follow_the_schema(session, request, version.unwrap_or(0))
+                self.handle_schema_change(session, request, version.unwrap_or(0))
                     .await?;
-                let newest = seen.get(1).and_then(|outcome| outcome.rows.first());
+                let newest = state.get(1).and_then(|outcome| outcome.rows.first());
                 let newest = newest.map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
                 let newest: Option<(i64, i64)> = self.column(newest.transpose())?;
                 let newest = newest.map(|(stored, seq)| (Timestamp::from_micros(stored), seq));
-                self.follow_the_clock(&mut session.clock, request, newest, began)
+                self.handle_clock_jump(&mut session.clock, request, newest, began)
                     .await?;
             }
-            let others = rows(&seen);
+            let others = rows(&state);
             let Some(dead) = self.column(self.first_dead(others, request, session))? else {
                 break;
             };
@@ -81,9 +81,9 @@ impl Inner {
                 .take_over(&dead, &session.after_crash, request.now)
                 .await?
             {
-                Ended::ByOthers => break,
-                Ended::Closed => {}
-                Ended::TakenOver => turn.taken_over += 1,
+                TakeoverOutcome::ByOthers => break,
+                TakeoverOutcome::Closed => {}
+                TakeoverOutcome::TakenOver => turn.taken_over += 1,
             }
         }
         Ok(())
@@ -92,7 +92,7 @@ impl Inner {
     /// Handles a change of SQLite's schema version, which may mean that a backup was restored: starts a grace period,
     /// and releases the session's rows for which it holds no lease. It also releases them after a write matched no row.
     /// See "Restores" in `lease/mod.rs`.
-    async fn follow_the_schema(
+    async fn handle_schema_change(
         &self,
         session: &mut SqliteSession,
         request: &TurnRequest<'_>,
@@ -103,10 +103,10 @@ impl Inner {
             session.grace.start(request.steady);
             self.warn_about_foreign_keys().await;
         }
-        if has_changed || session.has_missed {
-            self.free_unknown(session, request.now).await?;
+        if has_changed || session.had_unmatched_write {
+            self.release_untracked(session, request.now).await?;
         }
-        (session.schema_version, session.has_missed) = (version, false);
+        (session.schema_version, session.had_unmatched_write) = (version, false);
         Ok(())
     }
 
@@ -114,8 +114,12 @@ impl Inner {
     /// worker's sweep.
     pub(crate) async fn take_over_ended(&self, handler: &HandlerId, now: Timestamp) -> Result<()> {
         let binds = Binds::default().with("from", handler.as_str());
-        for row in rows(&self.read(&self.sql.operate.sessions_with, binds).await?) {
-            let dead = Dead {
+        for row in rows(
+            &self
+                .read(&self.sql.operate.sessions_of_handler, binds)
+                .await?,
+        ) {
+            let dead = DeadSession {
                 id: self.column(row.try_get(0))?,
                 owner: self.column(row.try_get(1))?,
                 limit: 0,
@@ -128,24 +132,31 @@ impl Inner {
         Ok(())
     }
 
-    async fn take_over(&self, dead: &Dead, waits: &AfterCrash, now: Timestamp) -> Result<Ended> {
+    async fn take_over(
+        &self,
+        dead: &DeadSession,
+        after_crash: &AfterCrash,
+        now: Timestamp,
+    ) -> Result<TakeoverOutcome> {
         if !self.fence(dead.id, dead.limit).await? {
-            return Ok(Ended::ByOthers);
+            return Ok(TakeoverOutcome::ByOthers);
         }
         // Every worker can see that the session is fenced, so its liveness lock file is not needed.
-        self.signs.remove(&dead.owner);
-        let mut rows: Vec<HeldRow> = self
+        self.liveness_locks.remove(&dead.owner);
+        let mut rows: Vec<RowToRelease> = self
             .read_rows(&self.sql.fixed.orphans, Binds::default())
             .await?;
-        HeldRow::crashed(&mut rows, waits, now);
-        let has_ended = self.free(&rows, Freeing::Ended(dead.id), now).await?;
+        RowToRelease::crashed(&mut rows, after_crash, now);
+        let has_ended = self
+            .release(&rows, ReleaseReason::Ended(dead.id), now)
+            .await?;
         self.held().retain(|(id, _, _), _| *id != dead.id);
         self.watchers.wake();
         let held = rows.iter().any(|row| row.session == dead.id);
         Ok(match has_ended {
-            false => Ended::ByOthers,
-            true if dead.is_fenced && !held => Ended::Closed,
-            true => Ended::TakenOver,
+            false => TakeoverOutcome::ByOthers,
+            true if dead.is_fenced && !held => TakeoverOutcome::Closed,
+            true => TakeoverOutcome::TakenOver,
         })
     }
 
@@ -156,7 +167,7 @@ impl Inner {
         others: &[SqliteRow],
         request: &TurnRequest<'_>,
         session: &mut SqliteSession,
-    ) -> Result<Option<Dead>, sqlx::Error> {
+    ) -> Result<Option<DeadSession>, sqlx::Error> {
         let SqliteSession { overdue, grace, .. } = session;
         let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
         overdue.retain(|id| others.iter().any(|row| row.try_get(0).ok() == Some(id)));
@@ -166,17 +177,18 @@ impl Inner {
             let expires_at: i64 = row.try_get(2)?;
             let is_fenced = expires_at < 0;
             let may_be_late = || {
-                (grace.covers(request.steady) && self.signs.may_be_alive(&owner))
-                    || (!IS_LINUX && self.signs.is_alive_elsewhere(&owner))
+                (grace.covers(request.steady) && self.liveness_locks.may_be_alive(&owner))
+                    || (!IS_LINUX && self.liveness_locks.is_alive_elsewhere(&owner))
             };
             let has_expired = expires_at < limit
                 && (!may_be_late() || overdue.is_frozen(id, expires_at, request.steady));
             // A fenced session is taken over even if its dispatcher is known to be alive, because an operator may have
             // ended it.
             if is_fenced
-                || !request.living.contains(&owner) && (has_expired || self.signs.is_dead(&owner))
+                || !request.living.contains(&owner)
+                    && (has_expired || self.liveness_locks.is_dead(&owner))
             {
-                return Ok(Some(Dead {
+                return Ok(Some(DeadSession {
                     id,
                     owner,
                     // If an expired session has renewed its lease since the read, this limit prevents the takeover.

@@ -7,15 +7,15 @@ use crate::sqlite::encoding::args::integer;
 
 /// A position in a paged list. Each list uses only the fields that it is sorted by.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cursor {
-    pub(super) kind: i32,
+pub(super) struct PageCursor {
+    pub(super) error_id: i32,
     pub(super) at: i64,
     pub(super) seq: i64,
     /// The ordering key if the row is a follower in `waiting`, and otherwise empty.
     pub(super) key: String,
 }
 
-impl Cursor {
+impl PageCursor {
     /// Parses a cursor that [`Self::text`] produced. Rejects a malformed cursor, or one that belongs to another list.
     pub(super) fn read(list: &str, text: Option<&str>) -> Result<Option<Self>> {
         let read = |text: &str| {
@@ -28,7 +28,7 @@ impl Cursor {
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('_').skip(1);
         Some(Self {
-            kind: parts.next()?.parse().ok()?,
+            error_id: parts.next()?.parse().ok()?,
             at: parts.next()?.parse().ok()?,
             seq: parts.next()?.parse().ok()?,
             key: String::from_utf8(unhex(parts.next()?)?).ok()?,
@@ -37,8 +37,13 @@ impl Cursor {
 
     /// Encodes the cursor as a string that needs no quoting in a URL or a shell.
     pub(super) fn text(&self, list: &str) -> String {
-        let Self { kind, at, seq, key } = self;
-        format!("{list}_{kind}_{at}_{seq}_{}", hex(key.as_bytes()))
+        let Self {
+            error_id,
+            at,
+            seq,
+            key,
+        } = self;
+        format!("{list}_{error_id}_{at}_{seq}_{}", hex(key.as_bytes()))
     }
 }
 
@@ -48,7 +53,7 @@ pub(super) fn rows_for(limit: usize) -> i64 {
 }
 
 /// Builds a page from the first `limit` rows. If there are more rows, the page gets the cursor of its last item.
-pub(super) fn page_of<T>(list: &str, mut rows: Vec<(T, Cursor)>, limit: usize) -> Page<T> {
+pub(super) fn page_of<T>(list: &str, mut rows: Vec<(T, PageCursor)>, limit: usize) -> Page<T> {
     let has_more = rows.len() > limit;
     rows.truncate(limit);
     let last = rows.last().filter(|_| has_more);

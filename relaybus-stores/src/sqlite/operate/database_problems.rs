@@ -40,7 +40,7 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
             .ok()?
     };
     // `data_version` changes when another connection commits. Its values are comparable only within one connection.
-    let mut connection = store.operators.acquire().await?;
+    let mut connection = store.admin_pool.acquire().await?;
     let version = || sqlx::query_scalar::<_, i64>("PRAGMA data_version");
     let first: i64 = version().fetch_one(&mut *connection).await?;
     let began = instant();
@@ -73,7 +73,7 @@ async fn large_log(store: &Inner) -> Result<Option<DatabaseProblem>> {
     // The log also stays large after the blocking reader has finished. Only a checkpoint shows whether a reader still
     // blocks it. A passive checkpoint changes no data, and does not block readers or writers.
     let (_, frames, copied): (i64, i64, i64) = sqlx::query_as("PRAGMA wal_checkpoint(PASSIVE)")
-        .fetch_one(&store.operators)
+        .fetch_one(&store.admin_pool)
         .await
         .map_err(|error| store.error("check the write-ahead log", error))?;
     if copied == frames {

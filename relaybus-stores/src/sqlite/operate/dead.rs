@@ -35,32 +35,32 @@ pub(super) async fn groups(
             last_at: Timestamp::from_micros(row.try_get(4)?),
         })
     };
-    store.ask(statement, binds, group).await
+    store.fetch(statement, binds, group).await
 }
 
 pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
-    let most = counting.limit();
-    let binds = range_binds(range, i32::MIN).with("most", integer(most));
+    let max = counting.limit();
+    let binds = range_binds(range, i32::MIN).with("most", integer(max));
     let count = |row: &SqliteRow| {
-        let (found, kinds): (u64, u64) = (row.try_get(0)?, row.try_get(1)?);
-        Ok(if kinds < most {
-            Count::up_to(found, most)
+        let (found, error_groups): (u64, u64) = (row.try_get(0)?, row.try_get(1)?);
+        Ok(if error_groups < max {
+            Count::up_to(found, max)
         } else {
             Count::AtLeast(found)
         })
     };
-    let counts = store.ask(&store.sql.operate.count_dead, binds, count);
+    let counts = store.fetch(&store.sql.operate.count_dead, binds, count);
     Ok(counts.await?.pop().unwrap_or_default())
 }
 
 /// Returns the binds for a range of dead letters. If the range names no error group, they cover all groups from
-/// `first_kind` upward.
-pub(super) fn range_binds(range: &DeadRange, first_kind: i32) -> Binds {
-    let kind = range.error_id.map(|kind| kind.0);
+/// `first_error_id` upward.
+pub(super) fn range_binds(range: &DeadRange, first_error_id: i32) -> Binds {
+    let error_id = range.error_id.map(|error_id| error_id.0);
     Binds::default()
         .with("handler", range.handler.as_str())
-        .with("first_kind", kind.unwrap_or(first_kind))
-        .with("last_kind", kind.unwrap_or(i32::MAX))
+        .with("first_kind", error_id.unwrap_or(first_error_id))
+        .with("last_kind", error_id.unwrap_or(i32::MAX))
         .with("since", range.died.start().as_micros())
         .with("until", range.died.end().as_micros())
 }

@@ -5,7 +5,7 @@ use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::cursor::{Cursor, hex, page_of, rows_for};
+use super::cursor::{PageCursor, hex, page_of, rows_for};
 use super::rows::stored_event;
 use crate::ids::uuid_bytes;
 use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
@@ -32,7 +32,7 @@ async fn by_id(store: &Inner, ids: &[EventId], limit: usize) -> Result<Vec<Store
         .with("ids", id_list(ids.iter()))
         .with("limit", integer(limit));
     store
-        .ask(&store.sql.operate.events_by_id, binds, stored_event)
+        .fetch(&store.sql.operate.events_by_id, binds, stored_event)
         .await
 }
 
@@ -51,7 +51,7 @@ async fn by_prefix(store: &Inner, prefix: &str, limit: usize) -> Result<Vec<Stor
             .with("most", integer(limit).max(integer(COUNTED)))
             .with("uuids", uuids)
             .with("limit", integer(limit - events.len()));
-        events.extend(store.ask(statement, binds, stored_event).await?);
+        events.extend(store.fetch(statement, binds, stored_event).await?);
     }
     events.retain(|event| event.envelope.id.as_str().starts_with(prefix));
     Ok(events)
@@ -78,17 +78,17 @@ fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
 }
 
 async fn newest(store: &Inner, after: Option<&str>, limit: usize) -> Result<Page<StoredEvent>> {
-    let before = Cursor::read(NEWEST, after)?.map_or(i64::MAX, |after| after.seq);
+    let before = PageCursor::read(NEWEST, after)?.map_or(i64::MAX, |after| after.seq);
     let binds = Binds::default()
         .with("seq", before)
         .with("limit", rows_for(limit));
     let read = |row: &SqliteRow| {
-        let cursor = Cursor {
+        let cursor = PageCursor {
             seq: row.try_get("seq")?,
-            ..Cursor::default()
+            ..PageCursor::default()
         };
         Ok((stored_event(row)?, cursor))
     };
-    let rows = store.ask(&store.sql.operate.events_newest, binds, read);
+    let rows = store.fetch(&store.sql.operate.events_newest, binds, read);
     Ok(page_of(NEWEST, rows.await?, limit))
 }

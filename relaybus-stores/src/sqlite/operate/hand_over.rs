@@ -31,7 +31,7 @@ pub(super) async fn hand_over(
     }
     let sql = &store.sql.operate;
     let sessions = Call::new(
-        &sql.sessions_with,
+        &sql.sessions_of_handler,
         Binds::default().with("from", from.as_str()),
     );
     if first_row(&run(connection, sessions).await?).is_some() {

@@ -39,7 +39,7 @@ impl Inner {
         let parts = [
             pending, processing, completed, dead, all, by_handler, by_key, by_type,
         ];
-        self.sql.shaped("list", &parts)
+        self.sql.variant("list", &parts)
     }
 
     pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {

@@ -20,7 +20,7 @@ use crate::sqlite::inner::Inner;
 pub(super) async fn locate(store: &Inner, event: &EventId) -> Result<Option<Located>> {
     let binds = Binds::default().with("id", encode_id(event.as_str()));
     let outcomes = store
-        .answers(&store.sql.operate.locate_event, binds)
+        .fetch_results(&store.sql.operate.locate_event, binds)
         .await?;
     let Some(event) = rows(&outcomes).first() else {
         return Ok(None);
@@ -34,7 +34,7 @@ pub(super) async fn locate(store: &Inner, event: &EventId) -> Result<Option<Loca
 pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
     let binds = Binds::default().with("ids", id_list(ids.iter().map(DeliveryId::event_id)));
     store
-        .ask(&store.sql.operate.locate_deliveries, binds, delivery)
+        .fetch(&store.sql.operate.locate_deliveries, binds, delivery)
         .await
 }
 
@@ -54,6 +54,6 @@ pub(super) async fn chain(store: &Inner, of: &Delivery) -> Result<Option<Chain>>
             behind: Count::up_to(row.try_get("behind")?, COUNTED),
         })
     };
-    let mut chains = store.ask(&store.sql.operate.chain, binds, read).await?;
+    let mut chains = store.fetch(&store.sql.operate.chain, binds, read).await?;
     Ok(chains.pop())
 }

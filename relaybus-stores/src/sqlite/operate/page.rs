@@ -5,7 +5,7 @@ use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::cursor::{Cursor, page_of, rows_for};
+use super::cursor::{PageCursor, page_of, rows_for};
 use super::dead::range_binds;
 use super::rows::delivery;
 use crate::sqlite::encoding::args::{Binds, integer};
@@ -24,7 +24,7 @@ pub(super) async fn page(
         Listing::Dead(_) => "d",
         Listing::DeadInOrder(_) => "o",
     };
-    let after = Cursor::read(list, after)?;
+    let after = PageCursor::read(list, after)?;
     let (due_at, key, seq) = match &after {
         Some(after) => (after.at, after.key.as_str(), after.seq),
         None => (i64::MIN, "", i64::MIN),
@@ -39,67 +39,70 @@ pub(super) async fn page(
         Listing::Key(handler, key) => (&sql.page_key, of(handler).with("key", key.as_str())),
         Listing::Failing(handler) => (&sql.page_failing, of(handler).with("due_at", due_at)),
         Listing::DeadInOrder(range) => (&sql.page_dead_in_order, range_binds(range, i32::MIN)),
-        Listing::Dead(range) => return kind_by_kind(store, list, range, after, limit).await,
+        Listing::Dead(range) => return page_by_error_group(store, list, range, after, limit).await,
     };
     let binds = binds.with("seq", seq).with("limit", rows_for(limit));
-    let rows = store.ask(statement, binds, with_cursor).await?;
+    let rows = store.fetch(statement, binds, with_cursor).await?;
     Ok(page_of(list, rows, limit))
 }
 
 /// Reads a page of dead letters with one query per error group. A single query for all groups would also have to scan
 /// the dead letters outside the time range.
-async fn kind_by_kind(
+async fn page_by_error_group(
     store: &Inner,
     list: &str,
     range: &DeadRange,
-    after: Option<Cursor>,
+    after: Option<PageCursor>,
     limit: usize,
 ) -> Result<Page<Delivery>> {
     let sql = &store.sql.operate;
     // Fetch two extra error groups: the first may be exhausted by the previous page, and the last shows whether another
     // page follows.
     let wanted = limit.saturating_add(2);
-    let binds = range_binds(range, after.as_ref().map_or(i32::MIN, |after| after.kind))
-        .with("most", integer(COUNTED))
-        .with("limit", integer(wanted));
+    let binds = range_binds(
+        range,
+        after.as_ref().map_or(i32::MIN, |after| after.error_id),
+    )
+    .with("most", integer(COUNTED))
+    .with("limit", integer(wanted));
     let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
-    let kinds: Vec<(i32, bool)> = store.ask(&sql.dead_kinds, binds, read).await?;
+    let error_groups: Vec<(i32, bool)> = store.fetch(&sql.dead_error_groups, binds, read).await?;
     let end = (range.died.end().as_micros(), i64::MAX);
     let mut rows = Vec::new();
-    for &(kind, _) in &kinds {
-        let begun = after.as_ref().filter(|after| after.kind == kind);
+    for &(error_id, _) in &error_groups {
+        let begun = after.as_ref().filter(|after| after.error_id == error_id);
         let (died_at, seq) = begun.map_or(end, |after| end.min((after.at, after.seq)));
         let binds = Binds::default()
             .with("handler", range.handler.as_str())
-            .with("error_id", kind)
+            .with("error_id", error_id)
             .with("since", range.died.start().as_micros())
             .with("died_at", died_at)
             .with("seq", seq)
             .with("limit", rows_for(limit - rows.len()));
-        rows.extend(store.ask(&sql.page_dead, binds, with_cursor).await?);
+        rows.extend(store.fetch(&sql.page_dead, binds, with_cursor).await?);
         if rows.len() > limit {
             return Ok(page_of(list, rows, limit));
         }
     }
     let mut page = page_of(list, rows, limit);
-    if let Some(&(kind, is_cut)) = kinds.last()
-        && (is_cut || kinds.len() == wanted)
+    if let Some(&(error_id, is_cut)) = error_groups.last()
+        && (is_cut || error_groups.len() == wanted)
     {
-        let behind_kind = Cursor {
-            kind,
+        let after_group = PageCursor {
+            error_id,
             at: i64::MIN,
-            ..Cursor::default()
+            ..PageCursor::default()
         };
-        page.next = Some(behind_kind.text(list));
+        page.next = Some(after_group.text(list));
     }
     Ok(page)
 }
 
-pub(super) fn with_cursor(row: &SqliteRow) -> sqlx::Result<(Delivery, Cursor)> {
+pub(super) fn with_cursor(row: &SqliteRow) -> sqlx::Result<(Delivery, PageCursor)> {
     let delivery = delivery(row)?;
     let follows: bool = row.try_get("follows")?;
-    let cursor = Cursor {
-        kind: delivery.error_id.map_or(0, |kind| kind.0),
+    let cursor = PageCursor {
+        error_id: delivery.error_id.map_or(0, |error_id| error_id.0),
         at: delivery.died_at.unwrap_or(delivery.due_at).as_micros(),
         seq: delivery.position,
         key: if follows {

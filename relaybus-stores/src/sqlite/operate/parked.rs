@@ -18,7 +18,7 @@ use relaybus::store::operate::{Delivery, Page};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::sqlite::SqliteConnection;
 
-use super::cursor::{Cursor, page_of, rows_for};
+use super::cursor::{PageCursor, page_of, rows_for};
 use super::page::with_cursor;
 use super::rows::dead_binds;
 use crate::sqlite::connection::call::{Call, run};
@@ -34,12 +34,12 @@ pub(super) async fn page(
     after: Option<&str>,
     limit: usize,
 ) -> Result<Page<Delivery>> {
-    let after = Cursor::read(LIST, after)?;
+    let after = PageCursor::read(LIST, after)?;
     let binds = Binds::default()
         .with("handler", handler.as_str())
         .with("seq", after.map_or(i64::MIN, |after| after.seq))
         .with("limit", rows_for(limit));
-    let rows = store.ask(&store.sql.operate.page_parked, binds, with_cursor);
+    let rows = store.fetch(&store.sql.operate.page_parked, binds, with_cursor);
     Ok(page_of(LIST, rows.await?, limit))
 }
 

@@ -1,4 +1,4 @@
-//! Lists the paused handlers and keys, and builds the binds to pause and resume them. `claim/paused.rs` applies the
+//! Lists the paused handlers and keys, and builds the binds to pause and resume them. `lease/paused.rs` applies the
 //! pauses to claims.
 
 use relaybus::store::operate::{Pause, PauseTarget};
@@ -20,7 +20,7 @@ pub(super) async fn pauses(store: &Inner) -> Result<Vec<Pause>> {
         })
     };
     store
-        .ask(&store.sql.operate.pauses, Binds::default(), pause)
+        .fetch(&store.sql.operate.pauses, Binds::default(), pause)
         .await
 }
 

@@ -13,13 +13,13 @@ pub(super) async fn queues(
     counting: Counting,
     now: Timestamp,
 ) -> Result<Vec<Queue>> {
-    let most = counting.limit();
+    let max = counting.limit();
     let binds = Binds::default()
         .with("now", now.as_micros())
-        .with("most", integer(most))
+        .with("most", integer(max))
         .with("exact", counting == Counting::Exact);
-    let read = |row: &SqliteRow| queue(row, most, now);
-    store.ask(&store.sql.operate.queues, binds, read).await
+    let read = |row: &SqliteRow| queue(row, max, now);
+    store.fetch(&store.sql.operate.queues, binds, read).await
 }
 
 pub(super) async fn retries(
@@ -28,35 +28,35 @@ pub(super) async fn retries(
     after: Timestamp,
     counting: Counting,
 ) -> Result<Count> {
-    let most: u64 = counting.limit();
+    let max: u64 = counting.limit();
     let binds = Binds::default()
         .with("handler", handler.as_str())
         .with("after", after.as_micros())
-        .with("most", integer(most));
+        .with("most", integer(max));
     let read = |row: &SqliteRow| {
         let (retries, read): (u64, u64) = (row.try_get(0)?, row.try_get(1)?);
-        Ok(if read < most {
+        Ok(if read < max {
             Count::Exact(retries)
         } else {
             Count::AtLeast(retries)
         })
     };
-    let counts = store.ask(&store.sql.operate.count_retries, binds, read);
+    let counts = store.fetch(&store.sql.operate.count_retries, binds, read);
     Ok(counts.await?.pop().unwrap_or_default())
 }
 
 pub(super) async fn completed(store: &Inner) -> Result<u64> {
     let statement = &store.sql.operate.count_completed;
-    let counts = store.ask(statement, Binds::default(), |row| row.try_get(0));
+    let counts = store.fetch(statement, Binds::default(), |row| row.try_get(0));
     Ok(counts.await?.pop().unwrap_or(0))
 }
 
-fn queue(row: &SqliteRow, most: u64, now: Timestamp) -> sqlx::Result<Queue> {
-    let count = |name: &str| row.try_get(name).map(|found| Count::up_to(found, most));
+fn queue(row: &SqliteRow, max: u64, now: Timestamp) -> sqlx::Result<Queue> {
+    let count = |name: &str| row.try_get(name).map(|found| Count::up_to(found, max));
     let followers: u64 = row.try_get("followers")?;
     let later: u64 = row.try_get("later_followers")?;
     // If the query stopped at its limit, the unread followers may or may not be due, so both counts are lower bounds.
-    let of_followers = if followers < most {
+    let of_followers = if followers < max {
         Count::Exact
     } else {
         Count::AtLeast

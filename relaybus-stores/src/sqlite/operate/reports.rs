@@ -42,7 +42,7 @@ pub(super) async fn list(
             body: row.try_get(2)?,
         })
     };
-    store.ask(&store.sql.operate.reports, binds, report).await
+    store.fetch(&store.sql.operate.reports, binds, report).await
 }
 
 pub(super) async fn delete(

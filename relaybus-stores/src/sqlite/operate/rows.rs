@@ -17,18 +17,18 @@ use crate::statements::Statement;
 
 impl Inner {
     /// Runs an admin query that consists of one statement, and decodes each row with `read`.
-    pub(in crate::sqlite) async fn ask<T>(
+    pub(in crate::sqlite) async fn fetch<T>(
         &self,
         statement: &Statement,
         binds: Binds,
         read: impl Fn(&SqliteRow) -> sqlx::Result<T>,
     ) -> Result<Vec<T>> {
-        let outcomes = self.answers(statement, binds).await?;
+        let outcomes = self.fetch_results(statement, binds).await?;
         self.column(rows(&outcomes).iter().map(read).collect())
     }
 
     /// Runs an admin query, and returns the result of each of its statements.
-    pub(super) async fn answers(
+    pub(super) async fn fetch_results(
         &self,
         statement: &Statement,
         binds: Binds,
@@ -36,7 +36,7 @@ impl Inner {
         self.recheck_file()?;
         self.counters.reads.fetch_add(1, Ordering::Relaxed);
         let call = Call::new(statement, binds);
-        let read = async { run(&mut *self.operators.acquire().await?, call).await };
+        let read = async { run(&mut *self.admin_pool.acquire().await?, call).await };
         read.await.map_err(|error| self.error("read", error))
     }
 }

@@ -22,9 +22,9 @@ pub(super) async fn sessions(
         // Apply the same rules as a worker: a lease has ended if its process is dead, or if it was measured by another
         // monotonic clock and its liveness lock is not held.
         let has_ended = if row.try_get("same_clock")? {
-            store.signs.is_dead(name)
+            store.liveness_locks.is_dead(name)
         } else {
-            !store.signs.is_alive(name)
+            !store.liveness_locks.is_alive(name)
         };
         let left = if has_ended { left.min(-1) } else { left };
         Ok(Session {
@@ -33,5 +33,7 @@ pub(super) async fn sessions(
             expires_at: Timestamp::from_micros(now.as_micros().saturating_add(left)),
         })
     };
-    store.ask(&store.sql.operate.sessions, binds, session).await
+    store
+        .fetch(&store.sql.operate.sessions, binds, session)
+        .await
 }

@@ -41,16 +41,16 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
         return Ok(before);
     }
     let changed = change(store, &mut transaction, &edits, &mut deletes).await;
-    let (hits, has_more) = changed.map_err(failed)?;
+    let (affected, has_more) = changed.map_err(failed)?;
     let binds = Binds::default()
-        .with("hits", integer(hits))
+        .with("hits", integer(affected))
         .with("finished", step.is_last && !has_more)
         .with("body", step.body.as_str())
         .with("plan", step.plan.as_str());
     let after = record_of(&mut transaction, Call::new(&sql.record_step, binds));
     let after = after.await.map_err(failed)?;
     transaction.commit().await?;
-    store.go_on_behind(&deletes);
+    store.advance_purge_cursor(&deletes);
     store.watchers.wake();
     Ok(after)
 }
@@ -63,7 +63,7 @@ async fn change(
     deletes: &mut Deletes,
 ) -> sqlx::Result<(u64, bool)> {
     let sql = &store.sql.operate;
-    let (mut hits, mut has_more): (u64, bool) = (0, deletes.more);
+    let (mut affected, mut has_more): (u64, bool) = (0, deletes.more);
     for &(edit, now) in &edits.list {
         // The calls to run, and the indexes of the statements in each call whose changed rows count.
         let (calls, counted): (Vec<Call>, Range<usize>) = match edit {
@@ -112,7 +112,7 @@ async fn change(
                 if let Some(handler) = limited {
                     ended += store.end_rate_limits(connection, handler).await?;
                 }
-                hits += ended.min(1);
+                affected += ended.min(1);
                 continue;
             }
             Edit::EndSession(owner) => {
@@ -122,17 +122,17 @@ async fn change(
             Edit::HandOver(from, to, limit) => {
                 let moved = hand_over(store, connection, from, to, limit as u64).await?;
                 has_more |= moved != Some(0);
-                hits += moved.unwrap_or(0);
+                affected += moved.unwrap_or(0);
                 continue;
             }
             Edit::Purge(_) => (std::mem::take(&mut deletes.calls), 0..1),
         };
         for call in calls {
             let outcomes = run(connection, call).await?;
-            hits += counted.clone().map(|i| changes(&outcomes, i)).sum::<u64>();
+            affected += counted.clone().map(|i| changes(&outcomes, i)).sum::<u64>();
         }
     }
-    Ok((hits, has_more))
+    Ok((affected, has_more))
 }
 
 fn pending_binds(delivery: &Delivery) -> Binds {
@@ -159,7 +159,7 @@ pub(super) async fn records(
     let binds = Binds::default()
         .with("before", before.map_or(i64::MAX, integer))
         .with("limit", integer(limit));
-    store.ask(&store.sql.operate.records, binds, record).await
+    store.fetch(&store.sql.operate.records, binds, record).await
 }
 
 async fn record_of(connection: &mut SqliteConnection, call: Call) -> sqlx::Result<Record> {

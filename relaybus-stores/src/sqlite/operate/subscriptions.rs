@@ -12,7 +12,7 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::cursor::{Cursor, page_of, rows_for};
+use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::handlers;
 use super::step::apply;
 use crate::ids::decode_id;
@@ -92,18 +92,20 @@ impl SubscriptionStore for Inner {
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         Box::pin(async move {
-            let seq = Cursor::read(SCAN, after)?.map_or(i64::MIN, |after| after.seq);
+            let seq = PageCursor::read(SCAN, after)?.map_or(i64::MIN, |after| after.seq);
             let binds = Binds::default()
                 .with("seq", seq)
                 .with("limit", rows_for(limit.max(1)));
             let read = |row: &SqliteRow| {
-                let cursor = Cursor {
+                let cursor = PageCursor {
                     seq: row.try_get("seq")?,
-                    ..Cursor::default()
+                    ..PageCursor::default()
                 };
                 Ok((summary(row)?, cursor))
             };
-            let found = self.ask(&self.sql.operate.scan_events, binds, read).await?;
+            let found = self
+                .fetch(&self.sql.operate.scan_events, binds, read)
+                .await?;
             let Page { items, next } = page_of(SCAN, found, limit.max(1));
             let items = items.into_iter().flatten().collect();
             Ok(Page { items, next })
@@ -116,7 +118,7 @@ impl SubscriptionStore for Inner {
                 .with("limit", integer(limit))
                 .with("since", since.as_micros());
             let found = self
-                .ask(&self.sql.operate.recent_events, binds, summary)
+                .fetch(&self.sql.operate.recent_events, binds, summary)
                 .await?;
             Ok(found.into_iter().flatten().collect())
         })

@@ -48,8 +48,8 @@ impl Inner {
                     .with("handlers", handlers);
                 calls.push(Call::new(&self.sql.fixed.erase_event, binds));
             }
-            let answers = self.write_together("erase payloads", calls).await?;
-            erased += answers
+            let results = self.write_together("erase payloads", calls).await?;
+            erased += results
                 .iter()
                 .map(|outcomes| changes(outcomes, 0))
                 .sum::<u64>();

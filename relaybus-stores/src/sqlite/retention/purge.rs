@@ -33,14 +33,14 @@ use crate::sqlite::inner::Inner;
 /// write.
 pub(crate) const SLACK: Duration = Duration::from_secs(60);
 /// The maximum number of events or dead letters that a regular purge deletes in one transaction.
-const ROWS_A_CALL: usize = 128;
+const ROWS_PER_TRANSACTION: usize = 128;
 /// The maximum number of rows in one step of an operator's purge. Each step is one transaction.
-const ROWS_A_STEP: usize = 500;
+const ROWS_PER_STEP: usize = 500;
 /// The upper bound for the row limit of one [`PurgeRequest`].
 const MAX_ROWS: usize = 10_000;
 
 /// Returns `now` minus [`SLACK`]. A completion at `now` must be recorded if its event was stored before that time.
-pub(crate) fn latest_creation(now: Timestamp) -> i64 {
+pub(crate) fn late_completion_threshold(now: Timestamp) -> i64 {
     now.before(SLACK).as_micros()
 }
 
@@ -99,7 +99,7 @@ impl Inner {
         if step.steps_before == 0 {
             self.purge_cursor.store(0, Ordering::Relaxed);
         }
-        let limit = request.limit.min(ROWS_A_STEP);
+        let limit = request.limit.min(ROWS_PER_STEP);
         let mut deletes = Deletes::default();
         if limit == 0 {
             return Ok(deletes);
@@ -118,7 +118,7 @@ impl Inner {
     }
 
     /// Advances the purge's scan position. Call this after `deletes` have been committed.
-    pub(crate) fn go_on_behind(&self, deletes: &Deletes) {
+    pub(crate) fn advance_purge_cursor(&self, deletes: &Deletes) {
         if let Some(cursor) = deletes.cursor {
             self.purge_cursor.store(cursor, Ordering::Relaxed);
         }
@@ -188,15 +188,16 @@ impl Inner {
         Ok(last.await?.pop().unwrap_or(after))
     }
 
-    /// Runs the deletes in transactions of up to [`ROWS_A_CALL`] rows, then advances the purge's scan position.
+    /// Runs the deletes in transactions of up to [`ROWS_PER_TRANSACTION`] rows, then advances the purge's scan
+    /// position.
     async fn delete(&self, mut deletes: Deletes) -> Result<Vec<Vec<Outcome>>> {
-        let mut answers = Vec::with_capacity(deletes.calls.len());
+        let mut results = Vec::with_capacity(deletes.calls.len());
         let mut calls = std::mem::take(&mut deletes.calls).into_iter().peekable();
         while calls.peek().is_some() {
-            let some: Vec<Call> = calls.by_ref().take(ROWS_A_CALL).collect();
-            answers.extend(self.write_together("purge", some).await?);
+            let some: Vec<Call> = calls.by_ref().take(ROWS_PER_TRANSACTION).collect();
+            results.extend(self.write_together("purge", some).await?);
         }
-        self.go_on_behind(&deletes);
-        Ok(answers)
+        self.advance_purge_cursor(&deletes);
+        Ok(results)
     }
 }

@@ -21,7 +21,7 @@ use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{ConnectOptions, Connection, Executor, Row};
 
-use super::tables::{Missing, Objects, accept_additions, compare, expected, found};
+use super::tables::{Missing, Objects, accept_additions, compare, expected, read_objects};
 use super::upgrade::{alter_tables, marker_of, upgrade_from};
 use crate::background::{elapsed_since, instant};
 use crate::revision::{MINIMUM_READER, REVISION, SchemaVersion};
@@ -29,7 +29,7 @@ use crate::sqlite::connection::call::{Call, run};
 use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::files::{beside, identity, is_writable};
 use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::error::{refuse_inside, store_error};
+use crate::sqlite::error::{reject_nested_write, store_error};
 use crate::sqlite::inner::Inner;
 use crate::sqlite::options::SqliteStoreBuilder;
 use crate::sqlite::sql::Sql;
@@ -59,7 +59,7 @@ impl SqliteStoreBuilder {
 /// UTF-8, an incompatible schema version, and unrelated tables that have the store's names.
 pub(crate) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Result<()> {
     match std::fs::metadata(path) {
-        Ok(metadata) if metadata.len() > 0 || missing == Missing::Refused => {}
+        Ok(metadata) if metadata.len() > 0 || missing == Missing::Rejected => {}
         Ok(_) => return Ok(()),
         Err(error)
             if error.kind() == std::io::ErrorKind::NotFound && missing == Missing::Allowed =>
@@ -74,14 +74,14 @@ pub(crate) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
         .disable_statement_logging();
     let failed = |error| store_error(path, "read the kind of the file", error);
     let mut connection = read.connect().await.map_err(failed)?;
-    let kind = kind_of(&mut connection, sql).await;
+    let info = read_file_info(&mut connection, sql).await;
     let _ = connection.close().await;
-    let Kind {
+    let FileInfo {
         id,
         encoding,
         found,
         marker,
-    } = kind.map_err(failed)?;
+    } = info.map_err(failed)?;
     if encoding != "UTF-8" {
         return Err(Error::configuration(format!(
             "the database file `{}` has the text encoding {encoding}, which can corrupt payloads: use a file with UTF-8, SQLite's default encoding",
@@ -100,7 +100,7 @@ pub(crate) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
         if upgrade_from(sql, marker).is_some() {
             return match missing {
                 Missing::Allowed => Ok(()),
-                Missing::Refused => Err(Error::configuration(format!(
+                Missing::Rejected => Err(Error::configuration(format!(
                     "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: to upgrade the tables, call `setup`, or start a bus, which calls it",
                     marker.revision
                 ))),
@@ -125,7 +125,7 @@ fn unreadable(path: &Path) -> String {
 }
 
 /// The properties of a database file that [`check_file`] validates.
-struct Kind {
+struct FileInfo {
     id: i64,
     encoding: String,
     found: Objects,
@@ -133,16 +133,19 @@ struct Kind {
 }
 
 /// Reads the file's properties in one transaction, because another process may be upgrading the tables concurrently.
-async fn kind_of(connection: &mut SqliteConnection, sql: &Sql) -> Result<Kind, sqlx::Error> {
+async fn read_file_info(
+    connection: &mut SqliteConnection,
+    sql: &Sql,
+) -> Result<FileInfo, sqlx::Error> {
     connection.execute("BEGIN").await?;
     let id = connection
         .fetch_one("PRAGMA application_id")
         .await?
         .try_get(0)?;
     let encoding = connection.fetch_one("PRAGMA encoding").await?.try_get(0)?;
-    let found = found(connection, sql).await?;
+    let found = read_objects(connection, sql).await?;
     let marker = marker_of(connection, sql).await;
-    Ok(Kind {
+    Ok(FileInfo {
         id,
         encoding,
         found,
@@ -152,7 +155,8 @@ async fn kind_of(connection: &mut SqliteConnection, sql: &Sql) -> Result<Kind, s
 
 impl Inner {
     pub(crate) async fn setup(&self) -> Result<()> {
-        refuse_inside(&self.database).map_err(|error| self.error("create the tables", error))?;
+        reject_nested_write(&self.database)
+            .map_err(|error| self.error("create the tables", error))?;
         check_file(&self.path, &self.sql, Missing::Allowed).await?;
         let mut connection = open_for_setup(&self.builder, &self.path)
             .await
@@ -167,7 +171,7 @@ impl Inner {
 
     async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
         let began = instant();
-        let pass = self.gate.enter(Role::Other).await;
+        let permit = self.gate.enter(Role::Foreground).await;
         // Only an empty file gets the store's application id. It is set in the same transaction that creates the
         // tables.
         let mine = {
@@ -201,7 +205,7 @@ impl Inner {
             .with("revision", REVISION);
         run(connection, Call::new(&setup.raise_marker, numbers)).await?;
         let created = connection.execute("COMMIT").await;
-        drop(pass);
+        drop(permit);
         created.map(|_| ())
     }
 
@@ -214,7 +218,7 @@ impl Inner {
                 self.path.display()
             )));
         }
-        check_file(&self.path, &self.sql, Missing::Refused).await?;
+        check_file(&self.path, &self.sql, Missing::Rejected).await?;
         if !is_writable(&self.path) {
             // Attempt a write to get SQLite's own error, which names the cause. It fails before it waits for the lock.
             let lock = &self.sql.fixed.write_lock;
@@ -245,7 +249,7 @@ impl Inner {
         let options = self
             .builder
             .connection(&self.path, false)
-            .busy_timeout(CUT_PATIENCE);
+            .busy_timeout(TRUNCATE_TIMEOUT);
         let Ok(mut connection) = options.connect().await else {
             return;
         };
@@ -253,16 +257,16 @@ impl Inner {
             && let (Ok(in_log), Ok(done)) = (row.try_get::<i64, _>(1), row.try_get::<i64, _>(2))
             && in_log == done
         {
-            let pass = self.gate.enter(Role::Other).await;
+            let permit = self.gate.enter(Role::Foreground).await;
             let _ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
-            drop(pass);
+            drop(permit);
         }
         let _ = connection.close().await;
     }
 }
 
 /// The busy timeout of the checkpoint that truncates the write-ahead log.
-const CUT_PATIENCE: std::time::Duration = std::time::Duration::from_millis(20);
+const TRUNCATE_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// Opens or creates the file, and switches it to WAL mode. If several processes do this at once, SQLite can return
 /// `BUSY` without waiting, so this function retries.
@@ -270,7 +274,7 @@ async fn open_for_setup(
     builder: &SqliteStoreBuilder,
     path: &Path,
 ) -> Result<SqliteConnection, sqlx::Error> {
-    let options = builder.connection(path, true).busy_timeout(SETUP_PATIENCE);
+    let options = builder.connection(path, true).busy_timeout(SETUP_TIMEOUT);
     let mut tries = 0;
     loop {
         match options.connect().await {
@@ -281,12 +285,12 @@ async fn open_for_setup(
                 tries += 1;
                 crate::background::sleep(std::time::Duration::from_millis(20)).await;
             }
-            answer => return answer,
+            result => return result,
         }
     }
 }
 
 /// The busy timeout of the connection that `setup` uses.
-const SETUP_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+const SETUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 /// How many times `setup` retries opening the file after a `BUSY` error.
 const SETUP_TRIES: u32 = 100;

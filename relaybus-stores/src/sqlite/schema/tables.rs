@@ -21,7 +21,7 @@ pub(crate) enum Missing {
     /// Missing tables are accepted, because `setup` will create them.
     Allowed,
     /// Missing tables are an error.
-    Refused,
+    Rejected,
 }
 
 /// Tables, views, triggers and indexes, keyed by their lowercase names.
@@ -32,11 +32,11 @@ pub(crate) type Objects = BTreeMap<String, Object>;
 pub(crate) struct Object {
     kind: String,
     /// The column list of a table, or the `CREATE` statement of any other object.
-    is: String,
+    definition: String,
 }
 
 /// Reads the schema objects whose names start with the store's table prefix.
-pub(crate) async fn found(
+pub(crate) async fn read_objects(
     connection: &mut SqliteConnection,
     sql: &Sql,
 ) -> Result<Objects, sqlx::Error> {
@@ -49,7 +49,7 @@ pub(crate) async fn found(
                 row.try_get(0)?,
                 Object {
                     kind: row.try_get(1)?,
-                    is: row.try_get(2)?,
+                    definition: row.try_get(2)?,
                 },
             ))
         })
@@ -67,7 +67,7 @@ pub(crate) async fn expected(sql: &Sql) -> Result<Objects, sqlx::Error> {
             sql.setup.schema.text().to_owned(),
         )))
         .await?;
-    let objects = found(&mut connection, sql).await?;
+    let objects = read_objects(&mut connection, sql).await?;
     connection.close().await?;
     Ok(objects)
 }
@@ -79,13 +79,17 @@ pub(crate) fn accept_additions(found: &Objects, expected: &mut Objects) {
         let Some(theirs) = found.get(name).filter(|theirs| theirs.kind == ours.kind) else {
             continue;
         };
-        if ours.kind != "table" || theirs.is.starts_with(&format!("{}, ", ours.is)) {
-            ours.is.clone_from(&theirs.is);
+        if ours.kind != "table"
+            || theirs
+                .definition
+                .starts_with(&format!("{}, ", ours.definition))
+        {
+            ours.definition.clone_from(&theirs.definition);
         }
     }
 }
 
-/// Fails if an existing object has one of the store's names but a different definition. With [`Missing::Refused`], it
+/// Fails if an existing object has one of the store's names but a different definition. With [`Missing::Rejected`], it
 /// also fails if an object is missing.
 pub(crate) fn compare(
     path: &Path,
@@ -107,7 +111,7 @@ pub(crate) fn compare(
             Some(theirs) => {
                 return Err(Error::configuration(format!(
                     "`{file}` has a {} `{name}` that does not belong to this store (it is defined as `{}`, but the store expected the {} `{}`): rename it, or give the store another `table_prefix`",
-                    theirs.kind, theirs.is, ours.kind, ours.is
+                    theirs.kind, theirs.definition, ours.kind, ours.definition
                 )));
             }
         }

@@ -21,15 +21,15 @@ use super::connection::call::Call;
 use super::connection::transaction::SqliteTransaction;
 use super::inner::Inner;
 use super::lease::session::SqliteSession;
-use super::sql::Frame;
-use crate::sqlite::claim::result::Broken;
+use super::sql::CallPosition;
+use crate::sqlite::claim::result::UnreadableRow;
 use crate::sqlite::encoding::args::Binds;
 
 /// The maximum number of completions in one statement of a handler's transaction.
 const MAX_COMPLETIONS: usize = 64;
 
 /// The values that identify a claimed delivery's row in `ready`.
-struct HeldRow<'a> {
+struct SettledRow<'a> {
     handler: &'a str,
     due_at: i64,
     seq: i64,
@@ -40,7 +40,7 @@ struct HeldRow<'a> {
     parks: bool,
 }
 
-impl HeldRow<'_> {
+impl SettledRow<'_> {
     fn binds(&self) -> Binds {
         Binds::default()
             .with("handler", self.handler)
@@ -62,27 +62,27 @@ impl Inner {
             return Ok(Vec::new());
         }
         self.add_rate_limits(settlements, now).await?;
-        let frame = |index| Frame::of(index, settlements.len());
+        let position = |index| CallPosition::of(index, settlements.len());
         let calls = settlements.iter().enumerate();
         let calls = calls
-            .map(|(index, settlement)| self.settle_call(session, settlement, now, frame(index)))
+            .map(|(index, settlement)| self.settle_call(session, settlement, now, position(index)))
             .collect();
-        let answers = self
+        let results = self
             .write("record the outcome of deliveries", calls)
             .await?;
         let mut settled = Vec::with_capacity(settlements.len());
         for (index, settlement) in settlements.iter().enumerate() {
             // The first statement after any `BEGIN` changes a row only if the fencing token still matched.
-            let outcome = answers
+            let outcome = results
                 .get(index)
-                .and_then(|outcomes| outcomes.get(usize::from(frame(index).begins())));
+                .and_then(|outcomes| outcomes.get(usize::from(position(index).begins())));
             settled.push(if outcome.is_some_and(|outcome| outcome.changes > 0) {
                 Settled::Applied
             } else {
-                session.has_missed = true;
+                session.had_unmatched_write = true;
                 self.gone_or_lost(&settlement.lease).await?
             });
-            self.forget(settlement.rest.iter().chain([&settlement.lease]));
+            self.untrack(settlement.rest.iter().chain([&settlement.lease]));
         }
         // Only a release needs a wake-up. A retry is due later, and after a dead letter the same dispatcher claims the
         // key's next delivery itself.
@@ -100,10 +100,10 @@ impl Inner {
         session: &SqliteSession,
         settlement: &Settlement,
         now: Timestamp,
-        frame: Frame,
+        position: CallPosition,
     ) -> Call {
         let lease = &settlement.lease;
-        let row = HeldRow {
+        let row = SettledRow {
             handler: lease.handler.as_str(),
             due_at: lease.due_at.as_micros(),
             seq: lease.position,
@@ -114,14 +114,14 @@ impl Inner {
         };
         match &settlement.verdict {
             Verdict::Reschedule { due_at, error } => {
-                self.reschedule(&row, Some(*due_at), 1, Some(error), now, frame)
+                self.reschedule(&row, Some(*due_at), 1, Some(error), now, position)
             }
             Verdict::Postpone { due_at, error } => {
-                self.reschedule(&row, Some(*due_at), 0, Some(error), now, frame)
+                self.reschedule(&row, Some(*due_at), 0, Some(error), now, position)
             }
-            Verdict::Release => self.reschedule(&row, None, 0, None, now, frame),
+            Verdict::Release => self.reschedule(&row, None, 0, None, now, position),
             Verdict::Bury { error, charge } => {
-                self.bury(&row, i64::from(*charge), error, now, frame)
+                self.dead_letter_call(&row, i64::from(*charge), error, now, position)
             }
         }
     }
@@ -130,12 +130,12 @@ impl Inner {
     /// `None`. `charge` is the number of attempts to count, 0 or 1.
     fn reschedule(
         &self,
-        row: &HeldRow<'_>,
+        row: &SettledRow<'_>,
         due_at: Option<Timestamp>,
         charge: i64,
         error: Option<&str>,
         now: Timestamp,
-        frame: Frame,
+        position: CallPosition,
     ) -> Call {
         let binds = row
             .binds()
@@ -144,49 +144,58 @@ impl Inner {
             .with("error", error)
             .with("failure", error.map(|error| Failure::line(now, error)))
             .with("now", now.as_micros());
-        self.end("reschedule", row, binds, frame)
+        self.settlement_call("reschedule", row, binds, position)
     }
 
-    fn bury(
+    fn dead_letter_call(
         &self,
-        row: &HeldRow<'_>,
+        row: &SettledRow<'_>,
         charge: i64,
         error: &str,
         now: Timestamp,
-        frame: Frame,
+        position: CallPosition,
     ) -> Call {
-        let kind = ErrorId::of(&HandlerId::stored(row.handler.to_owned()), error);
+        let error_id = ErrorId::of(&HandlerId::stored(row.handler.to_owned()), error);
         let binds = row
             .binds()
             .with("charge", charge)
             .with("error", error)
-            .with("error_id", kind.0)
+            .with("error_id", error_id.0)
             .with("failure", Failure::line(now, error))
             .with("now", now.as_micros());
-        self.end("bury", row, binds, frame)
+        self.settlement_call("bury", row, binds, position)
     }
 
     /// Builds the call for the statement `text`, which is `reschedule` or `bury`. If the delivery has a key, the call
     /// also makes the key's earliest pending delivery its head.
-    fn end(&self, text: &'static str, row: &HeldRow<'_>, mut binds: Binds, frame: Frame) -> Call {
+    fn settlement_call(
+        &self,
+        text: &'static str,
+        row: &SettledRow<'_>,
+        mut binds: Binds,
+        position: CallPosition,
+    ) -> Call {
         if let Some(key) = row.key {
             binds.push("keys.handler", row.handler);
             binds.push("keys.key", key);
         }
-        let [begin, commit] = frame.parts();
+        let [begin, commit] = position.parts();
         let keys = ("keys", usize::from(row.key.is_some()));
         let parks = ("parks", usize::from(row.parks && row.key.is_some()));
-        Call::new(&self.sql.shaped(text, &[begin, keys, parks, commit]), binds)
+        Call::new(
+            &self.sql.variant(text, &[begin, keys, parks, commit]),
+            binds,
+        )
     }
 
     /// Dead-letters deliveries whose stored event cannot be decoded. No attempt is counted, because no handler ran.
-    pub(super) async fn bury_broken(
+    pub(super) async fn dead_letter_unreadable(
         &self,
         session: &SqliteSession,
-        broken: &[Broken],
+        unreadable: &[UnreadableRow],
         now: Timestamp,
     ) -> Result<()> {
-        let calls = broken.iter().enumerate().map(|(index, delivery)| {
+        let calls = unreadable.iter().enumerate().map(|(index, delivery)| {
             let invalid = Error::InvalidEnvelope {
                 reason: delivery.reason.to_owned(),
             };
@@ -195,7 +204,7 @@ impl Inner {
                 message,
                 ..ErrorInfo::of(&invalid)
             };
-            let row = HeldRow {
+            let row = SettledRow {
                 handler: &delivery.handler,
                 due_at: delivery.due_at,
                 seq: delivery.position,
@@ -204,8 +213,8 @@ impl Inner {
                 claims: delivery.claims,
                 key: delivery.key.as_deref(),
             };
-            let frame = Frame::of(index, broken.len());
-            self.bury(&row, 0, &error.to_json(), now, frame)
+            let position = CallPosition::of(index, unreadable.len());
+            self.dead_letter_call(&row, 0, &error.to_json(), now, position)
         });
         self.write("dead-letter deliveries", calls.collect())
             .await?;
@@ -237,7 +246,7 @@ impl Inner {
             // Powers of two keep the number of prepared statements small.
             let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
             let binds = self.completion_binds(first, &completed[..count], now);
-            let statement = self.sql.shaped("complete_in", &[("done", count)]);
+            let statement = self.sql.variant("complete_in", &[("done", count)]);
             if !transaction.complete(Call::new(&statement, binds)).await? {
                 return Ok(false);
             }

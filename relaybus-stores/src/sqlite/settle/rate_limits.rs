@@ -40,7 +40,7 @@ impl Inner {
     /// Lists the rate limits for an admin query. It checks that the table exists, because an admin tool may open the
     /// file without knowing whether scheduling is enabled.
     pub(crate) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
-        let table = self.ask(
+        let table = self.fetch(
             &self.sql.fixed.has_rate_limits,
             Binds::default(),
             |_| Ok(()),
@@ -48,7 +48,7 @@ impl Inner {
         if table.await?.is_empty() {
             return Ok(Vec::new());
         }
-        self.ask(
+        self.fetch(
             &self.sql.queues.all_rate_limits,
             Binds::default(),
             rate_limit,

@@ -1,4 +1,4 @@
--- Paged lists of deliveries and events, used by `admin.rs`.
+-- Paged lists of deliveries and events, used by `operate/listing.rs`.
 
 -- name: events
 -- A page of events in the order of their ids.

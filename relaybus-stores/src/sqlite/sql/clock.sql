@@ -1,5 +1,5 @@
--- Statements that repair due times after the wall clock has jumped back (see `clock.rs`). A delivery is "late" if its
--- due time is after `now` and one of the following holds:
+-- Statements that repair due times after the wall clock has jumped back (see `lease/clock.rs`). A delivery is "late" if
+-- its due time is after `now` and one of the following holds:
 -- - It was already due at `was_due`, the time of the previous sweep.
 -- - Its event was stored without a delay.
 -- - `retries` is set, and the delivery has been claimed before.

@@ -16,9 +16,9 @@ SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name =
 -- name: open_session
 -- Registers a session, and returns its id and SQLite's schema version.
 --
--- `clock` identifies the monotonic clock that measures leases, which changes with a reboot (see `clock.rs`). If the
--- file records another clock, the sessions in `ended`, whose processes hold no liveness lock, are expired first. A row
--- in `meta` records the schema revision of the session's code. The id is at least the current time in milliseconds,
+-- `clock` identifies the monotonic clock that measures leases, which changes with a reboot (see `lease/clock.rs`). If
+-- the file records another clock, the sessions in `ended`, whose processes hold no liveness lock, are expired first. A
+-- row in `meta` records the schema revision of the session's code. The id is at least the current time in milliseconds,
 -- because restoring a backup resets the id sequence while sessions with higher ids may still be running.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock)
@@ -81,7 +81,7 @@ UPDATE {waiting} SET claims = 1 WHERE handler = :handler AND key = :key AND clai
   AND seq IN (SELECT seq FROM {waiting} WHERE handler = :handler AND key = :key ORDER BY seq LIMIT :followers + 0);
 
 -- name: reorder
-{#keys}{>put_in_order}
+{#keys}{>promote_head}
 {/keys}
 
 -- name: locate

@@ -15,8 +15,8 @@
 
 -- name: unpark
 -- Deletes the marker rows with which dead letters park their keys, before those are requeued or discarded.
-DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT d.handler, {>never}, d.seq FROM {>as_read});
-DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT d.handler, d.key, d.seq FROM {>as_read});
+DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT d.handler, {>never}, d.seq FROM {>unchanged_dead});
+DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT d.handler, d.key, d.seq FROM {>unchanged_dead});
 
 -- name: page_parked
 SELECT {>delivery} FROM ({>from_dead} {ready} r CROSS JOIN {dead} d ON d.seq = r.seq AND d.handler = r.handler
@@ -25,7 +25,7 @@ ORDER BY l.seq;
 
 -- name: hand_over_parked
 -- Reassigns parked dead letters to the new handler, in the same transaction as their marker rows. This must run before
--- the new handler is added to the event's `handlers`, which `never_had` checks.
+-- the new handler is added to the event's `handlers`, which `never_had_handler` checks.
 UPDATE {dead} SET handler = :to WHERE (seq, handler) IN (
-  SELECT l.seq, l.handler FROM ({>handed}) {>with_event} WHERE l.claims < 0 AND {>never_had});
-DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>handed}) WHERE claims < 0);
+  SELECT l.seq, l.handler FROM ({>rows_to_hand_over}) {>with_event} WHERE l.claims < 0 AND {>never_had_handler});
+DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>rows_to_hand_over}) WHERE claims < 0);

@@ -71,7 +71,7 @@ SELECT {>delivery} FROM ({>from_dead} {dead} d
   ORDER BY seq LIMIT :limit + 0) {>with_event}
 ORDER BY l.seq;
 
--- name: kinds
+-- name: error_groups
 -- Lists the error groups of a handler's dead letters in ascending order, at most `most` of them. `place` numbers them
 -- from 1. A row with a null `error_id` marks the end.
 WITH RECURSIVE kinds (error_id, place) AS (
@@ -79,31 +79,31 @@ WITH RECURSIVE kinds (error_id, place) AS (
   UNION ALL SELECT (SELECT min(error_id) FROM {dead} WHERE handler = :handler AND error_id > k.error_id AND error_id <= :last_kind),
     place + 1 FROM kinds k WHERE k.error_id IS NOT NULL AND place < :most)
 
--- name: of_kind
+-- name: of_error_group
 {dead} d INDEXED BY {dead_kind} WHERE d.handler = :handler AND d.error_id = k.error_id AND d.died_at BETWEEN :since AND :until
 
--- name: dead_kinds
+-- name: dead_error_groups
 -- The error groups that have a dead letter in the time range. If the scan stops at its limit of `most` groups, the last
 -- scanned group is returned too and flagged, so that the next page can continue there.
 -- binds: handler first_kind last_kind since until most limit
-{>kinds}
+{>error_groups}
 SELECT error_id, place = :most FROM kinds k
-WHERE error_id IS NOT NULL AND (place = :most OR EXISTS (SELECT 1 FROM {>of_kind})) LIMIT :limit + 0;
+WHERE error_id IS NOT NULL AND (place = :most OR EXISTS (SELECT 1 FROM {>of_error_group})) LIMIT :limit + 0;
 
 -- name: count_dead
 -- Counts the dead letters in a range, up to `most`, and the error groups that were scanned to find them.
 -- binds: handler first_kind last_kind since until most
-{>kinds}
-SELECT count(*), (SELECT count(error_id) FROM kinds) FROM (SELECT 1 FROM kinds k CROSS JOIN {>of_kind} LIMIT :most + 0);
+{>error_groups}
+SELECT count(*), (SELECT count(error_id) FROM kinds) FROM (SELECT 1 FROM kinds k CROSS JOIN {>of_error_group} LIMIT :most + 0);
 
--- name: bereaved
+-- name: handlers_with_dead_letters
 -- Lists the distinct handlers that have dead letters, with one index seek each. A row with a null marks the end.
 bereaved (handler) AS (SELECT (SELECT min(handler) FROM {dead})
   UNION ALL SELECT (SELECT min(handler) FROM {dead} WHERE handler > b.handler) FROM bereaved b WHERE b.handler IS NOT NULL)
 
 -- name: dead_groups
 -- binds: most limit handler
-WITH RECURSIVE {^of_handler}{>bereaved}{/of_handler}{#of_handler}bereaved (handler) AS (SELECT :handler){/of_handler},
+WITH RECURSIVE {^of_handler}{>handlers_with_dead_letters}{/of_handler}{#of_handler}bereaved (handler) AS (SELECT :handler){/of_handler},
 kinds (handler, error_id) AS (
   SELECT handler, (SELECT min(error_id) FROM {dead} WHERE handler = b.handler) FROM bereaved b
   UNION ALL SELECT handler, (SELECT min(error_id) FROM {dead} WHERE handler = k.handler AND error_id > k.error_id)
@@ -119,7 +119,7 @@ FROM kinds k WHERE error_id IS NOT NULL LIMIT :limit + 0;
 -- Counts each handler's deliveries by state. Every handler with followers also has a head, so `ready` and `dead`
 -- together yield all handlers. `waiting` has no index by due time, because every publish would have to update it. The
 -- query therefore reads a handler's first `most` followers once, and splits them into due and not yet due.
-WITH RECURSIVE {>bereaved},
+WITH RECURSIVE {>handlers_with_dead_letters},
 busy (handler) AS (SELECT (SELECT min(handler) FROM {ready})
   UNION ALL SELECT (SELECT min(handler) FROM {ready} WHERE handler > b.handler) FROM busy b WHERE b.handler IS NOT NULL),
 counted AS MATERIALIZED (SELECT handler,

@@ -24,10 +24,10 @@ COMMIT;
 {#begin}BEGIN IMMEDIATE;
 {/begin}UPDATE {ready} SET due_at = coalesce(:free_at, min(due_at, :now)), session = NULL, claims = claims + 1,
   attempts = min(attempts + :charge, 2147483647), last_error = coalesce(:error, last_error),
-  failures = CASE WHEN :failure IS NULL THEN failures ELSE {>one_failure_more} END
+  failures = CASE WHEN :failure IS NULL THEN failures ELSE {>append_failure} END
 WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session = :session AND claims = :claims;
-INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 AND :free_at IS NULL {>one_more};
-{#keys}{>put_in_order}
+INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 AND :free_at IS NULL {>increment_on_conflict};
+{#keys}{>promote_head}
 {/keys}{#commit}COMMIT;{/commit}
 
 -- name: bury
@@ -38,19 +38,19 @@ INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 AND
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT OR REPLACE INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
 SELECT seq, handler, key, due_at, claims + 1, min(attempts + :charge, 2147483647), :now, :error, :error_id,
-  {>one_failure_more} FROM {ready}
+  {>append_failure} FROM {ready}
 WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :session AND claims = :claims;
 {#parks}UPDATE {ready} SET due_at = {>never}, claims = -1, attempts = 0, session = NULL{/parks}{^parks}DELETE FROM {ready}{/parks}
 WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :session AND claims = :claims;
-{#keys}{>put_in_order}
+{#keys}{>promote_head}
 {/keys}{#commit}COMMIT;{/commit}
 
--- name: one_failure_more
+-- name: append_failure
 -- Appends `failure` to the failure history, which keeps the first failure and the latest nine.
 json_insert(CASE WHEN json_array_length(failures) >= 10 THEN json_remove(failures, '$[1]') ELSE coalesce(failures, '[]') END,
     '$[#]', :failure)
 
--- name: put_in_order
+-- name: promote_head
 -- Makes the earliest pending delivery of a key its head, after the head was released or removed. An earlier delivery
 -- can arrive while the head is claimed, through a requeue or a newly added handler. The first two statements move an
 -- unclaimed head that is not the earliest to `waiting`, and the last two promote the earliest. A claimed head stays as

@@ -14,22 +14,22 @@ UPDATE {actions} SET steps = steps + 1, count = count + :hits, finished = :finis
 -- Requeues dead letters. `rows` is a JSON list of `[seq, handler, claims, due_at]`. A dead letter that is listed twice
 -- is requeued once.
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures)
-SELECT d.handler, min(j.value ->> 3), d.seq, d.claims + 1, 0, d.key, d.last_error, d.failures FROM {>as_read} GROUP BY d.seq, d.handler;
+SELECT d.handler, min(j.value ->> 3), d.seq, d.claims + 1, 0, d.key, d.last_error, d.failures FROM {>unchanged_dead} GROUP BY d.seq, d.handler;
 {>discard}
 
 -- name: discard
-DELETE FROM {dead} WHERE (seq, handler) IN (SELECT d.seq, d.handler FROM {>as_read});
+DELETE FROM {dead} WHERE (seq, handler) IN (SELECT d.seq, d.handler FROM {>unchanged_dead});
 
--- name: as_read
+-- name: unchanged_dead
 json_each(:rows) j CROSS JOIN {dead} d ON d.seq = j.value ->> 0 AND d.handler = j.value ->> 1 AND d.claims = j.value ->> 2
 
 -- name: run_now
 -- Makes a pending delivery due now. A follower that is due within a minute may have been claimed in a run while this
--- step waited for the write lock, so it is changed only if `in_no_run` rules that out.
+-- step waited for the write lock, so it is changed only if `is_outside_run` rules that out.
 -- binds: handler due_at seq claims key now
 UPDATE {ready} SET due_at = :now, claims = claims + 1 WHERE {>free_head} AND due_at > :now;
 UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now
-  AND (due_at > :now + 60000000 OR {>in_no_run});
+  AND (due_at > :now + 60000000 OR {>is_outside_run});
 
 -- name: free_head
 handler = :handler AND due_at = :due_at AND seq = :seq AND claims = :claims AND session IS NULL
@@ -42,12 +42,12 @@ handler = :handler AND key = :key AND seq = :seq AND claims = :claims
 INSERT INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
 SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {ready} WHERE {>free_head}
 UNION ALL SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {waiting}
-  WHERE {>follower} AND {>in_no_run};
+  WHERE {>follower} AND {>is_outside_run};
 DELETE FROM {ready} WHERE {>free_head};
-DELETE FROM {waiting} WHERE {>follower} AND {>in_no_run};
-{#keys}{>put_in_order}{/keys}
+DELETE FROM {waiting} WHERE {>follower} AND {>is_outside_run};
+{#keys}{>promote_head}{/keys}
 
--- name: in_no_run
+-- name: is_outside_run
 -- Whether a follower is certainly not part of a claimed run. Only the head of a run has `session` set, so the head is
 -- checked. A delivery that was claimed before (`claims > 0`) always runs alone, whether it is the head or the follower.
 (claims > 0 OR NOT EXISTS (SELECT 1 FROM {ready} r
@@ -57,13 +57,13 @@ DELETE FROM {waiting} WHERE {>follower} AND {>in_no_run};
 -- Adds a delivery for the handler `to` to each event that never had one and is not erased. `ids` is a JSON list of
 -- event ids in hexadecimal.
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, moved)
-SELECT :to, max(:now, coalesce(due_at, :now)), seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE {>lacking};
-UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE {>lacking};
+SELECT :to, max(:now, coalesce(due_at, :now)), seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE {>events_without_delivery};
+UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE {>events_without_delivery};
 
--- name: lacking
-id IN (SELECT unhex(value) FROM json_each(:ids)) AND headers <> :erased AND {>never_had}
+-- name: events_without_delivery
+id IN (SELECT unhex(value) FROM json_each(:ids)) AND headers <> :erased AND {>never_had_handler}
 
--- name: never_had
+-- name: never_had_handler
 NOT EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :to)
 
 -- name: pause
@@ -77,7 +77,7 @@ DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key;
 -- stored with a trailing space.
 UPDATE {sessions} SET expires_at = -1 WHERE owner IN (:owner, :owner || ' ') AND expires_at >= 0;
 
--- name: sessions_with
+-- name: sessions_of_handler
 -- The sessions that run the handler `from`. Fenced sessions are included, because they may still hold deliveries.
 SELECT id, owner, expires_at < 0 FROM {sessions} WHERE EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :from);
 
@@ -94,15 +94,15 @@ INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, fa
 SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.due_at <> coalesce(e.due_at, e.created_at)
 {/dead}{#dead}INSERT INTO {dead} (handler, due_at, seq, claims, attempts, key, last_error, failures, died_at, error_id)
 SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.died_at, l.error_id
-{/dead}FROM ({>handed}) {>with_event} WHERE {>never_had};
+{/dead}FROM ({>rows_to_hand_over}) {>with_event} WHERE {>never_had_handler};
 UPDATE {events} SET handlers = json_insert(
     (SELECT json_group_array(value) FROM json_each({events}.handlers) WHERE value NOT IN (:from, :to)), '$[#]', :to)
-  WHERE seq IN (SELECT seq FROM ({>handed}));
-{#heads}DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT handler, due_at, seq FROM ({>handed})) RETURNING key;{/heads}
-{#followers}DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT handler, key, seq FROM ({>handed}));{/followers}
-{#dead}DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>handed}));{/dead}
+  WHERE seq IN (SELECT seq FROM ({>rows_to_hand_over}));
+{#heads}DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT handler, due_at, seq FROM ({>rows_to_hand_over})) RETURNING key;{/heads}
+{#followers}DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT handler, key, seq FROM ({>rows_to_hand_over}));{/followers}
+{#dead}DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>rows_to_hand_over}));{/dead}
 
--- name: handed
+-- name: rows_to_hand_over
 {#heads}SELECT * FROM {ready} WHERE handler = :from ORDER BY due_at, seq{/heads}
 {#followers}SELECT w.* FROM {ready} r CROSS JOIN {waiting} w ON w.handler = r.handler AND w.key = r.key
   WHERE r.handler = :from ORDER BY r.due_at, r.seq, w.seq{/followers}

@@ -43,5 +43,5 @@ SELECT e.seq, e.id, e.type, e.created_at, e.headers,
 -- name: discard_pending
 -- binds: handler due_at seq claims key keys
 DELETE FROM {ready} WHERE {>free_head};
-DELETE FROM {waiting} WHERE {>follower} AND {>in_no_run};
-{#keys}{>put_in_order}{/keys}
+DELETE FROM {waiting} WHERE {>follower} AND {>is_outside_run};
+{#keys}{>promote_head}{/keys}

@@ -84,7 +84,7 @@ COMMIT;
  ORDER BY due_at, seq LIMIT :limit + 0{/queued}
 
 -- name: packed
--- Serializes a delivery `c` and its event `e` for `claim/answer.rs`: 16 comma-separated numbers, a colon, and then the
+-- Serializes a delivery `c` and its event `e` for `claim/result.rs`: 16 comma-separated numbers, a colon, and then the
 -- variable-length fields, whose lengths are among those numbers. `turn` appends the headers and the payload, unless
 -- they are too large.
 octet_length(c.handler), ',', c.due_at, ',', c.seq, ',', c.claims, ',', c.attempts, ',', octet_length(e.key), ',', octet_length(e.id), ',',

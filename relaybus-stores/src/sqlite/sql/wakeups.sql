@@ -1,6 +1,7 @@
--- Statements with which a process detects that another process may have made deliveries due (see `foreign_commits.rs`).
+-- Statements with which a process detects that another process may have made deliveries due (see
+-- `wakeups/foreign_commits.rs`).
 
--- name: look_at_others
+-- name: commit_counters
 -- Returns the highest event sequence number, and the counter `handed_back`, which increases when deliveries are
 -- released.
 SELECT coalesce(max(seq), 0), coalesce((SELECT CAST(value AS INTEGER) FROM {meta} WHERE name = 'handed_back'), 0) FROM {events};
@@ -8,7 +9,7 @@ SELECT coalesce(max(seq), 0), coalesce((SELECT CAST(value AS INTEGER) FROM {meta
 -- name: handed_back
 -- Increments the counter `handed_back` if the previous statement changed a row. Other processes watch that counter, and
 -- wake their dispatchers when it changes.
-INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 {>one_more};
+INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 {>increment_on_conflict};
 
--- name: one_more
+-- name: increment_on_conflict
 ON CONFLICT (name) DO UPDATE SET value = CAST(value AS INTEGER) + 1

@@ -32,7 +32,7 @@ use crate::statements::Statement;
 
 /// Counts the events that this store has committed, so that they can be told apart from those of other writers.
 #[derive(Debug, Default)]
-pub(crate) struct Own {
+pub(crate) struct OwnCommits {
     events: AtomicI64,
     /// The number of events written in the open transaction. One counter suffices, because only one transaction can
     /// write.
@@ -44,7 +44,7 @@ pub(crate) struct Own {
     commits: [AtomicI64; 2],
 }
 
-impl Own {
+impl OwnCommits {
     /// Resets the per-transaction counters, after a transaction of this store has taken the write lock.
     pub(crate) fn began(&self) {
         self.open.store(0, Ordering::Release);
@@ -80,7 +80,7 @@ impl Own {
 
 /// A guard for a commit in progress. If it is dropped without `done` or `stored`, the outcome counts as unknown.
 pub(crate) struct Commit {
-    own: Arc<Own>,
+    own: Arc<OwnCommits>,
     events: Option<i64>,
 }
 
@@ -124,15 +124,15 @@ pub(crate) fn is_due(batch: &AppendBatch, appended: &Appended) -> bool {
 }
 
 /// Detects that other writers have stored events or released deliveries since the previous check.
-pub(crate) struct Others {
+pub(crate) struct ForeignCommits {
     readers: SqlitePool,
-    look: Statement,
-    own: Arc<Own>,
-    seen: Option<Seen>,
+    query: Statement,
+    own: Arc<OwnCommits>,
+    seen: Option<CommitCounters>,
 }
 
 #[derive(Clone, Copy)]
-struct Seen {
+struct CommitCounters {
     greatest: i64,
     /// The number of events that other writers have stored: `greatest` minus this store's own events.
     others: i64,
@@ -141,12 +141,12 @@ struct Seen {
     is_exact: bool,
 }
 
-impl Others {
+impl ForeignCommits {
     /// Creates the detector, with the file's current numbers as its baseline.
-    pub(crate) async fn new(readers: SqlitePool, look: Statement, own: Arc<Own>) -> Self {
+    pub(crate) async fn new(readers: SqlitePool, query: Statement, own: Arc<OwnCommits>) -> Self {
         let mut others = Self {
             readers,
-            look,
+            query,
             own,
             seen: None,
         };
@@ -154,11 +154,11 @@ impl Others {
         others
     }
 
-    async fn read(&self) -> Option<Seen> {
+    async fn read(&self) -> Option<CommitCounters> {
         let commits = || [0, 1].map(|which| self.own.commits[which].load(Ordering::Acquire));
         let before = commits();
         let mut connection = self.readers.acquire().await.ok()?;
-        let outcomes = run(&mut connection, Call::new(&self.look, Binds::default()))
+        let outcomes = run(&mut connection, Call::new(&self.query, Binds::default()))
             .await
             .ok()?;
         let row = rows(&outcomes).first()?;
@@ -168,7 +168,7 @@ impl Others {
         );
         // Load the counter after reading the file, so that it includes every event of this store that the read saw.
         let others = greatest - self.own.events.load(Ordering::Acquire);
-        Some(Seen {
+        Some(CommitCounters {
             greatest,
             others,
             handed_back,
@@ -178,13 +178,13 @@ impl Others {
 
     /// Calls `wake` if another writer may have made a delivery due since the last check.
     pub(crate) async fn wake(&mut self, wake: &WakeUp) {
-        if self.have_acted().await {
+        if self.has_foreign_commit().await {
             wake();
         }
     }
 
     /// Whether another writer may have stored events or released deliveries. Returns `true` if the file cannot be read.
-    async fn have_acted(&mut self) -> bool {
+    async fn has_foreign_commit(&mut self) -> bool {
         let is_lost = self.own.is_lost.swap(false, Ordering::AcqRel);
         let now = self.read().await;
         let (Some(seen), Some(now)) = (self.seen, now) else {
@@ -196,7 +196,7 @@ impl Others {
         } else {
             now.others.max(seen.others)
         };
-        self.seen = Some(Seen { others, ..now });
+        self.seen = Some(CommitCounters { others, ..now });
         // If the highest sequence number has decreased, the database was replaced, for example by a restore.
         is_lost
             || now.greatest < seen.greatest

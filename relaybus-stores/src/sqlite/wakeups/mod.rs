@@ -7,10 +7,10 @@
 //! including the application's. SQLite deletes and recreates the log, so the store watches the directory instead of the
 //! file. A notification only triggers a check of whether another writer has made deliveries due (`foreign_commits`),
 //! and that check decides whether to wake. It runs immediately after the first notification, then at most once per
-//! [`MERGE`], and again after each quiet period in [`LATE`].
+//! [`DEBOUNCE`], and again after each quiet period in [`RECHECK_DELAYS`].
 //!
 //! macOS and Windows may report a write only when the file is closed or flushed, and the log stays
-//! open. There, the store also checks every [`UNREPORTED`].
+//! open. There, the store also checks every [`FALLBACK_POLL_INTERVAL`].
 
 pub(super) mod foreign_commits;
 
@@ -23,24 +23,24 @@ use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use relaybus::store::{WakeUp, WatchGuard, Watchers};
 use tokio::sync::Notify;
 
-use self::foreign_commits::Others;
+use self::foreign_commits::ForeignCommits;
 use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
 use crate::machine::IS_LINUX;
 
 /// File system notifications within this interval are combined into one check for commits.
-const MERGE: Duration = Duration::from_millis(2);
+const DEBOUNCE: Duration = Duration::from_millis(2);
 
 /// After the last file system notification, the store checks for commits again after each of these delays. A
 /// notification reports the write to the log, but the commit becomes visible only afterwards. That can take long if the
 /// writer waits for the disk or for a CPU.
-const LATE: [Duration; 3] = [
+const RECHECK_DELAYS: [Duration; 3] = [
     Duration::from_millis(100),
     Duration::from_millis(300),
     Duration::from_secs(2),
 ];
 
 /// How often the store checks for commits that the system has not reported. A check is one read without the write lock.
-const UNREPORTED: Duration = Duration::from_millis(100);
+const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Drops all change events, so that `cargo xtask release platforms` tests the worst case of other systems.
 const DROPS_EVENTS: bool = cfg!(target_os = "linux") && !IS_LINUX;
@@ -52,8 +52,13 @@ struct FolderWatch {
 }
 
 /// Registers `wake` for this store's commits and, if the directory can be watched, for those of other writers.
-pub(super) fn watch(watchers: &Watchers, path: &Path, wake: WakeUp, others: Others) -> WatchGuard {
-    let folder = watch_folder(path, Arc::clone(&wake), others);
+pub(super) fn watch(
+    watchers: &Watchers,
+    path: &Path,
+    wake: WakeUp,
+    detector: ForeignCommits,
+) -> WatchGuard {
+    let folder = watch_folder(path, Arc::clone(&wake), detector);
     Box::new((watchers.add(wake), folder.map(Mutex::new)))
 }
 
@@ -68,7 +73,7 @@ pub(super) fn can_watch(path: &Path) -> bool {
         .is_ok_and(|mut watcher| watcher.watch(folder, RecursiveMode::NonRecursive).is_ok())
 }
 
-fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderWatch> {
+fn watch_folder(path: &Path, wake: WakeUp, mut detector: ForeignCommits) -> Option<FolderWatch> {
     let (folder, mut log) = (path.parent()?, OsString::from(path.file_name()?));
     log.push("-wal");
     let changed = Arc::new(Notify::new());
@@ -92,9 +97,9 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
             signal.notify_one();
             // While this thread sleeps, the system merges the events of further writes. It then passes on the queued
             // events without sleeping again.
-            if elapsed_since(rested_at) > MERGE / 10 {
+            if elapsed_since(rested_at) > DEBOUNCE / 10 {
                 #[allow(clippy::disallowed_methods, reason = "the watcher's own thread")]
-                std::thread::sleep(MERGE);
+                std::thread::sleep(DEBOUNCE);
                 rested_at = instant();
             }
         }
@@ -102,10 +107,10 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
     .ok()?;
     watcher.watch(folder, RecursiveMode::NonRecursive).ok()?;
     let task = spawn(async move {
-        let mut quiet = LATE.len();
+        let mut quiet = RECHECK_DELAYS.len();
         loop {
-            let change = match LATE.get(quiet) {
-                _ if !IS_LINUX => timeout(UNREPORTED, changed.notified()).await,
+            let change = match RECHECK_DELAYS.get(quiet) {
+                _ if !IS_LINUX => timeout(FALLBACK_POLL_INTERVAL, changed.notified()).await,
                 Some(&time) => timeout(time, changed.notified()).await,
                 None => {
                     changed.notified().await;
@@ -113,8 +118,8 @@ fn watch_folder(path: &Path, wake: WakeUp, mut others: Others) -> Option<FolderW
                 }
             };
             quiet = change.map_or(quiet + 1, |()| 0);
-            others.wake(&wake).await;
-            sleep(MERGE).await;
+            detector.wake(&wake).await;
+            sleep(DEBOUNCE).await;
         }
     });
     Some(FolderWatch {

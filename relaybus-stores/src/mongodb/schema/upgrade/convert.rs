@@ -9,7 +9,8 @@ use relaybus::{Error, Result};
 
 use super::json::text_of;
 use crate::mongodb::encoding::documents::{
-    LARGE, apart_id, bucket_of, due_field, elements, event_id, field, handlers_in, lane, long,
+    MAX_INLINE_BYTES, bucket_of, due_field, elements, event_id, field, handlers_in, lane, long,
+    separate_id,
 };
 use crate::mongodb::options::MongoOptions;
 
@@ -24,7 +25,7 @@ pub(crate) fn documents(
     number: i64,
     options: &MongoOptions,
 ) -> Result<(EventId, Vec<Document>)> {
-    convert(Old(event), number, options).map_err(|name| {
+    convert(OldDocument(event), number, options).map_err(|name| {
         Error::configuration(format!(
             "the field `{name}` of the event `{}` in `{}events`, or of one of its deliveries, is missing or not in the format that the TypeScript package writes: fix or delete the document, and start again",
             event.get_str("_id").unwrap_or("(id is not a string)"),
@@ -36,20 +37,24 @@ pub(crate) fn documents(
 /// The parsed value, or the name of the field that is missing or invalid.
 type Read<T> = std::result::Result<T, &'static str>;
 
-fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, Vec<Document>)> {
-    let id = EventId::stored(old.needs("_id", text)?);
-    let key = old.has("key", text)?.map(OrderingKey::stored);
+fn convert(
+    old: OldDocument<'_>,
+    number: i64,
+    options: &MongoOptions,
+) -> Read<(EventId, Vec<Document>)> {
+    let id = EventId::stored(old.required("_id", text)?);
+    let key = old.optional("key", text)?.map(OrderingKey::stored);
     let mut event = envelope(old)?;
-    let mut shared = doc! { "n": number % SPREAD, "t": old.needs("type", text)? };
+    let mut shared = doc! { "n": number % SPREAD, "t": old.required("type", text)? };
     if let Some(key) = &key {
-        let position = old.needs("sequence", count)? * SPREAD + number % SPREAD;
+        let position = old.required("sequence", count)? * SPREAD + number % SPREAD;
         shared.extend(doc! { "k": key.as_str(), "n": position });
     }
     let bytes = ["p", "hd"]
         .map(|name| event.get_str(name).map_or(0, str::len))
         .iter()
         .sum();
-    if bytes > LARGE {
+    if bytes > MAX_INLINE_BYTES {
         shared.insert("b", long(bytes));
     }
 
@@ -58,20 +63,22 @@ fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, 
     let mut handlers = field(old.0, "handlers")
         .map(handlers_in)
         .unwrap_or_default();
-    let (mut stored_at, mut completed_at) =
-        (old.has("createdAt", time)?, old.has("completedAt", time)?);
+    let (mut stored_at, mut completed_at) = (
+        old.optional("createdAt", time)?,
+        old.optional("completedAt", time)?,
+    );
     let mut documents = Vec::new();
-    for delivery in elements(old.needs("deliveries", Some)?) {
-        let delivery = Old(delivery.as_document().ok_or("deliveries")?);
-        let handler = HandlerId::stored(delivery.needs("handler", text)?);
-        let mut document = doc! { "_id": apart_id(&id, &handler), "h": handler.as_str() };
+    for delivery in elements(old.required("deliveries", Some)?) {
+        let delivery = OldDocument(delivery.as_document().ok_or("deliveries")?);
+        let handler = HandlerId::stored(delivery.required("handler", text)?);
+        let mut document = doc! { "_id": separate_id(&id, &handler), "h": handler.as_str() };
         document.extend(shared.clone());
         document.extend(state(delivery, &id, key.as_ref())?);
         if document.contains_key("x") {
-            let kind = ErrorId::of(&handler, document.get_str("err").unwrap_or_default());
-            document.insert("e", kind.0);
+            let error_id = ErrorId::of(&handler, document.get_str("err").unwrap_or_default());
+            document.insert("e", error_id.0);
         }
-        stored_at = stored_at.or(delivery.has("createdAt", time)?);
+        stored_at = stored_at.or(delivery.optional("createdAt", time)?);
         completed_at = completed_at.max(document.get_i64("z").ok());
         if options.history || !document.contains_key("z") {
             documents.push(document);
@@ -82,7 +89,7 @@ fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, 
     }
     event.extend(shared);
     event.extend(doc! {
-        "_id": event_id(&id), "at": stored_at.unwrap_or(old.needs("occurredAt", time)?),
+        "_id": event_id(&id), "at": stored_at.unwrap_or(old.required("occurredAt", time)?),
         "hs": handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
     });
     if let Some(completed_at) = completed_at {
@@ -92,14 +99,14 @@ fn convert(old: Old<'_>, number: i64, options: &MongoOptions) -> Read<(EventId, 
     Ok((id, documents))
 }
 
-fn envelope(old: Old<'_>) -> Read<Document> {
-    // `needs` would treat null as missing, but null is a valid payload.
+fn envelope(old: OldDocument<'_>) -> Read<Document> {
+    // `required` would treat null as missing, but null is a valid payload.
     let payload = field(old.0, "payload").and_then(text_of).ok_or("payload")?;
-    let mut event = doc! { "p": payload, "s": old.needs("source", text)?, "oc": old.needs("occurredAt", time)? };
+    let mut event = doc! { "p": payload, "s": old.required("source", text)?, "oc": old.required("occurredAt", time)? };
     for (name, value) in [
-        ("hd", old.has("headers", text_of)?),
-        ("co", old.has("correlationId", text)?),
-        ("ca", old.has("causationId", text)?),
+        ("hd", old.optional("headers", text_of)?),
+        ("co", old.optional("correlationId", text)?),
+        ("ca", old.optional("causationId", text)?),
     ] {
         if let Some(value) = value {
             event.insert(name, value);
@@ -108,12 +115,15 @@ fn envelope(old: Old<'_>) -> Read<Document> {
     Ok(event)
 }
 
-fn state(old: Old<'_>, event: &EventId, key: Option<&OrderingKey>) -> Read<Document> {
-    let (created_at, attempts) = (old.needs("createdAt", time)?, old.needs("attempts", count)?);
-    let changed_at = old.has("updatedAt", time)?.unwrap_or(created_at);
+fn state(old: OldDocument<'_>, event: &EventId, key: Option<&OrderingKey>) -> Read<Document> {
+    let (created_at, attempts) = (
+        old.required("createdAt", time)?,
+        old.required("attempts", count)?,
+    );
+    let changed_at = old.optional("updatedAt", time)?.unwrap_or(created_at);
     let bucket = i32::from(bucket_of(lane(event, key)));
-    let mut state = match old.needs("status", text)?.as_str() {
-        "pending" => match old.needs("dueAt", time)? {
+    let mut state = match old.required("status", text)?.as_str() {
+        "pending" => match old.required("dueAt", time)? {
             due if due > created_at => doc! { "l": bucket, due_field(key): due, "y": true },
             due => doc! { "l": bucket, due_field(key): due },
         },
@@ -122,30 +132,34 @@ fn state(old: Old<'_>, event: &EventId, key: Option<&OrderingKey>) -> Read<Docum
         "processing" => doc! { "l": bucket, due_field(key): created_at },
         "dead" => doc! { "v": created_at, "x": changed_at },
         "completed" => {
-            doc! { "v": created_at, "z": old.has("completedAt", time)?.unwrap_or(changed_at) }
+            doc! { "v": created_at, "z": old.optional("completedAt", time)?.unwrap_or(changed_at) }
         }
         _ => return Err("status"),
     };
     if attempts > 0 {
         state.extend(doc! { "a": attempts, "c": attempts });
     }
-    if let Some(error) = old.has("lastError", text_of)? {
+    if let Some(error) = old.optional("lastError", text_of)? {
         state.insert("err", error);
     }
     Ok(state)
 }
 
 #[derive(Clone, Copy)]
-struct Old<'d>(&'d RawDocument);
+struct OldDocument<'d>(&'d RawDocument);
 
-impl<'d> Old<'d> {
-    fn has<T>(self, name: &'static str, read: fn(RawBsonRef<'d>) -> Option<T>) -> Read<Option<T>> {
+impl<'d> OldDocument<'d> {
+    fn optional<T>(
+        self,
+        name: &'static str,
+        read: fn(RawBsonRef<'d>) -> Option<T>,
+    ) -> Read<Option<T>> {
         let value = field(self.0, name).filter(|value| *value != RawBsonRef::Null);
         value.map(|value| read(value).ok_or(name)).transpose()
     }
 
-    fn needs<T>(self, name: &'static str, read: fn(RawBsonRef<'d>) -> Option<T>) -> Read<T> {
-        self.has(name, read)?.ok_or(name)
+    fn required<T>(self, name: &'static str, read: fn(RawBsonRef<'d>) -> Option<T>) -> Read<T> {
+        self.optional(name, read)?.ok_or(name)
     }
 }
 

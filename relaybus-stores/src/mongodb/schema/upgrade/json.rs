@@ -11,7 +11,7 @@ pub(crate) fn text_of(value: RawBsonRef<'_>) -> Option<String> {
         RawBsonRef::Boolean(value) => value.to_string(),
         RawBsonRef::Int32(number) => number.to_string(),
         RawBsonRef::Int64(number) => number.to_string(),
-        RawBsonRef::Double(number) if number.is_finite() => spelled(number),
+        RawBsonRef::Double(number) if number.is_finite() => format_number(number),
         RawBsonRef::String(text) => serde_json::to_string(text).ok()?,
         RawBsonRef::Array(items) => {
             let items = items.into_iter().map(|item| text_of(item.ok()?));
@@ -34,7 +34,7 @@ pub(crate) fn text_of(value: RawBsonRef<'_>) -> Option<String> {
 
 /// Formats a double as JavaScript does. JavaScript stores integers beyond 32 bits as doubles, so they must be written
 /// without `.0`, or they could not be deserialized as `i64`.
-fn spelled(number: f64) -> String {
+fn format_number(number: f64) -> String {
     match number.abs() {
         0.0 | 1e-6..1e21 => number.to_string(),
         ..1e-6 => format!("{number:e}"),

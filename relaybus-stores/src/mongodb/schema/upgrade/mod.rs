@@ -20,8 +20,8 @@ use relaybus::store::StoreTransaction;
 use relaybus::{Error, Result};
 
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::connection::transaction::Tries;
-use crate::mongodb::error::{code_in, malformed, may_run_again};
+use crate::mongodb::connection::transaction::Backoff;
+use crate::mongodb::error::{can_retry_transaction, code_in, malformed};
 use crate::mongodb::inner::Inner;
 
 const UPGRADING: &str = "copy the events of the TypeScript package";
@@ -30,7 +30,7 @@ const UNAUTHORIZED: i32 = 13;
 const BATCH: usize = 200;
 const BATCH_BYTES: usize = 4 << 20;
 /// How long a process keeps retrying a batch that conflicts with another process's migration.
-const PATIENCE: Duration = Duration::from_secs(3_600);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Returns the `_id` of the document that records the migration's progress. It is stored in the collection `keys`,
 /// where it cannot collide with an ordering key, whose `_id` is a string. It lacks the TTL field, so it never expires.
@@ -40,11 +40,11 @@ fn marker_id() -> Bson {
 
 impl Inner {
     pub(crate) async fn upgrade(&self) -> Result<()> {
-        let mut tries = Tries::within(PATIENCE);
+        let mut backoff = Backoff::new(RETRY_TIMEOUT);
         while self.must_upgrade().await? {
             match self.copy_batch().await {
-                Ok(()) => tries = Tries::within(PATIENCE),
-                Err(error) if may_run_again(&error) && tries.again().await => {}
+                Ok(()) => backoff = Backoff::new(RETRY_TIMEOUT),
+                Err(error) if can_retry_transaction(&error) && backoff.wait().await => {}
                 Err(error) => return Err(error),
             }
         }
@@ -77,7 +77,7 @@ impl Inner {
             .iter()
             .filter_map(|index| index.as_document()?.get_document("key").ok())
             .any(|key| key.keys().eq(["eventId", "handler"]));
-        let mut commands = self.server.to(UPGRADING);
+        let mut commands = self.server.commands(UPGRADING);
         if indexes.is_empty() || self.marker(&mut commands).await?.contains_key("done") {
             return Ok(false);
         }
@@ -95,7 +95,7 @@ impl Inner {
             .then(doc! { "$limit": 1 })
             .then(doc! { "$match": { "eventId": &exists, "handler": &exists } });
         // A check that fails must not prevent the start.
-        let found = commands.ask(vec![sample]).await.unwrap_or_default();
+        let found = commands.fetch(vec![sample]).await.unwrap_or_default();
         if !found.is_empty() {
             tracing::warn!(
                 "`{name}` has deliveries from the TypeScript package but not its index, so they are not migrated and newer events overtake them: \
@@ -117,11 +117,11 @@ impl Inner {
     }
 
     async fn copy_batch(&self) -> Result<()> {
-        let mut transaction = self.begin_own(None).await?;
-        let mut commands = self.server.to(UPGRADING).inside(&mut transaction);
+        let mut transaction = self.begin_internal(None).await?;
+        let mut commands = self.server.commands(UPGRADING).inside(&mut transaction);
         let mut marker = self.marker(&mut commands).await?;
         let events = commands
-            .ask(vec![self.next_events(&self.old("events"), &marker)])
+            .fetch(vec![self.next_events(&self.old("events"), &marker)])
             .await?;
         if events.is_empty() {
             marker.insert("done", true);
@@ -143,7 +143,7 @@ impl Inner {
         }
         let advance = doc! { "q": { "_id": marker_id() }, "u": marker, "upsert": true };
         commands
-            .each("update", &self.server.keys, vec![advance])
+            .write_all("update", &self.server.keys, vec![advance])
             .await?;
         commands.insert(&documents).await?;
         Ok(transaction.commit().await?)
@@ -157,7 +157,7 @@ impl Inner {
             "as": "deliveries",
         };
         Query { collection, stages }
-            .first(BATCH, doc! { "_id": 1 })
+            .top(BATCH, doc! { "_id": 1 })
             .then(doc! { "$lookup": deliveries })
     }
 }

@@ -23,19 +23,19 @@ use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::sql::Sql;
 use crate::statements::Statement;
 
-pub(super) type LentConnection = Registered<sqlx::Transaction<'static, sqlx::Sqlite>>;
+pub(super) type StoreConnection = Registered<sqlx::Transaction<'static, sqlx::Sqlite>>;
 
 #[derive(Debug)]
-pub(crate) struct Lender {
+pub(crate) struct TransactionPool {
     pub(crate) pool: SqlitePool,
     pub(super) hooks: Arc<Hooks>,
     pub(super) checked_commit: Statement,
     begin: Statement,
     first_state: Arc<OnceLock<String>>,
-    kept: Mutex<Option<(LentConnection, Handle)>>,
+    kept: Mutex<Option<(StoreConnection, Handle)>>,
 }
 
-impl Lender {
+impl TransactionPool {
     pub(crate) fn new(options: SqliteConnectOptions, sql: &Sql) -> Self {
         let (hooks, first_state): (Arc<Hooks>, Arc<OnceLock<String>>) = Default::default();
         let state: &Statement = &sql.setup.connection_state;
@@ -51,7 +51,7 @@ impl Lender {
 
     /// Begins a transaction with `BEGIN IMMEDIATE`, on the kept connection if there is one, or else on one from the
     /// pool.
-    pub(super) async fn begin(&self) -> sqlx::Result<LentConnection> {
+    pub(super) async fn begin(&self) -> sqlx::Result<StoreConnection> {
         let Some((mut kept, _)) = self.kept().take() else {
             let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
             return Ok(Registered::new(begun, Deref::deref));
@@ -62,7 +62,7 @@ impl Lender {
 
     /// Keeps a connection for the next transaction, if its settings are unchanged. `outcomes` are the results of the
     /// call that committed, which ended with the statement `checked_commit`.
-    pub(super) fn committed(&self, connection: LentConnection, outcomes: &[Outcome]) {
+    pub(super) fn committed(&self, connection: StoreConnection, outcomes: &[Outcome]) {
         let is_reusable: bool = connection.is_in_transaction()
             && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
         let mut kept = self.kept();
@@ -90,12 +90,12 @@ impl Lender {
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Option<(LentConnection, Handle)>> {
+    fn kept(&self) -> MutexGuard<'_, Option<(StoreConnection, Handle)>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Lender {
+impl Drop for TransactionPool {
     fn drop(&mut self) {
         self.return_kept();
     }

@@ -7,35 +7,34 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::session::SqliteSession;
-use crate::sqlite::claim::result::Candidate;
 use crate::sqlite::connection::call::{Call, rows};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
 /// The maximum number of deliveries that one call releases, or of keys that it reorders.
-const ROWS_A_CALL: usize = 64;
+const ROWS_PER_CALL: usize = 64;
 /// The number of bind parameters per released delivery.
-const BINDS_A_ROW: usize = 7;
+const BINDS_PER_ROW: usize = 7;
 
 /// A row of `ready` that a session holds.
 #[derive(Debug, Default)]
-pub(crate) struct HeldRow {
-    handler: String,
-    due_at: i64,
-    position: i64,
-    claims: i64,
-    pub(super) session: i64,
-    key: Option<String>,
-    attempts: i64,
+pub(crate) struct RowToRelease {
+    pub(crate) handler: String,
+    pub(crate) due_at: i64,
+    pub(crate) position: i64,
+    pub(crate) claims: i64,
+    pub(crate) session: i64,
+    pub(crate) key: Option<String>,
+    pub(crate) attempts: i64,
     /// The delivery's due time after its release. With `None`, it is due immediately.
-    free_at: Option<i64>,
-    is_charged: bool,
+    pub(crate) free_at: Option<i64>,
+    pub(crate) is_charged: bool,
     /// How many followers may have started in the same run as this head before the crash.
-    followers: i64,
+    pub(crate) followers: i64,
 }
 
-impl HeldRow {
+impl RowToRelease {
     /// Decides for each delivery of a dead session whether the crash counts as an attempt, when the delivery is due
     /// again, and how many of its followers may have started. `now` is the time of the takeover.
     pub(super) fn crashed(rows: &mut [Self], after_crash: &AfterCrash, now: Timestamp) {
@@ -56,23 +55,11 @@ impl HeldRow {
             }
         }
     }
-
-    pub(crate) fn of(head: &Candidate, session: i64) -> Self {
-        Self {
-            handler: head.handler.as_str().to_owned(),
-            due_at: head.due_at.as_micros(),
-            position: head.position,
-            claims: head.claims,
-            session,
-            key: head.key.as_ref().map(|key| key.as_str().to_owned()),
-            ..Default::default()
-        }
-    }
 }
 
 /// The reason why claimed deliveries are released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Freeing {
+pub(crate) enum ReleaseReason {
     /// Their session is alive, and releases deliveries that it is not running.
     Unstarted,
     /// The session with this id was closed or has died. Its row is deleted in the same transaction.
@@ -82,7 +69,7 @@ pub(crate) enum Freeing {
 impl Inner {
     /// Releases the rows that are marked with this session, but for which the process holds no lease. Such rows remain
     /// after a claim's result was lost, or after a backup was restored.
-    pub(crate) async fn free_unknown(
+    pub(crate) async fn release_untracked(
         &self,
         session: &mut SqliteSession,
         now: Timestamp,
@@ -100,18 +87,18 @@ impl Inner {
             });
         }
         if !rows.is_empty() {
-            self.free(&rows, Freeing::Unstarted, now).await?;
+            self.release(&rows, ReleaseReason::Unstarted, now).await?;
         }
-        session.unanswered = false;
+        session.in_flight_uncertain = false;
         Ok(())
     }
 
     /// Releases `rows` in one transaction, and makes the earliest delivery of each affected key its head. With
-    /// [`Freeing::Ended`], it also deletes the session's row, and returns whether that row still existed.
-    pub(crate) async fn free(
+    /// [`ReleaseReason::Ended`], it also deletes the session's row, and returns whether that row still existed.
+    pub(crate) async fn release(
         &self,
-        rows: &[HeldRow],
-        why: Freeing,
+        rows: &[RowToRelease],
+        reason: ReleaseReason,
         now: Timestamp,
     ) -> Result<bool> {
         let sql = &self.sql.fixed;
@@ -124,29 +111,30 @@ impl Inner {
             calls.push(Call::new(&sql.mark_followers, binds));
         }
         calls.extend(
-            rows.chunks(ROWS_A_CALL)
-                .map(|rows| self.free_call(rows, why, now)),
+            rows.chunks(ROWS_PER_CALL)
+                .map(|rows| self.release_call(rows, reason, now)),
         );
         let keyed: Vec<(&str, &str)> = rows
             .iter()
             .filter_map(|row| Some((row.handler.as_str(), row.key.as_deref()?)))
             .collect();
         calls.extend(self.reorder_calls(&keyed));
-        calls.push(match why {
-            Freeing::Unstarted => Call::new(&sql.commit, Binds::default()),
-            Freeing::Ended(session) => {
+        calls.push(match reason {
+            ReleaseReason::Unstarted => Call::new(&sql.commit, Binds::default()),
+            ReleaseReason::Ended(session) => {
                 let binds = Binds::default().with("session", session);
                 Call::new(&sql.delete_session, binds)
             }
         });
-        let answers = self.write("release deliveries", calls).await?;
-        let last = answers.last().and_then(|last| last.first());
+        let results = self.write("release deliveries", calls).await?;
+        let last = results.last().and_then(|last| last.first());
         Ok(last.is_some_and(|delete| delete.changes > 0))
     }
 
-    fn free_call(&self, rows: &[HeldRow], why: Freeing, now: Timestamp) -> Call {
-        let room = rows.len().next_power_of_two();
-        let mut binds = Binds::with_capacity(1 + room * BINDS_A_ROW).with("now", now.as_micros());
+    fn release_call(&self, rows: &[RowToRelease], reason: ReleaseReason, now: Timestamp) -> Call {
+        let padded = rows.len().next_power_of_two();
+        let mut binds =
+            Binds::with_capacity(1 + padded * BINDS_PER_ROW).with("now", now.as_micros());
         for row in rows {
             binds.push("rows.free_at", row.free_at);
             binds.push("rows.charge", i64::from(row.is_charged));
@@ -156,31 +144,31 @@ impl Inner {
             binds.push("rows.claims", row.claims);
             binds.push("rows.session", row.session);
         }
-        binds.fill((room - rows.len()) * BINDS_A_ROW);
-        let own = ("own", usize::from(why == Freeing::Unstarted));
-        Call::new(&self.sql.shaped("free", &[own, ("rows", room)]), binds)
+        binds.fill((padded - rows.len()) * BINDS_PER_ROW);
+        let own = ("own", usize::from(reason == ReleaseReason::Unstarted));
+        Call::new(&self.sql.variant("free", &[own, ("rows", padded)]), binds)
     }
 
     /// The calls that make the first pending delivery of each handler and key its head.
     pub(crate) fn reorder_calls(&self, keys: &[(&str, &str)]) -> Vec<Call> {
-        keys.chunks(ROWS_A_CALL)
+        keys.chunks(ROWS_PER_CALL)
             .map(|keys| self.reorder_call(keys))
             .collect()
     }
 
     fn reorder_call(&self, keys: &[(&str, &str)]) -> Call {
-        let room = keys.len().next_power_of_two();
-        let mut binds = Binds::with_capacity(room * 2);
+        let padded = keys.len().next_power_of_two();
+        let mut binds = Binds::with_capacity(padded * 2);
         for (handler, key) in keys {
             binds.push("keys.handler", *handler);
             binds.push("keys.key", *key);
         }
-        binds.fill((room - keys.len()) * 2);
-        Call::new(&self.sql.shaped("reorder", &[("keys", room)]), binds)
+        binds.fill((padded - keys.len()) * 2);
+        Call::new(&self.sql.variant("reorder", &[("keys", padded)]), binds)
     }
 
     /// The rows that a session holds.
-    pub(super) async fn rows_of(&self, session: i64) -> Result<Vec<HeldRow>> {
+    pub(super) async fn rows_of(&self, session: i64) -> Result<Vec<RowToRelease>> {
         let binds = Binds::default().with("session", session);
         self.read_rows(&self.sql.fixed.rows_of_session, binds).await
     }
@@ -189,15 +177,15 @@ impl Inner {
         &self,
         statement: &Statement,
         binds: Binds,
-    ) -> Result<Vec<HeldRow>> {
+    ) -> Result<Vec<RowToRelease>> {
         let outcomes = self.read(statement, binds).await?;
-        let held: Result<_, _> = rows(&outcomes).iter().map(held_row).collect();
+        let held: Result<_, _> = rows(&outcomes).iter().map(row_to_release).collect();
         held.map_err(|error| self.error("read deliveries", error))
     }
 }
 
-fn held_row(row: &SqliteRow) -> Result<HeldRow, sqlx::Error> {
-    Ok(HeldRow {
+fn row_to_release(row: &SqliteRow) -> Result<RowToRelease, sqlx::Error> {
+    Ok(RowToRelease {
         handler: row.try_get_unchecked(0)?,
         due_at: row.try_get_unchecked(1)?,
         position: row.try_get_unchecked(2)?,
