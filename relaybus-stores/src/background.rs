@@ -40,7 +40,7 @@ pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) -> AbortO
 /// Runs `future` to completion in a task of its own, even if the caller is cancelled. Returns `None` if the future
 /// panics or the runtime shuts down.
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
-pub(crate) async fn to_its_end<T: Send + 'static>(
+pub(crate) async fn run_to_completion<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
     tokio::spawn(future).await.ok()
@@ -69,7 +69,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Starts `work` on Tokio's blocking thread pool. Dropping the handle does not stop it.
 #[cfg(feature = "sqlite")]
-pub(crate) fn off_the_runtime<T: Send + 'static>(
+pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     tokio::task::spawn_blocking(work)
@@ -81,17 +81,17 @@ pub(crate) fn instant() -> Instant {
 }
 
 /// The real time that has elapsed since `then`.
-pub(crate) fn passed_since(then: Instant) -> Duration {
+pub(crate) fn elapsed_since(then: Instant) -> Duration {
     then.elapsed()
 }
 
 /// Sleeps for `duration` of real time.
-pub(crate) async fn pause(duration: Duration) {
+pub(crate) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
 /// Awaits `future` with a timeout of `limit` in real time. Returns `None` if it times out.
-pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
+pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(limit, future).await.ok()
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn warn_while_slow<T, F: Future<Output = ()>>(
     let warnings = async {
         let mut interval = FIRST_WARNING;
         loop {
-            pause(interval).await;
+            sleep(interval).await;
             warn().await;
             interval = (interval * 2).min(MAX_WARNING_INTERVAL);
         }

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 static ADDRESSES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 /// Whether `connection` belongs to a transaction that a store has opened.
-pub(crate) fn is_lent<C: ?Sized>(connection: &C) -> bool {
+pub(crate) fn is_store_transaction<C: ?Sized>(connection: &C) -> bool {
     addresses().contains(&std::ptr::from_ref(connection).addr())
 }
 
@@ -20,15 +20,15 @@ fn addresses() -> MutexGuard<'static, BTreeSet<usize>> {
     ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Wraps a database client's transaction, and registers its connection so that [`is_lent`] recognizes it.
+/// Wraps a database client's transaction, and registers its connection so that [`is_store_transaction`] recognizes it.
 #[derive(Debug)]
-pub(crate) struct Lent<T> {
+pub(crate) struct Registered<T> {
     /// Declared first so that it is dropped first: the address must be unregistered before its memory can be reused.
     _entry: Entry,
     transaction: Box<T>,
 }
 
-impl<T> Lent<T> {
+impl<T> Registered<T> {
     pub(crate) fn new<C>(transaction: T, connection: fn(&T) -> &C) -> Self {
         let transaction: Box<T> = Box::new(transaction);
         let address: usize = std::ptr::from_ref(connection(&transaction)).addr();
@@ -46,7 +46,7 @@ impl<T> Lent<T> {
     }
 }
 
-impl<T> Deref for Lent<T> {
+impl<T> Deref for Registered<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -54,7 +54,7 @@ impl<T> Deref for Lent<T> {
     }
 }
 
-impl<T> DerefMut for Lent<T> {
+impl<T> DerefMut for Registered<T> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.transaction
     }

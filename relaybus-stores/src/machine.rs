@@ -29,7 +29,7 @@ pub(crate) fn clock_name() -> Option<&'static str> {
 
 /// Like [`clock_name`], but falls back to a random name that is unique to this process.
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
-pub(crate) fn clock_name_or_own() -> &'static str {
+pub(crate) fn clock_or_process_name() -> &'static str {
     use std::hash::{BuildHasher, RandomState};
     static OWN: OnceLock<String> = OnceLock::new();
     clock_name().unwrap_or_else(|| {

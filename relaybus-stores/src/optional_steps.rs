@@ -9,7 +9,7 @@ use relaybus::store::operate::DatabaseProblem;
 use relaybus::{Error, Result};
 use tokio::sync::oneshot;
 
-use crate::background::{AbortOnDrop, spawn, within};
+use crate::background::{AbortOnDrop, spawn, timeout};
 
 /// How long `setup` waits for the optional steps before it returns. On a small store they finish within this time, so
 /// the upgrade is complete even if the process exits soon afterwards.
@@ -49,7 +49,7 @@ impl OptionalSteps {
             }
         };
         self.task().get_or_insert_with(|| spawn(logged));
-        if within(GRACE, ended).await.is_none() {
+        if timeout(GRACE, ended).await.is_none() {
             tracing::warn!(
                 missing_indexes = listed(missing),
                 "the upgrade continues in the background, and is interrupted if the store closes: to wait for it, call `complete_setup` or run `relaybus setup`"

@@ -26,12 +26,12 @@ pub(crate) const MINIMUM_READER: i64 = 3;
 
 /// The two version numbers that a store records in its database: see the module documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Marker {
+pub(crate) struct SchemaVersion {
     pub(crate) minimum_reader: i64,
     pub(crate) revision: i64,
 }
 
-impl Marker {
+impl SchemaVersion {
     /// Interprets the stored values. Releases up to 0.2.0 kept only `version`, which served as both numbers.
     pub(crate) fn new(version: i64, revision: Option<i64>) -> Self {
         let revision = revision.filter(|_| version >= MINIMUM_READER);
@@ -64,7 +64,7 @@ pub(crate) fn setting(settings: &[(String, i64)], wanted: &str) -> Option<i64> {
 /// Extracts from the rows of an SQL store's `meta` table the revision that each session has recorded, as pairs of the
 /// session's owner name and the revision.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-pub(crate) fn of_sessions(settings: Vec<(String, i64)>) -> Vec<(String, i64)> {
+pub(crate) fn session_revisions(settings: Vec<(String, i64)>) -> Vec<(String, i64)> {
     let settings = settings.into_iter();
     settings
         .filter_map(|(name, value)| Some((name.strip_prefix("session:")?.to_owned(), value)))
@@ -109,7 +109,7 @@ pub(crate) async fn warn_about_older_sessions(
 /// Returns whether all live sessions belong to releases that know every opt-in feature. A PostgreSQL session records
 /// its revision shortly after it has opened, so this retries for a second before it returns `false`.
 #[cfg(any(feature = "postgres", test))]
-pub(crate) async fn all_prove_current<F: Future<Output = Result<Vec<(String, i64)>>>>(
+pub(crate) async fn all_sessions_are_current<F: Future<Output = Result<Vec<(String, i64)>>>>(
     store: &impl EventStore,
     recorded: impl Fn() -> F,
 ) -> Result<bool> {
@@ -120,7 +120,7 @@ pub(crate) async fn all_prove_current<F: Future<Output = Result<Vec<(String, i64
         {
             return Ok(true);
         }
-        crate::background::pause(std::time::Duration::from_millis(100)).await;
+        crate::background::sleep(std::time::Duration::from_millis(100)).await;
     }
     Ok(false)
 }
@@ -169,8 +169,8 @@ mod tests {
         let _session = store.open_session(&request).await?;
         let records = Cell::new(Vec::new());
         let recorded = || async { Ok(records.replace(vec![("late".to_owned(), REVISION)])) };
-        assert!(all_prove_current(&store, recorded).await?);
-        assert!(!all_prove_current(&store, || async { Ok(Vec::new()) }).await?);
+        assert!(all_sessions_are_current(&store, recorded).await?);
+        assert!(!all_sessions_are_current(&store, || async { Ok(Vec::new()) }).await?);
         Ok(())
     }
 
@@ -183,13 +183,21 @@ mod tests {
             (3, Some(9), 9),
             (5, Some(4), 5),
         ] {
-            assert_eq!(Marker::new(version, recorded).revision, revision);
+            assert_eq!(SchemaVersion::new(version, recorded).revision, revision);
         }
     }
 
     #[test]
     fn only_the_minimum_reader_rejects_older_code() {
-        assert!(Marker::new(4, Some(9)).require_reader(4, "x").is_ok());
-        assert!(Marker::new(5, Some(9)).require_reader(4, "x").is_err());
+        assert!(
+            SchemaVersion::new(4, Some(9))
+                .require_reader(4, "x")
+                .is_ok()
+        );
+        assert!(
+            SchemaVersion::new(5, Some(9))
+                .require_reader(4, "x")
+                .is_err()
+        );
     }
 }

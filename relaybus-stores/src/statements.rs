@@ -38,15 +38,15 @@ pub(crate) struct Statement {
 }
 
 impl Statement {
-    /// Returns the SQL. With debug assertions, this first checks that the names in `given` match the statement's
+    /// Returns the SQL. With debug assertions, this first checks that the names in `bound` match the statement's
     /// parameters.
-    pub(crate) fn sent_with(&self, given: &Given) -> Arc<str> {
+    pub(crate) fn checked_sql(&self, bound: &BoundNames) -> Arc<str> {
         debug_assert!(
-            given.fit(&self.binds),
+            bound.matches(&self.binds),
             "`{}` takes the binds {:?} and was given {:?}",
             self.name,
             self.binds,
-            given.0
+            bound.0
         );
         Arc::clone(&self.text)
     }
@@ -58,22 +58,22 @@ impl Statement {
 
 /// The names of the values that a caller has bound, in order. They are recorded only with debug assertions.
 #[derive(Debug, Default)]
-pub(crate) struct Given(Vec<&'static str>);
+pub(crate) struct BoundNames(Vec<&'static str>);
 
 /// The name under which a null is bound to pad an unused row of a repeated section. It matches any parameter of such a
 /// section.
 pub(crate) const FILLER: &str = "";
 
-impl Given {
+impl BoundNames {
     pub(crate) fn push(&mut self, name: &'static str) {
         if cfg!(debug_assertions) {
             self.0.push(name);
         }
     }
 
-    fn fit(&self, binds: &[String]) -> bool {
-        let same = |(given, bind): (&&str, &String)| {
-            given == bind || (*given == FILLER && bind.contains('.'))
+    fn matches(&self, binds: &[String]) -> bool {
+        let same = |(bound, bind): (&&str, &String)| {
+            bound == bind || (*bound == FILLER && bind.contains('.'))
         };
         self.0.len() == binds.len() && self.0.iter().zip(binds).all(same)
     }
@@ -81,51 +81,51 @@ impl Given {
 
 /// All SQL templates of a store, by name, with the table names already filled in.
 #[derive(Debug)]
-pub(crate) struct Texts {
-    texts: HashMap<&'static str, Text>,
+pub(crate) struct Templates {
+    templates: HashMap<&'static str, Template>,
     /// The template sections that are enabled in every statement.
     always: Vec<&'static str>,
     /// Whether a parameter may be written as an anonymous `?` instead of `$n`.
-    may_be_plain: bool,
+    allows_anonymous: bool,
 }
 
 #[derive(Debug)]
-struct Text {
+struct Template {
     name: &'static str,
     body: String,
     /// The parameter names on the template's `binds` line, if it has one.
     order: Vec<&'static str>,
 }
 
-impl Texts {
+impl Templates {
     /// Parses the templates in `files`. `table` returns the replacement for a placeholder such as `{events}`.
     pub(crate) fn new(
         files: &[&'static str],
         always: Vec<&'static str>,
         table: impl Fn(&str) -> String,
     ) -> Self {
-        let texts = files
+        let templates = files
             .iter()
             .flat_map(|file| file.split("-- name: ").skip(1))
-            .map(|text| Text::new(text, &table));
+            .map(|text| Template::new(text, &table));
         Self {
-            texts: texts.map(|text| (text.name, text)).collect(),
+            templates: templates.map(|text| (text.name, text)).collect(),
             always,
-            may_be_plain: false,
+            allows_anonymous: false,
         }
     }
 
     /// Writes a parameter as an anonymous `?` if it is used once and appears in bind order. This is for SQLite, where
     /// binding a numbered parameter requires a linear search through all parameters.
     #[cfg(feature = "sqlite")]
-    pub(crate) fn with_plain_parameters(mut self) -> Self {
-        self.may_be_plain = true;
+    pub(crate) fn with_anonymous_parameters(mut self) -> Self {
+        self.allows_anonymous = true;
         self
     }
 
     /// Builds a statement from the template `name`, with the sections in `parts` enabled.
     pub(crate) fn statement(&self, name: &str, parts: Parts<'_>) -> Statement {
-        let text = self.texts.get(name);
+        let text = self.templates.get(name);
         let whole = text.and_then(|text| self.expand(&text.body, parts));
         debug_assert!(
             whole.is_some(),
@@ -146,7 +146,10 @@ impl Texts {
             rest = match tag.as_bytes().first() {
                 Some(b'>') => {
                     let (name, behind) = tag[1..].split_once('}')?;
-                    text.push_str(self.expand(&self.texts.get(name)?.body, parts)?.trim_end());
+                    text.push_str(
+                        self.expand(&self.templates.get(name)?.body, parts)?
+                            .trim_end(),
+                    );
                     behind
                 }
                 Some(b'#' | b'^') => {
@@ -175,8 +178,8 @@ impl Texts {
     }
 
     fn times(&self, part: &str, parts: Parts<'_>) -> usize {
-        let given = parts.iter().find(|(name, _)| *name == part);
-        given.map_or(usize::from(self.always.contains(&part)), |(_, times)| {
+        let enabled = parts.iter().find(|(name, _)| *name == part);
+        enabled.map_or(usize::from(self.always.contains(&part)), |(_, times)| {
             *times
         })
     }
@@ -204,7 +207,7 @@ impl Texts {
         for (start, name) in &found {
             numbered.push_str(&text[end..*start]);
             let (number, uses) = numbers.get(name).copied().unwrap_or_default();
-            if self.may_be_plain && uses == 1 && number == plain + 1 {
+            if self.allows_anonymous && uses == 1 && number == plain + 1 {
                 plain += 1;
                 numbered.push('?');
             } else {
@@ -234,16 +237,16 @@ impl Texts {
         let sent: Vec<&str> = statements.into_iter().map(|sent| sent.name).collect();
         let is_included = |name: &str| {
             let tag = format!("{{>{name}}}");
-            self.texts.values().any(|text| text.body.contains(&tag))
+            self.templates.values().any(|text| text.body.contains(&tag))
         };
-        let names = self.texts.keys().copied();
+        let names = self.templates.keys().copied();
         names
             .filter(|name| !sent.contains(name) && !is_included(name))
             .collect()
     }
 }
 
-impl Text {
+impl Template {
     fn new(text: &'static str, table: &impl Fn(&str) -> String) -> Self {
         let (name, lines) = text.split_once('\n').unwrap_or((text, ""));
         let binds = lines
@@ -356,9 +359,9 @@ macro_rules! statements {
         }
 
         impl $name {
-            pub(super) fn new(texts: &$crate::statements::Texts) -> Self {
+            pub(super) fn new(templates: &$crate::statements::Templates) -> Self {
                 Self {
-                    $($field: texts.statement(
+                    $($field: templates.statement(
                         [$(stringify!($text),)? stringify!($field)][0],
                         &[$($((stringify!($part), 1),)*)?],
                     ),)*
@@ -394,24 +397,24 @@ INSERT INTO {events} SELECT :now, * FROM (VALUES {#rows \", \"}(:rows.id, :rows.
 SELECT 1
 ";
 
-    fn texts() -> Texts {
-        Texts::new(&[FILE], vec![], |table| format!("\"app\".{table}"))
+    fn templates() -> Templates {
+        Templates::new(&[FILE], vec![], |table| format!("\"app\".{table}"))
     }
 
-    fn given(names: &[&'static str]) -> Given {
-        let mut given = Given::default();
-        names.iter().for_each(|name| given.push(name));
-        given
+    fn bound(names: &[&'static str]) -> BoundNames {
+        let mut bound = BoundNames::default();
+        names.iter().for_each(|name| bound.push(name));
+        bound
     }
 
     #[test]
     fn parameters_are_numbered_as_they_are_first_named() {
         assert_eq!(
-            texts().statement("claim", &[]).text(),
+            templates().statement("claim", &[]).text(),
             "SELECT a::int, b[first:last], ':no', '{}' FROM \"app\".events\n\
              WHERE id = $1 AND at <= $2 AND key IS NULL ORDER BY $2, at LIMIT $3"
         );
-        let keyed = texts().statement("claim", &[("keyed", 1)]);
+        let keyed = templates().statement("claim", &[("keyed", 1)]);
         assert!(
             keyed
                 .text()
@@ -423,7 +426,7 @@ SELECT 1
     #[test]
     fn rows_have_parameters_of_their_own_and_come_where_the_order_says() {
         assert_eq!(
-            texts().statement("insert", &[("rows", 2)]).text(),
+            templates().statement("insert", &[("rows", 2)]).text(),
             "INSERT INTO \"app\".events SELECT $5, * FROM (VALUES ($1, $2), ($3, $4)) WHERE at > $5 AND $6;"
         );
     }
@@ -431,43 +434,45 @@ SELECT 1
     #[cfg(feature = "sqlite")]
     #[test]
     fn parameters_in_their_order_need_no_number() {
-        let texts = texts().with_plain_parameters();
+        let templates = templates().with_anonymous_parameters();
         assert_eq!(
-            texts.statement("insert", &[("rows", 2)]).text(),
+            templates.statement("insert", &[("rows", 2)]).text(),
             "INSERT INTO \"app\".events SELECT $5, * FROM (VALUES (?, ?), (?, ?)) WHERE at > $5 AND $6;"
         );
     }
 
     #[test]
     fn binds_fit_by_name_number_and_order() {
-        let insert = texts().statement("insert", &[("rows", 2)]);
-        let fit = |names| given(names).fit(&insert.binds);
-        assert!(fit(&[
+        let insert = templates().statement("insert", &[("rows", 2)]);
+        let matches = |names| bound(names).matches(&insert.binds);
+        assert!(matches(&[
             "rows.id", "rows.key", "rows.id", "rows.key", "now", "last"
         ]));
-        assert!(fit(&["rows.id", "rows.key", FILLER, FILLER, "now", "last"]));
-        assert!(!fit(&[
+        assert!(matches(&[
+            "rows.id", "rows.key", FILLER, FILLER, "now", "last"
+        ]));
+        assert!(!matches(&[
             "rows.id", "rows.key", FILLER, FILLER, "last", "now"
         ]));
-        assert!(!fit(&[
+        assert!(!matches(&[
             "rows.id", "rows.key", FILLER, FILLER, FILLER, "last"
         ]));
-        assert!(!fit(&["rows.id", "rows.key", "now", "last"]));
+        assert!(!matches(&["rows.id", "rows.key", "now", "last"]));
     }
 
     #[test]
     fn a_text_that_nobody_sends_is_found() {
-        let texts = texts();
+        let templates = templates();
         let sent = [
-            texts.statement("claim", &[]),
-            texts.statement("insert", &[]),
+            templates.statement("claim", &[]),
+            templates.statement("insert", &[]),
         ];
-        assert_eq!(texts.unused(&sent), ["never"]);
+        assert_eq!(templates.unused(&sent), ["never"]);
     }
 
     #[test]
     #[should_panic(expected = "cannot build the SQL statement `clam`")]
     fn a_text_that_there_is_not_fails_the_first_test() {
-        texts().statement("clam", &[]);
+        templates().statement("clam", &[]);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(super) use crate::background::{
-    AbortOnDrop, detach, instant, passed_since, pause, spawn, to_its_end, within,
+    AbortOnDrop, detach, elapsed_since, instant, run_to_completion, sleep, spawn, timeout,
 };
 
 /// The timeout for opening or closing a connection, and for a short query such as a ping.

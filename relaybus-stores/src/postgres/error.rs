@@ -30,7 +30,7 @@ pub(super) fn sqlstate(error: &sqlx::Error) -> Option<String> {
 }
 
 /// Whether the connection must be replaced, because it is lost or read-only.
-pub(super) fn is_disconnect(error: &sqlx::Error) -> bool {
+pub(super) fn needs_new_connection(error: &sqlx::Error) -> bool {
     // A read-only server may be the former primary after a failover, and a new connection can reach the new primary.
     is_connection_lost(error) || sqlstate(error).is_some_and(|code| code == "25006")
 }
@@ -109,7 +109,7 @@ pub(super) fn is_conflict(error: &Error) -> bool {
 
 /// Whether the error suggests that a schema change has invalidated a prepared statement. Preparing the statement again,
 /// for example on another connection, fixes that.
-pub(super) fn is_outdated(error: &sqlx::Error) -> bool {
+pub(super) fn is_stale_plan(error: &sqlx::Error) -> bool {
     // `0A000` is "cached plan must not change result type". `XX000` occurs when a relation in the plan was dropped and
     // recreated.
     sqlstate(error).is_some_and(|code| matches!(&*code, "0A000" | "XX000"))
@@ -212,7 +212,7 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             "because PostgreSQL rejects a payload or string as invalid JSON or UTF-8: remove or encode the invalid characters",
             error,
         ),
-        code => match of_class(code) {
+        code => match transient_reason(code) {
             Some(reason) => retryable(reason, error),
             None => fatal("see the cause", error),
         },
@@ -262,7 +262,7 @@ fn missing_privilege(message: &str) -> &'static str {
 }
 
 /// Returns the cause and the fix for the SQLSTATE classes of transient errors, or `None` for any other code.
-fn of_class(code: &str) -> Option<&'static str> {
+fn transient_reason(code: &str) -> Option<&'static str> {
     let is_of = |classes: [&str; 2]| classes.iter().any(|class| code.starts_with(class));
     if code == "08001" {
         Some(
@@ -286,13 +286,13 @@ fn of_class(code: &str) -> Option<&'static str> {
 }
 
 /// Appends the server's address to the message of an error that concerns connecting to the server.
-pub(super) fn located(error: Error, address: &str) -> Error {
+pub(super) fn with_address(error: Error, address: &str) -> Error {
     match error {
         Error::Store {
             message,
             retryable,
             source: Some(source),
-        } if source.downcast_ref().is_some_and(is_about_reaching) && !message.contains(address) => {
+        } if source.downcast_ref().is_some_and(is_connect_error) && !message.contains(address) => {
             Error::Store {
                 message: format!("{message} ({address})"),
                 retryable,
@@ -303,7 +303,7 @@ pub(super) fn located(error: Error, address: &str) -> Error {
     }
 }
 
-fn is_about_reaching(error: &sqlx::Error) -> bool {
+fn is_connect_error(error: &sqlx::Error) -> bool {
     let refuses =
         |code: String| code.starts_with("28") || matches!(&*code, "3D000" | "53300" | "25006");
     is_connection_lost(error)

@@ -48,7 +48,7 @@
 //! - `lease`: sessions, lane assignment, detection of dead workers, and takeover.
 //! - `connection`: transactions, connection poolers and failover.
 //! - `operate`: admin actions that run concurrently with workers and publishers.
-//! - `complete`, `settle`, `purge`, `setup`, `wakeups` and `handler_numbers`: the races of the operation with that name.
+//! - `settle`, `retention`, `schema`, `wakeups` and `encoding/handler_numbers`: the races of those operations.
 
 mod append;
 mod background;
@@ -167,7 +167,7 @@ impl PostgresStore {
     /// # Cancel safety
     /// The upgrade continues in the background if the future is dropped.
     pub async fn complete_setup(&self) -> Result<()> {
-        self.located(self.inner.setup(Goal::Complete).await)
+        self.with_address(self.inner.setup(Goal::Complete).await)
     }
 
     /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database
@@ -186,10 +186,10 @@ impl PostgresStore {
     pub async fn finalize_upgrade(&self) -> Result<()> {
         // A mistyped name must fail, not create and finalize an empty store.
         self.verify().await?;
-        self.located(Box::pin(self.inner.require_recorded_indexes()).await)?;
+        self.with_address(Box::pin(self.inner.require_recorded_indexes()).await)?;
         Box::pin(self.complete_setup()).await?;
         crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
-        self.located(Box::pin(self.inner.finalize()).await)
+        self.with_address(Box::pin(self.inner.finalize()).await)
     }
 
     /// Returns the name and SQL of every statement that the store sends, so that tests can check their query plans.
@@ -202,8 +202,8 @@ impl PostgresStore {
     }
 
     /// Passes a result through, and adds the server's address to an error that concerns connecting to the server.
-    fn located<T>(&self, answer: Result<T>) -> Result<T> {
-        answer.map_err(|error| error::located(error, &self.inner.address))
+    fn with_address<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|error| error::with_address(error, &self.inner.address))
     }
 }
 
@@ -234,7 +234,7 @@ impl EventStore for PostgresStore {
     type Session = PostgresSession;
 
     delegate! {
-        through located: accessors, verify, begin, open_session, close_session,
+        through with_address: accessors, verify, begin, open_session, close_session,
         inspect, list_deliveries, list_events, purge, erase_payloads, unerased_events
     }
 
@@ -253,10 +253,10 @@ impl EventStore for PostgresStore {
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.builder.history;
         capabilities.concurrent_writers = true;
-        capabilities.reports_commits = self.inner.wakeups.hears_others();
+        capabilities.reports_commits = self.inner.wakeups.receives_notifications();
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities.isolation_levels = true;
-        capabilities.handler_transactions = Some(self.inner.shares.most_handlers);
+        capabilities.handler_transactions = Some(self.inner.shares.max_handlers);
         capabilities.handle_advice = Some(
             "To use a client other than sqlx 0.9, pass its pool to `PostgresStore::transactions_on`",
         );
@@ -279,13 +279,13 @@ impl EventStore for PostgresStore {
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
         let code: String = error::sqlstate_of_cause(error)?;
         if code == "25006" {
-            self.inner.way.read_only.suspect();
+            self.inner.link.read_only.request_check();
         }
-        error::fault_of_code(&code, self.inner.way.read_only.is_server())
+        error::fault_of_code(&code, self.inner.link.read_only.server_is_read_only())
     }
 
     async fn setup(&self) -> Result<()> {
-        self.located(self.inner.setup(Goal::Usable).await)
+        self.with_address(self.inner.setup(Goal::Usable).await)
     }
 
     async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
@@ -301,14 +301,15 @@ impl EventStore for PostgresStore {
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        self.located(self.inner.append_alone(batch).await)
+        self.with_address(self.inner.append_alone(batch).await)
     }
 
     async fn turn(&self, session: &mut PostgresSession, request: &TurnRequest<'_>) -> Result<Turn> {
         if self.inner.is_supplied_pool_closed() {
-            return self.located(Box::pin(self.inner.turn_while_closing(session, request)).await);
+            return self
+                .with_address(Box::pin(self.inner.turn_while_closing(session, request)).await);
         }
-        self.located(self.inner.turn(session, request).await)
+        self.with_address(self.inner.turn(session, request).await)
             .inspect_err(|error| self.inner.note_end(error))
     }
 
@@ -318,7 +319,7 @@ impl EventStore for PostgresStore {
         settlements: &[Settlement],
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
-        self.located(self.inner.settle(session, settlements, now).await)
+        self.with_address(self.inner.settle(session, settlements, now).await)
             .inspect_err(|error| self.inner.note_end(error))
     }
 
@@ -329,8 +330,8 @@ impl EventStore for PostgresStore {
         now: Timestamp,
     ) -> Result<Settled> {
         // Check first that the transaction is still open. If it has ended early, the server session may be read-only
-        // (see `connection/taken`), and the rejected completion would look like a failover.
-        commit::check(transaction, commit::CHECK).await?;
+        // (see `connection/pooled_transaction`), and the rejected completion would look like a failover.
+        commit::check(transaction, commit::CHECK_MARKER).await?;
         self.inner
             .complete_in(transaction.handle(), completed, now)
             .await
@@ -345,7 +346,7 @@ impl EventStore for PostgresStore {
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {
-        self.located(self.inner.server_time().await).map(Some)
+        self.with_address(self.inner.server_time().await).map(Some)
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
@@ -353,8 +354,10 @@ impl EventStore for PostgresStore {
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        self.located(self.inner.require_additions(feature).await)?;
-        if crate::revision::all_prove_current(self, || self.inner.session_revisions()).await? {
+        self.with_address(self.inner.require_additions(feature).await)?;
+        if crate::revision::all_sessions_are_current(self, || self.inner.session_revisions())
+            .await?
+        {
             return Ok(());
         }
         let recorded = self.inner.session_revisions();
@@ -369,12 +372,12 @@ impl EventStore for PostgresStore {
     fn force_close(&self) {
         self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
-        self.inner.publishing.force_close();
+        self.inner.shared.force_close();
         // Calling `close` marks a pool as closed immediately. The future is dropped, so running statements are not
         // awaited.
         if self.inner.owns_pool {
             drop(self.inner.pool.close());
         }
-        drop(self.inner.work_pool.close());
+        drop(self.inner.internal_pool.close());
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use relaybus::{Error, Result};
 use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 
-use super::connection::pooler::Way;
-use super::encoding::args::learn_types;
+use super::connection::pooler::ServerLink;
+use super::encoding::args::cache_tid_types;
 use super::schema::{
     DEFAULT_SCHEMA, REVISIONS, Revision, SCHEDULING, Step, UpgradeStep, schema_sql, upgrade_steps,
 };
@@ -29,7 +29,7 @@ const MAX_NAME: usize = 63;
 pub(super) const CONNECTION_WAIT: Duration = Duration::from_secs(10);
 /// The size of the pool for the store's internal statements that belong to no session, such as lists, purges and
 /// lookups.
-pub(super) const WORK_CONNECTIONS: u32 = 4;
+pub(super) const INTERNAL_CONNECTIONS: u32 = 4;
 /// A pool connection that has been idle for longer than this is pinged before it is reused.
 const TEST_AFTER: Duration = Duration::from_secs(1);
 
@@ -264,11 +264,16 @@ impl PostgresStoreBuilder {
     }
 
     /// The pool for transactions and publishing, and whether it is the store's own.
-    pub(super) fn pool(&self, way: &Arc<Way>) -> Result<(PgPool, bool)> {
+    pub(super) fn pool(&self, link: &Arc<ServerLink>) -> Result<(PgPool, bool)> {
         match &self.source {
             Source::Pool(pool) => Ok((pool.clone(), false)),
             Source::Url(_) | Source::Options(_) => Ok((
-                self.own_pool(self.connections, self.connection()?, way, Way::note_opened),
+                self.own_pool(
+                    self.connections,
+                    self.connection()?,
+                    link,
+                    ServerLink::note_opened,
+                ),
                 true,
             )),
         }
@@ -276,8 +281,12 @@ impl PostgresStoreBuilder {
 
     /// Creates the pool for the store's internal statements. It stores no events, so opening one of its connections
     /// does not invalidate the cache of handler numbers.
-    pub(super) fn work_pool(&self, way: &Arc<Way>, options: PgConnectOptions) -> PgPool {
-        self.own_pool(WORK_CONNECTIONS, options, way, |_| {})
+    pub(super) fn internal_pool(
+        &self,
+        link: &Arc<ServerLink>,
+        options: PgConnectOptions,
+    ) -> PgPool {
+        self.own_pool(INTERNAL_CONNECTIONS, options, link, |_| {})
     }
 
     pub(super) fn connection(&self) -> Result<PgConnectOptions> {
@@ -293,21 +302,21 @@ impl PostgresStoreBuilder {
         &self,
         connections: u32,
         options: PgConnectOptions,
-        way: &Arc<Way>,
-        opened: fn(&Way),
+        link: &Arc<ServerLink>,
+        opened: fn(&ServerLink),
     ) -> PgPool {
-        let [way, checked, released] = [(); 3].map(|()| Arc::clone(way));
+        let [link, checked, released] = [(); 3].map(|()| Arc::clone(link));
         PgPoolOptions::new()
             .after_connect(move |connection, _| {
-                opened(&way);
-                let (reach, server) = (way.reach(), way.server());
+                opened(&link);
+                let (features, server) = (link.features(), link.server());
                 Box::pin(async move {
-                    if reach.settings && server.checks_client {
+                    if features.settings && server.checks_client {
                         // The error is ignored, because after a failover the server may lack the setting.
                         let set = sqlx::AssertSqlSafe(format!("SET {CHECK_CLIENT}"));
                         let _ = sqlx::raw_sql(set).execute(&mut *connection).await;
                     }
-                    if reach.prepared { Ok(()) } else { learn_types(connection).await }
+                    if features.prepared { Ok(()) } else { cache_tid_types(connection).await }
                 })
             })
             .max_connections(connections)
@@ -324,7 +333,7 @@ impl PostgresStoreBuilder {
                 })
             })
             .after_release(move |_, used| {
-                let closes: bool = released.keeps_none.load(std::sync::atomic::Ordering::SeqCst)
+                let closes: bool = released.closes_on_release.load(std::sync::atomic::Ordering::SeqCst)
                     || released.read_only.is_retired(used.age);
                 Box::pin(std::future::ready(Ok(!closes)))
             })

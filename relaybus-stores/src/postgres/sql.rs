@@ -11,7 +11,7 @@ use relaybus::store::operate::FAILURES_KEPT;
 
 use super::append::limits::MAX_EVENT_BYTES;
 use crate::queue_sql;
-use crate::statements::{Texts, statements};
+use crate::statements::{Templates, statements};
 
 /// Begins a transaction with an explicit isolation level, because the connection may have any default.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
@@ -127,7 +127,7 @@ impl Names {
         } else {
             format!(
                 "relaybus_{:016x}",
-                super::encoding::args::key_number(&name).cast_unsigned()
+                super::encoding::args::key_hash(&name).cast_unsigned()
             )
         }
     }
@@ -135,7 +135,7 @@ impl Names {
     /// The first of the two keys of the advisory locks that this store's publishers take. It is a hash of the schema
     /// and the table prefix, so that stores in one database do not block each other.
     pub(super) fn lock_class(&self) -> i32 {
-        super::encoding::args::key_slot(super::encoding::args::key_number(&format!(
+        super::encoding::args::key_lock_id(super::encoding::args::key_hash(&format!(
             "relaybus keys {}.{}",
             self.schema, self.prefix
         )))
@@ -202,36 +202,36 @@ statements! {
         loose;
         settle;
         settle_parking = settle + parks + settles;
-        complete_alone_unkeyed = complete_alone;
-        complete_alone_keyed = complete_alone + keyed;
+        complete_unkeyed_by_index = complete_by_index;
+        complete_keyed_by_index = complete_by_index + keyed;
         complete_unkeyed = complete_in + in_transaction;
         complete_keyed = complete_in + keyed + in_transaction;
-        place_unkeyed = place;
-        place_keyed = place + keyed;
+        place_unkeyed = lock_delivery;
+        place_keyed = lock_delivery + keyed;
         locate;
-        bury_broken;
-        bury_broken_parking = bury_broken + parks;
-        bury_gone;
-        bury_gone_parking = bury_gone + parks;
+        dead_letter_unreadable;
+        park_unreadable = dead_letter_unreadable + parks;
+        dead_letter_orphaned;
+        park_orphaned = dead_letter_orphaned + parks;
         bring_forward;
         newest;
         insert_session;
         free_numbers;
         others;
-        sign;
+        write_status;
         lock_key;
-        lock_silent;
-        lock_ended;
+        lock_lockless;
+        lock_expired;
         lock_own;
         halt;
         shares;
         move_lanes;
-        lock_pairs;
+        lock_owned_lanes;
         lock_held = held_rows + lock + skip;
         lock_held_waiting = held_rows + lock;
         count_held = held_rows;
         free_held;
-        free_pairs;
+        free_lanes;
         delete_session;
         list;
         list_dead;
@@ -245,7 +245,7 @@ statements! {
         handlers_for_client;
         database_identity;
         add_handler_names;
-        table_there;
+        table_exists;
         functions;
         settings;
         clock;
@@ -281,16 +281,16 @@ statements! {
         write_record;
         requeue_dead;
         discard_dead;
-        name_errors;
-        unnamed_errors;
+        backfill_error_ids;
+        missing_error_ids;
         run_now;
         give_up;
         pause;
         resume;
         lock_session;
         lock_lanes;
-        sessions_with;
-        lock_handed;
+        sessions_of_handler;
+        lock_for_hand_over;
         hand_over;
         record_session;
         raise_minimum_reader;
@@ -327,16 +327,16 @@ pub(super) struct Statements {
     /// found to have the objects for scheduling.
     queued: OnceLock<Sql>,
     has_additions: AtomicBool,
-    has_looked: AtomicBool,
+    has_detected: AtomicBool,
 }
 
 impl Statements {
     pub(super) fn new(names: &Names, history: bool) -> Self {
         Self {
-            plain: Sql::new(&texts(names, history, &[])),
-            revised: Sql::new(&texts(names, history, &["revised"])),
+            plain: Sql::new(&templates(names, history, &[])),
+            revised: Sql::new(&templates(names, history, &["revised"])),
             has_additions: AtomicBool::new(false),
-            has_looked: AtomicBool::new(false),
+            has_detected: AtomicBool::new(false),
             queued: OnceLock::new(),
         }
     }
@@ -347,7 +347,7 @@ impl Statements {
 
     pub(super) fn set_has_additions(&self, has_additions: bool) {
         self.has_additions.store(has_additions, Ordering::Release);
-        self.has_looked.store(true, Ordering::Release);
+        self.has_detected.store(true, Ordering::Release);
     }
 
     pub(super) fn has_queues(&self) -> bool {
@@ -357,12 +357,12 @@ impl Statements {
     /// Switches to the statements that put deliveries into their queues.
     pub(super) fn use_queues(&self, names: &Names, history: bool) {
         self.queued
-            .get_or_init(|| Sql::new(&texts(names, history, &["revised", "queues"])));
+            .get_or_init(|| Sql::new(&templates(names, history, &["revised", "queues"])));
     }
 
     /// Returns whether the tables have been checked for the additions at least once.
-    pub(super) fn has_looked(&self) -> bool {
-        self.has_looked.load(Ordering::Acquire)
+    pub(super) fn has_detected(&self) -> bool {
+        self.has_detected.load(Ordering::Acquire)
     }
 }
 
@@ -379,8 +379,8 @@ impl Deref for Statements {
 }
 
 /// Loads the SQL templates and fills in the store's names. The sections in `parts` are enabled in every statement.
-pub(super) fn texts(names: &Names, history: bool, parts: &[&'static str]) -> Texts {
-    Texts::new(
+pub(super) fn templates(names: &Names, history: bool, parts: &[&'static str]) -> Templates {
+    Templates::new(
         &FILES,
         parts
             .iter()
@@ -405,10 +405,10 @@ mod tests {
             prefix: "bus_".to_owned(),
         };
         for history in [false, true] {
-            let texts = texts(&names, history, &["revised", "queues"]);
-            let sql = Sql::new(&texts);
+            let templates = templates(&names, history, &["revised", "queues"]);
+            let sql = Sql::new(&templates);
             let all = sql.all();
-            assert_eq!(texts.unused(all.iter().map(|(_, one)| *one)), [""; 0]);
+            assert_eq!(templates.unused(all.iter().map(|(_, one)| *one)), [""; 0]);
             for (name, statement) in all {
                 assert!(
                     !statement.text().contains('{'),

@@ -9,7 +9,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 use super::rows::Row;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
 use crate::postgres::connection::values::{PgValue, Values};
-use crate::postgres::encoding::args::key_number;
+use crate::postgres::encoding::args::key_hash;
 use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 
@@ -28,8 +28,8 @@ impl Inner {
         outcomes: &mut [Option<AppendOutcome>],
     ) -> Result<()> {
         let failed = |error: RunError| error.into_error(STORING);
-        let mut ids: Vec<&[u8]> = known.iter().map(|&place| rows[place].id).collect();
-        ids.extend(known.iter().filter_map(|&place| rows[place].alias));
+        let mut ids: Vec<&[u8]> = known.iter().map(|&index| rows[index].id).collect();
+        ids.extend(known.iter().filter_map(|&index| rows[index].alias));
         ids.sort_unstable();
         ids.dedup();
         let ids = ids.into_iter().map(|id| Some(Cow::Borrowed(id)));
@@ -45,25 +45,28 @@ impl Inner {
             PgColumn::Text,
             PgColumn::Int8,
         ];
-        let answer = handle
+        let result = handle
             .run(&self.sql.lock_known, &values, &columns, self.prepared())
             .await
             .map_err(failed)?;
-        let mut there: HashMap<Vec<u8>, Known> =
-            answer.rows.into_iter().filter_map(Known::read).collect();
-        let mut added = Added::default();
+        let mut existing: HashMap<Vec<u8>, ExistingEvent> = result
+            .rows
+            .into_iter()
+            .filter_map(ExistingEvent::read)
+            .collect();
+        let mut added = NewDeliveries::default();
         let mut taken: Vec<usize> = Vec::new();
-        for &place in known {
-            let row = &rows[place];
-            if row.alias.is_some_and(|alias| there.contains_key(alias)) {
-                taken.push(place);
+        for &index in known {
+            let row = &rows[index];
+            if row.alias.is_some_and(|alias| existing.contains_key(alias)) {
+                taken.push(index);
                 continue;
             }
-            let Some(known) = there.get_mut(row.id) else {
+            let Some(known) = existing.get_mut(row.id) else {
                 continue;
             };
             if row.event.needs_alias(&known.copy())? {
-                taken.push(place);
+                taken.push(index);
                 continue;
             }
             let before = added.handlers.len();
@@ -73,7 +76,7 @@ impl Inner {
                     added.push(row, handler, known);
                 }
             }
-            outcomes[place] = Some(AppendOutcome::Known {
+            outcomes[index] = Some(AppendOutcome::Known {
                 added: added.handlers.len() - before,
             });
         }
@@ -92,11 +95,11 @@ impl Inner {
                 self.prepared(),
             )
             .await;
-        let answer = added.map_err(failed)?;
-        let extended: HashSet<Vec<u8>> = answer.rows.into_iter().filter_map(id_of_row).collect();
-        for &place in known {
-            if wanted.contains(rows[place].id) && !extended.contains(rows[place].id) {
-                outcomes[place] = None;
+        let result = added.map_err(failed)?;
+        let extended: HashSet<Vec<u8>> = result.rows.into_iter().filter_map(id_of_row).collect();
+        for &index in known {
+            if wanted.contains(rows[index].id) && !extended.contains(rows[index].id) {
+                outcomes[index] = None;
             }
         }
         Ok(())
@@ -104,7 +107,7 @@ impl Inner {
 }
 
 /// The columns of an event that is already stored, as the statement `lock_known` returns them.
-struct Known {
+struct ExistingEvent {
     handlers: Vec<i16>,
     sequence: Option<i64>,
     key: Option<String>,
@@ -115,7 +118,7 @@ struct Known {
     occurred_at: Timestamp,
 }
 
-impl Known {
+impl ExistingEvent {
     fn read(row: Vec<PgValue<'static>>) -> Option<(Vec<u8>, Self)> {
         let [
             PgValue::Bytes(Some(id)),
@@ -156,7 +159,7 @@ impl Known {
 
 /// The deliveries to add to stored events, as one array per column for the statement `add_handlers`.
 #[derive(Default)]
-struct Added {
+struct NewDeliveries {
     ids: Vec<Option<Cow<'static, [u8]>>>,
     handlers: Vec<i16>,
     sequences: Vec<Option<i64>>,
@@ -167,19 +170,19 @@ struct Added {
     stored: Option<Timestamp>,
 }
 
-impl Added {
+impl NewDeliveries {
     /// Adds one delivery. It takes its ordering key from the stored event, not from the duplicate in `row`. A stored
     /// event without a sequence number is unordered, so its delivery gets no key.
-    fn push(&mut self, row: &Row<'_>, handler: i16, known: &Known) {
+    fn push(&mut self, row: &Row<'_>, handler: i16, known: &ExistingEvent) {
         let key = known.sequence.and(known.key.as_deref());
         self.ids.push(Some(Cow::Owned(row.id.to_vec())));
         self.handlers.push(handler);
         self.sequences.push(known.sequence);
-        self.keys.push(key.map(key_number));
+        self.keys.push(key.map(key_hash));
         self.lanes
             .push(i16::from(lane_of(key.unwrap_or(row.id_text()))));
         self.due.push(Some(row.due()));
-        self.stored = row.stored();
+        self.stored = row.publisher_time();
     }
 
     /// The ids of the events that get at least one new delivery.

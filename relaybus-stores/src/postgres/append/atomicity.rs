@@ -14,10 +14,10 @@ use relaybus::store::NewEvent;
 use relaybus::{Error, Result};
 use sqlx::{AssertSqlSafe, Connection, Executor};
 
-use crate::lent::is_lent;
-use crate::postgres::connection::commit::CHECK;
+use crate::lent::is_store_transaction;
+use crate::postgres::connection::commit::CHECK_MARKER;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
-use crate::postgres::connection::read_only::is_refusal;
+use crate::postgres::connection::read_only::is_read_only_error;
 use crate::postgres::connection::transaction::MARK;
 use crate::postgres::error::{STORING, store_error};
 use crate::postgres::inner::Inner;
@@ -47,16 +47,16 @@ impl Inner {
         first: &NewEvent,
     ) -> Result<Required> {
         // Without prepared statements, the application's pool may go through a pooler although the store does not.
-        let is_direct = self.way.reach().listens && self.prepared();
+        let is_direct = self.link.features().listens && self.prepared();
         let (required, probe): (Required, &str) = match &mut handle.0 {
-            Kind::Alone(_) => return Ok(Required::Nothing),
-            Kind::Sqlx(connection) if !is_lent(&**connection) => {
+            Kind::Detached(_) => return Ok(Required::Nothing),
+            Kind::AppSqlx(connection) if !is_store_transaction(&**connection) => {
                 if is_direct && connection.is_in_transaction() {
                     return Ok(Required::Transaction);
                 }
                 (Required::Transaction, PROBE)
             }
-            Kind::Foreign(client) if !is_lent(&**client) => {
+            Kind::AppClient(client) if !is_store_transaction(&**client) => {
                 if client.send_ahead(MARK, self.prepared()) {
                     return Ok(Required::Mark);
                 }
@@ -65,13 +65,13 @@ impl Inner {
                 }
                 (Required::Transaction, self.sql.require_transaction.text())
             }
-            Kind::Own(connection, _) | Kind::Sqlx(connection)
+            Kind::StoreSqlx(connection, _) | Kind::AppSqlx(connection)
                 if !connection.is_in_transaction() =>
             {
                 return Err(Error::transaction_ended(None));
             }
             _ if is_direct => return Ok(Required::Mark),
-            _ => (Required::Mark, CHECK),
+            _ => (Required::Mark, CHECK_MARKER),
         };
         match run_in_one_exchange(handle, probe).await {
             Ok(()) => Ok(required),
@@ -85,11 +85,11 @@ impl Inner {
 
 async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<(), RunError> {
     match &mut handle.0 {
-        Kind::Sqlx(connection) | Kind::Alone(connection) | Kind::Own(connection, _) => {
+        Kind::AppSqlx(connection) | Kind::Detached(connection) | Kind::StoreSqlx(connection, _) => {
             let done = connection.execute(AssertSqlSafe(text)).await;
             done.map(drop).map_err(RunError::Sqlx)
         }
-        Kind::Foreign(client) | Kind::OwnForeign(client, _) => {
+        Kind::AppClient(client) | Kind::StoreClient(client, _) => {
             let done = client.query_unprepared(text, &[], &[]).await;
             done.map(drop).map_err(RunError::Foreign)
         }
@@ -98,16 +98,16 @@ async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<()
 
 /// Replaces a misleading "read-only" error with `TransactionEnded`, if that is the real cause.
 ///
-/// A guarded server session is read-only outside the store's transaction (see `connection/taken`). If that transaction
-/// has ended early, the server rejects a publish before the statement can check the transaction's marker.
+/// A guarded server session is read-only outside the store's transaction (see `connection/pooled_transaction`). If that
+/// transaction has ended early, the server rejects a publish before the statement can check the transaction's marker.
 pub(super) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
     if let Error::Store {
         source: Some(source),
         ..
     } = &error
-        && source.downcast_ref().is_some_and(is_refusal)
-        && let Kind::Own(connection, _) | Kind::Sqlx(connection) = &mut handle.0
-        && let Err(checked) = sqlx::raw_sql(CHECK).execute(&mut **connection).await
+        && source.downcast_ref().is_some_and(is_read_only_error)
+        && let Kind::StoreSqlx(connection, _) | Kind::AppSqlx(connection) = &mut handle.0
+        && let Err(checked) = sqlx::raw_sql(CHECK_MARKER).execute(&mut **connection).await
         && let ended @ Error::TransactionEnded { .. } = store_error(STORING, checked)
     {
         return ended;

@@ -11,41 +11,41 @@ use std::time::Duration;
 use relaybus::clock::Timestamp;
 use relaybus::store::AppendBatch;
 
-use crate::postgres::encoding::args::{key_number, key_slot};
+use crate::postgres::encoding::args::{key_hash, key_lock_id};
 
 /// How long a key counts as contended after a publish has timed out waiting for its lock.
-const REMEMBERED: Duration = Duration::from_secs(1);
+const CONTENDED_FOR: Duration = Duration::from_secs(1);
 /// Once the map has this many entries, each addition first removes the expired ones.
-const MANY: usize = 64;
+const PRUNE_THRESHOLD: usize = 64;
 
 /// Maps the advisory lock number of each contended key to the time until which it counts as contended.
 #[derive(Debug, Default)]
-pub(crate) struct HeldKeys(Mutex<HashMap<i32, Timestamp>>);
+pub(crate) struct ContendedKeys(Mutex<HashMap<i32, Timestamp>>);
 
-impl HeldKeys {
+impl ContendedKeys {
     /// Records the batch's keys as contended, after a statement with only this batch has hit its lock timeout.
-    pub(crate) fn note(&self, batch: &AppendBatch) {
+    pub(crate) fn add(&self, batch: &AppendBatch) {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if held.len() >= MANY {
+        if held.len() >= PRUNE_THRESHOLD {
             held.retain(|_, until| *until > batch.now);
         }
-        held.extend(slots_of(batch).map(|slot| (slot, batch.now.after(REMEMBERED))));
+        held.extend(key_lock_ids(batch).map(|slot| (slot, batch.now.after(CONTENDED_FOR))));
     }
 
     /// Forgets the batch's keys after the batch has obtained their locks, which shows that the blocking transaction has
     /// ended.
-    pub(crate) fn free(&self, batch: &AppendBatch) {
+    pub(crate) fn remove(&self, batch: &AppendBatch) {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !held.is_empty() {
-            for slot in slots_of(batch) {
+            for slot in key_lock_ids(batch) {
                 held.remove(&slot);
             }
         }
     }
 
     /// Whether the batch has a contended key, and is therefore likely to wait for a lock.
-    pub(crate) fn meets(&self, batch: &AppendBatch) -> bool {
-        let mut slots = slots_of(batch).peekable();
+    pub(crate) fn contains_any(&self, batch: &AppendBatch) -> bool {
+        let mut slots = key_lock_ids(batch).peekable();
         if slots.peek().is_none() {
             return false;
         }
@@ -55,12 +55,12 @@ impl HeldKeys {
     }
 }
 
-fn slots_of(batch: &AppendBatch) -> impl Iterator<Item = i32> {
+fn key_lock_ids(batch: &AppendBatch) -> impl Iterator<Item = i32> {
     batch
         .events
         .iter()
         .filter_map(|event| event.order_key())
-        .map(|key| key_slot(key_number(key.as_str())))
+        .map(|key| key_lock_id(key_hash(key.as_str())))
 }
 
 #[cfg(test)]
@@ -90,20 +90,29 @@ mod tests {
 
     #[test]
     fn a_key_that_was_waited_for_in_vain_is_remembered_for_a_second() {
-        let held = HeldKeys::default();
-        assert!(!held.meets(&batch(&[Some("a")], 0)), "nobody waited yet");
-        held.note(&batch(&[Some("a")], 0));
-        assert!(held.meets(&batch(&[None, Some("b"), Some("a")], 0)));
-        assert!(!held.meets(&batch(&[None, Some("b")], 0)), "of others");
-        assert!(!held.meets(&batch(&[Some("a")], 1)), "a second later");
+        let held = ContendedKeys::default();
+        assert!(
+            !held.contains_any(&batch(&[Some("a")], 0)),
+            "nobody waited yet"
+        );
+        held.add(&batch(&[Some("a")], 0));
+        assert!(held.contains_any(&batch(&[None, Some("b"), Some("a")], 0)));
+        assert!(
+            !held.contains_any(&batch(&[None, Some("b")], 0)),
+            "of others"
+        );
+        assert!(
+            !held.contains_any(&batch(&[Some("a")], 1)),
+            "a second later"
+        );
     }
 
     #[test]
     fn what_is_over_is_forgotten() {
-        let held = HeldKeys::default();
+        let held = ContendedKeys::default();
         for number in 0..1_000 {
-            held.note(&batch(&[Some(&number.to_string())], number));
+            held.add(&batch(&[Some(&number.to_string())], number));
         }
-        assert!(held.0.lock().expect("nobody panicked").len() <= MANY);
+        assert!(held.0.lock().expect("nobody panicked").len() <= PRUNE_THRESHOLD);
     }
 }

@@ -23,19 +23,19 @@ use relaybus::{Error, Result};
 use super::limits::check;
 use super::rows::{Row, all_stored, targets_of};
 use super::shared_connections::{
-    Companion, MAX_BYTES, MAX_EVENTS, Parcel, SendOutcome, Slot, bytes_of,
+    BatchedPublish, ConnectionPermit, MAX_BYTES, MAX_EVENTS, QueuedBatch, SendOutcome, bytes_of,
 };
-use crate::postgres::background::pause;
+use crate::postgres::background::sleep;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
 use crate::postgres::error::STORING;
 use crate::postgres::error::{is_conflict, store_error};
 use crate::postgres::inner::Inner;
-use crate::waking::Targets;
+use crate::waking::WakeTargets;
 
-/// The maximum number of tries for a publish whose transaction deadlocks with application transactions. `PAUSE` is the
-/// delay after the first try, and the delay grows linearly.
-const CONFLICTS: u32 = 10;
-const PAUSE: Duration = Duration::from_millis(10);
+/// The maximum number of tries for a publish whose transaction deadlocks with application transactions.
+/// `CONFLICT_BACKOFF` is the delay after the first try, and the delay grows linearly.
+const MAX_CONFLICT_TRIES: u32 = 10;
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(10);
 
 /// Whether the batch needs a lock that another transaction may hold for a long time: that of an ordering key, or of a
 /// caller-supplied event id.
@@ -61,21 +61,21 @@ impl Inner {
         if batch.events.is_empty() {
             return Ok(Appended::default());
         }
-        self.own_locks.refuse_inside(None, batch)?;
+        self.own_locks.reject_self_deadlock(None, batch)?;
         // The choice of path depends on whether there is a pooler, so detect that first.
-        self.know_the_way().await?;
-        let mut sent = self.publish(batch).await?;
+        self.detect_pooler().await?;
+        let mut sent = self.append_by_shared(batch).await?;
         let mut share = None;
         if !matches!(sent, Sent::Stored) && may_wait(batch) {
             share = Some(self.shares.publish().await?);
             if matches!(sent, Sent::Unsent) {
                 // The contended key or a shared connection may have become free during the wait for the pool share.
-                sent = self.publish(batch).await?;
+                sent = self.append_by_shared(batch).await?;
             }
         }
         if matches!(sent, Sent::Unsent) {
             sent = self.append_by_pool(batch).await?;
-            self.held_keys.free(batch);
+            self.contended_keys.remove(batch);
         }
         let new = match sent {
             Sent::Stored => return Ok(all_stored(batch)),
@@ -83,10 +83,10 @@ impl Inner {
             Sent::InDoubt => false,
         };
         let _until_stored = share;
-        for number in 1..CONFLICTS {
+        for number in 1..MAX_CONFLICT_TRIES {
             match self.append_in_transaction(batch, new).await {
-                Err(error) if is_conflict(&error) => pause(PAUSE * number).await,
-                answer => return answer,
+                Err(error) if is_conflict(&error) => sleep(CONFLICT_BACKOFF * number).await,
+                result => return result,
             }
         }
         self.append_in_transaction(batch, new).await
@@ -100,47 +100,47 @@ impl Inner {
         let events: Vec<&NewEvent> = batch.events.iter().collect();
         // Cache the handler numbers before the transaction begins. Behind a pooler, each open transaction occupies a
         // server session. If all of them waited for another session to look up the numbers, they would deadlock.
-        self.names_of(&events, None).await?;
+        self.stored_ids_of(&events, None).await?;
         // Override the role's default isolation level. At a stricter level, the transaction could not add deliveries to
         // an event that was committed after its snapshot.
         let mut options = TransactionOptions::default();
         options.isolation = Some(IsolationLevel::ReadCommitted);
         let mut tx = self.begin(&options).await?;
-        let mut handle = PgHandle(Kind::Alone(&mut tx));
-        let names = self.names_of(&events, Some(&mut handle)).await?;
+        let mut handle = PgHandle(Kind::Detached(&mut tx));
+        let names = self.stored_ids_of(&events, Some(&mut handle)).await?;
         let stored = self
-            .append_through(&mut handle, &Row::all(batch, &names), new)
+            .insert_or_extend(&mut handle, &Row::all(batch, &names), new)
             .await?;
         tx.commit().await.map_err(Error::from)?;
         // If an earlier statement with an unknown outcome stored the events, no dispatcher was woken for them. In that
         // case, empty outcomes wake the dispatchers for the whole batch.
         let outcomes = if new { &stored.outcomes[..] } else { &[] };
-        self.wakeups.committed(&Targets::of(batch, outcomes));
+        self.wakeups.committed(&WakeTargets::of(batch, outcomes));
         Ok(stored)
     }
 
     /// Tries to store a batch through the shared connections. Either this publisher sends it, possibly with other
     /// publishers' batches, or another publisher does. If the outcome is in doubt, the batch is resent once, alone.
-    async fn publish(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
+    async fn append_by_shared(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let mut fresh = batch.events.iter().all(|event| event.fresh_id);
         let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;
         // Behind a pooler, a statement needs an explicit transaction, which only the last path provides.
-        if !is_small || !self.way.reach().settings {
+        if !is_small || !self.link.features().settings {
             return Ok(Sent::Unsent);
         }
         let mut sent = Sent::Unsent;
         for _ in 0..2 {
             // Several events that may already exist need a transaction, because adding their missing deliveries takes
             // further statements. A batch with a contended key would block a shared connection.
-            if (batch.events.len() > 1 && !fresh) || self.held_keys.meets(batch) {
+            if (batch.events.len() > 1 && !fresh) || self.contended_keys.contains_any(batch) {
                 break;
             }
             sent = match self
-                .publishing
-                .enter(|| fresh.then(|| Parcel::of(batch)))
+                .shared
+                .acquire(|| fresh.then(|| QueuedBatch::of(batch)))
                 .await
             {
-                SendOutcome::Send(slot) => self.send(slot, batch, fresh).await?,
+                SendOutcome::Send(permit) => self.send(permit, batch, fresh).await?,
                 SendOutcome::Stored => Sent::Stored,
                 SendOutcome::InDoubt => Sent::InDoubt,
                 SendOutcome::Unsent => break,
@@ -157,33 +157,33 @@ impl Inner {
     /// the batches of queued publishers.
     async fn send(
         self: &Arc<Self>,
-        mut slot: Slot,
+        mut permit: ConnectionPermit,
         batch: &AppendBatch,
         fresh: bool,
     ) -> Result<Sent> {
-        if self.held_keys.meets(batch) {
+        if self.contended_keys.contains_any(batch) {
             return Ok(if fresh { Sent::Unsent } else { Sent::InDoubt });
         }
         // If no new connection can be opened, fall back to the pool, which may still have an open one.
-        let Ok(mut connection) = slot.connection().await else {
+        let Ok(mut connection) = permit.connection().await else {
             return Ok(Sent::Unsent);
         };
         let mut others = if fresh {
-            slot.others(batch).await
+            permit.take_queued(batch).await
         } else {
             Vec::new()
         };
-        // Leave out batches with a contended key or another subscriptions version. Dropping a `Companion` makes its
-        // publisher resend alone.
+        // Leave out batches with a contended key or another subscriptions version. Dropping a `BatchedPublish` makes
+        // its publisher resend alone.
         others.retain(|other| {
-            let other = &other.parcel.batch;
-            !self.held_keys.meets(other)
+            let other = &other.queued.batch;
+            !self.contended_keys.contains_any(other)
                 && other.subscriptions_version == batch.subscriptions_version
         });
         let batches =
-            || std::iter::once(batch).chain(others.iter().map(|other| &other.parcel.batch));
+            || std::iter::once(batch).chain(others.iter().map(|other| &other.queued.batch));
         let events: Vec<&NewEvent> = batches().flat_map(|batch| &batch.events).collect();
-        let names = self.names_of(&events, None).await?;
+        let names = self.stored_ids_of(&events, None).await?;
         let of = batches().flat_map(|batch| std::iter::repeat_n(batch, batch.events.len()));
         let mut rows: Vec<Row<'_>> = events
             .iter()
@@ -193,27 +193,28 @@ impl Inner {
             .collect();
         // A statement uses one clock for all its rows: the publishers' times if any row requires that, else the
         // server's.
-        let is_given = rows.iter().any(|row| row.is_given);
-        rows.iter_mut().for_each(|row| row.is_given = is_given);
-        let answer = self
-            .insert_rows(&mut PgHandle(Kind::Alone(&mut connection)), &rows, fresh)
+        let uses_publisher_clock = rows.iter().any(|row| row.uses_publisher_clock);
+        rows.iter_mut()
+            .for_each(|row| row.uses_publisher_clock = uses_publisher_clock);
+        let result = self
+            .insert_rows(&mut PgHandle(Kind::Detached(&mut connection)), &rows, fresh)
             .await;
-        let is_lost = answer.as_ref().is_err_and(|error| self.is_lost(error));
+        let is_lost = result.as_ref().is_err_and(|error| self.is_lost(error));
         if is_lost {
             drop(connection);
-            slot.lost();
+            permit.lost();
         } else {
-            slot.keep(connection);
+            permit.keep(connection);
         }
-        drop(slot);
-        match answer {
+        drop(permit);
+        match result {
             Ok(stored) if stored.len() == rows.len() => {
                 self.wakeups.committed(&targets_of(&rows));
-                others.into_iter().for_each(Companion::stored);
+                others.into_iter().for_each(BatchedPublish::stored);
                 Ok(Sent::Stored)
             }
             Err(error) if others.is_empty() && error.is_lock_timeout() => {
-                self.held_keys.note(batch);
+                self.contended_keys.add(batch);
                 Ok(Sent::Unsent)
             }
             Err(error) if others.is_empty() && !is_lost && !error.is_duplicate() => {
@@ -227,17 +228,17 @@ impl Inner {
     async fn append_by_pool(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let fresh = batch.events.iter().all(|event| event.fresh_id);
         // Behind a pooler, a statement needs an explicit transaction. So do several events that may already exist.
-        if (batch.events.len() > 1 && !fresh) || !self.way.reach().settings {
+        if (batch.events.len() > 1 && !fresh) || !self.link.features().settings {
             return Ok(Sent::Unsent);
         }
         let events: Vec<&NewEvent> = batch.events.iter().collect();
         for again in [false, true] {
             let acquired = self.pool.acquire().await;
             let mut connection = acquired.map_err(|error| store_error(STORING, error))?;
-            let names = self.names_of(&events, None).await?;
+            let names = self.stored_ids_of(&events, None).await?;
             let rows = Row::all(batch, &names);
             match self
-                .insert_rows(&mut PgHandle(Kind::Alone(&mut connection)), &rows, fresh)
+                .insert_rows(&mut PgHandle(Kind::Detached(&mut connection)), &rows, fresh)
                 .await
             {
                 Ok(stored) if stored.len() == rows.len() => {
@@ -256,7 +257,7 @@ impl Inner {
                     return Ok(Sent::InDoubt);
                 }
                 // The connection may have died unnoticed while it was idle, so retry once on another.
-                Err(error) if error.is_disconnect() && !again => connection.close_on_drop(),
+                Err(error) if error.needs_new_connection() && !again => connection.close_on_drop(),
                 Err(error) => return Err(error.into_error(STORING)),
             }
         }
@@ -264,12 +265,12 @@ impl Inner {
     }
 
     fn lost_statements(&self, error: &RunError) -> bool {
-        matches!(error, RunError::Sqlx(error) if self.way.note(error))
+        matches!(error, RunError::Sqlx(error) if self.link.inspect_error(error))
     }
 
     /// Whether the error leaves the connection unusable: it is broken or read-only, or its prepared statements are
     /// missing or outdated.
     fn is_lost(&self, error: &RunError) -> bool {
-        self.lost_statements(error) || error.is_disconnect() || error.is_outdated()
+        self.lost_statements(error) || error.needs_new_connection() || error.is_stale_plan()
     }
 }

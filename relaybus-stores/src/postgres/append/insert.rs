@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use super::key_locks::KeyLocks;
-use super::rows::{Row, slots_of, values_of};
+use super::rows::{Row, key_lock_ids, values_of};
 use crate::postgres::connection::handle::{PgAnswer, PgColumn, PgHandle, RunError, number};
 use crate::postgres::connection::values::Values;
 use crate::postgres::inner::Inner;
@@ -27,7 +27,7 @@ impl Inner {
         // The statements for fresh ids only report how many deliveries they inserted, so they cannot show whether a
         // batch without deliveries was stored.
         let fresh = fresh && rows.iter().any(|row| !row.handlers.is_empty());
-        let slots = slots_of(rows);
+        let slots = key_lock_ids(rows);
         let locks = KeyLocks::of(handle, slots.len());
         if slots.is_empty() || locks != KeyLocks::Many {
             let stored = self
@@ -60,7 +60,7 @@ impl Inner {
         if let [row] = rows
             && !row.handlers.is_empty()
         {
-            let text = match (row.key(), fresh) {
+            let text = match (row.order_key(), fresh) {
                 (None, true) => &self.sql.append_one_fresh,
                 (None, false) => &self.sql.append_one,
                 (Some(_), true) => &self.sql.append_one_keyed_fresh,
@@ -69,7 +69,7 @@ impl Inner {
             let values = row.values(self.lock_class, locks, fresh);
             return self.insert_all_or_none(handle, text, &values, 1).await;
         }
-        if fresh && rows.iter().all(|row| row.own_key().is_none()) {
+        if fresh && rows.iter().all(|row| row.envelope_key().is_none()) {
             let values = values_of(rows, self.lock_class, None, true);
             let text = &self.sql.append_batch_fresh;
             return self
@@ -95,8 +95,8 @@ impl Inner {
         values: &Values<'_>,
         events: usize,
     ) -> std::result::Result<Stored, RunError> {
-        let answer = handle.run(text, values, &[], self.prepared()).await?;
-        Ok(Stored::All(if answer.affected > 0 { events } else { 0 }))
+        let result = handle.run(text, values, &[], self.prepared()).await?;
+        Ok(Stored::All(if result.affected > 0 { events } else { 0 }))
     }
 
     /// Runs a statement that skips existing events, and returns the positions of those that it has stored.
@@ -106,8 +106,8 @@ impl Inner {
         text: &Statement,
         values: &Values<'_>,
     ) -> std::result::Result<Stored, RunError> {
-        let answer = handle.run(text, values, &[PgColumn::Int8], self.prepared());
-        Ok(Stored::places(answer.await?))
+        let result = handle.run(text, values, &[PgColumn::Int8], self.prepared());
+        Ok(Stored::indexes(result.await?))
     }
 }
 
@@ -119,9 +119,9 @@ pub(crate) enum Stored {
 
 impl Stored {
     /// Reads the result of a statement that returns the 1-based positions of the events that it has inserted.
-    fn places(answer: PgAnswer) -> Self {
+    fn indexes(result: PgAnswer) -> Self {
         Self::Some(
-            answer
+            result
                 .rows
                 .iter()
                 .filter_map(|row| usize::try_from(number(row.first()).ok()? - 1).ok())
@@ -132,14 +132,14 @@ impl Stored {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::All(count) => *count,
-            Self::Some(places) => places.len(),
+            Self::Some(indexes) => indexes.len(),
         }
     }
 
-    pub(crate) fn contains(&self, place: usize) -> bool {
+    pub(crate) fn contains(&self, index: usize) -> bool {
         match self {
-            Self::All(count) => place < *count,
-            Self::Some(places) => places.contains(&place),
+            Self::All(count) => index < *count,
+            Self::Some(indexes) => indexes.contains(&index),
         }
     }
 }

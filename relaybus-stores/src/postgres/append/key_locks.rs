@@ -44,9 +44,9 @@ impl KeyLocks {
     pub(crate) fn of(handle: &PgHandle<'_>, more: usize) -> Self {
         match &handle.0 {
             _ if more > MAX_KEY_LOCKS => Self::Many,
-            Kind::Own(_, marks) if marks.holder.count() > MAX_KEY_LOCKS => Self::Many,
-            Kind::Own(..) | Kind::Alone(_) => Self::Few,
-            Kind::Sqlx(_) | Kind::Foreign(_) | Kind::OwnForeign(..) => Self::Counted,
+            Kind::StoreSqlx(_, state) if state.holder.count() > MAX_KEY_LOCKS => Self::Many,
+            Kind::StoreSqlx(..) | Kind::Detached(_) => Self::Few,
+            Kind::AppSqlx(_) | Kind::AppClient(_) | Kind::StoreClient(..) => Self::Counted,
         }
     }
 }

@@ -39,7 +39,7 @@ use relaybus::{Error, Result};
 
 use self::atomicity::{Required, explain_rejection};
 use self::limits::check;
-use self::rows::{Names, Numbers, Row};
+use self::rows::{Numbers, Row, StoredIds};
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError, number};
 use crate::postgres::connection::transaction::unusable;
 use crate::postgres::connection::values::{PgValue, Values};
@@ -47,7 +47,7 @@ use crate::postgres::encoding::args::encode_id;
 use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 use crate::rejections::is_rejected_append;
-use crate::waking::Targets;
+use crate::waking::WakeTargets;
 
 /// The maximum number of tries for an append whose existing events are concurrently deleted or given new handlers by
 /// other transactions.
@@ -63,14 +63,14 @@ impl Inner {
         let Some(first) = batch.events.first() else {
             return Ok(Appended::default());
         };
-        if let Some(marks) = handle.marks()
-            && std::mem::replace(&mut marks.running, true)
+        if let Some(state) = handle.state()
+            && std::mem::replace(&mut state.call_in_progress, true)
         {
             return Err(unusable());
         }
         let stored = self.store_and_notify(&mut handle, batch, first).await;
-        if let Some(marks) = handle.marks() {
-            marks.running = false;
+        if let Some(state) = handle.state() {
+            state.call_in_progress = false;
         }
         stored
     }
@@ -84,40 +84,40 @@ impl Inner {
         let required: Required = self.require_open(handle, first).await?;
         // Only the store's own transactions are checked for a self-deadlock. A plain connection may belong to the very
         // transaction that encloses the caller, which holds the locks itself.
-        if let Some(marks) = handle.marks() {
+        if let Some(state) = handle.state() {
             self.own_locks
-                .refuse_inside(Some(&marks.holder.transaction), batch)?;
+                .reject_self_deadlock(Some(&state.holder.transaction), batch)?;
         }
         let names = self
-            .names_of(&batch.events.iter().collect::<Vec<_>>(), Some(handle))
+            .stored_ids_of(&batch.events.iter().collect::<Vec<_>>(), Some(handle))
             .await?;
-        if let Some(marks) = handle.marks() {
-            marks.holder.take(batch);
+        if let Some(state) = handle.state() {
+            state.holder.record(batch);
         }
-        let wake = match handle.marks() {
+        let wake = match handle.state() {
             Some(_) => None,
-            None => self.wakeups.payload(&Targets::of(batch, &[])),
+            None => self.wakeups.payload(&WakeTargets::of(batch, &[])),
         };
         let mut rows: Vec<Row<'_>> = Row::all(batch, &names);
         for row in &mut rows {
             (row.required, row.wake) = (required, wake.as_deref());
         }
-        let stored = match self.append_whole(handle, &rows).await {
+        let stored = match self.append_atomically(handle, &rows).await {
             Err(error) if required == Required::Mark => Err(explain_rejection(handle, error).await),
             stored => stored,
         };
         let due = stored.as_ref().map_or_else(
-            |_| Targets::default(),
-            |all| Targets::of(batch, &all.outcomes),
+            |_| WakeTargets::default(),
+            |all| WakeTargets::of(batch, &all.outcomes),
         );
-        if let Some(marks) = handle.marks() {
-            marks.published.add(&due);
+        if let Some(state) = handle.state() {
+            state.published.add(&due);
             let is_new = |one: &AppendOutcome| matches!(one, AppendOutcome::Stored { .. });
-            marks.is_verified = stored
+            state.is_verified = stored
                 .as_ref()
                 .is_ok_and(|all| all.outcomes.iter().any(is_new));
         } else if let Some(payload) = self.wakeups.payload(&due)
-            && !(self.wakeups.may_carry() && self.notify(handle, &payload).await?)
+            && !(self.wakeups.take_notify_permit() && self.notify(handle, &payload).await?)
         {
             self.wakeups.repeat(&due);
         }
@@ -128,7 +128,7 @@ impl Inner {
     /// already notifying (see `notify` in `sql/append.sql`).
     async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
         let values = Values::one("wake", PgValue::text(payload));
-        let answer = handle
+        let result = handle
             .run(
                 &self.sql.notify,
                 &values,
@@ -137,7 +137,7 @@ impl Inner {
             )
             .await
             .map_err(|error| error.into_error(STORING))?;
-        let count = answer.rows.first().and_then(|row| row.first());
+        let count = result.rows.first().and_then(|row| row.first());
         Ok(number(count).is_ok_and(|count| count > 0))
     }
 
@@ -145,29 +145,29 @@ impl Inner {
     ///
     /// Without a `transaction`, acquire the connection for the insert before calling this, because opening a connection
     /// invalidates the cached numbers (see `handler_numbers`).
-    pub(crate) async fn names_of(
+    pub(crate) async fn stored_ids_of(
         self: &Arc<Self>,
         events: &[&NewEvent],
         transaction: Option<&mut PgHandle<'_>>,
-    ) -> Result<Vec<Names>> {
+    ) -> Result<Vec<StoredIds>> {
         // Events of one type share one list of handlers, so consecutive events with the same list need only one lookup.
-        let shares = |place: usize| {
-            let before = place.checked_sub(1).and_then(|before| events.get(before));
-            before.is_some_and(|before| Arc::ptr_eq(&before.handlers, &events[place].handlers))
+        let shares = |index: usize| {
+            let before = index.checked_sub(1).and_then(|before| events.get(before));
+            before.is_some_and(|before| Arc::ptr_eq(&before.handlers, &events[index].handlers))
         };
         let lists = events
             .iter()
             .enumerate()
-            .filter(|(place, _)| !shares(*place));
+            .filter(|(index, _)| !shares(*index));
         let handlers = lists.flat_map(|(_, event)| event.handlers.iter());
         let known = match transaction {
             Some(handle) => self.handler_numbers_in(handle, handlers).await?,
             None => self.handler_numbers(handlers).await?,
         };
-        let mut all: Vec<Names> = Vec::with_capacity(events.len());
-        for (place, event) in events.iter().enumerate() {
+        let mut all: Vec<StoredIds> = Vec::with_capacity(events.len());
+        for (index, event) in events.iter().enumerate() {
             let handlers = match all.last() {
-                Some(before) if shares(place) => before.handlers.clone(),
+                Some(before) if shares(index) => before.handlers.clone(),
                 _ => {
                     let mut numbers = Numbers::new();
                     for &number in event.handlers.iter().filter_map(|name| known.get(name)) {
@@ -178,7 +178,7 @@ impl Inner {
                     numbers
                 }
             };
-            all.push(Names {
+            all.push(StoredIds {
                 id: encode_id(event.envelope.id.as_str()),
                 alias: event.alias.as_ref().map(|alias| encode_id(alias.as_str())),
                 handlers,
@@ -191,9 +191,13 @@ impl Inner {
     ///
     /// That takes a savepoint, except in two cases: newly generated ids cannot conflict, and a single rejected event
     /// has written nothing.
-    async fn append_whole(&self, handle: &mut PgHandle<'_>, rows: &[Row<'_>]) -> Result<Appended> {
+    async fn append_atomically(
+        &self,
+        handle: &mut PgHandle<'_>,
+        rows: &[Row<'_>],
+    ) -> Result<Appended> {
         if rows.len() < 2 || rows.iter().all(|row| row.event.fresh_id) {
-            return self.append_through(handle, rows, true).await;
+            return self.insert_or_extend(handle, rows, true).await;
         }
         let prepared = self.prepared();
         let failed = |error: RunError| error.into_error(STORING);
@@ -201,7 +205,7 @@ impl Inner {
             .run(&self.sql.begin_batch, &Values::default(), &[], prepared)
             .await
             .map_err(failed)?;
-        let stored = self.append_through(handle, rows, true).await;
+        let stored = self.insert_or_extend(handle, rows, true).await;
         match &stored {
             Ok(_) => {}
             Err(error) if is_rejected_append(error) => {
@@ -223,7 +227,7 @@ impl Inner {
     /// Inserts a batch in the handle's open transaction, and adds missing deliveries to the events that already exist.
     ///
     /// Pass `false` for `new` if an earlier try may have stored the batch, so that even newly generated ids may exist.
-    pub(crate) async fn append_through(
+    pub(crate) async fn insert_or_extend(
         &self,
         handle: &mut PgHandle<'_>,
         rows: &[Row<'_>],
@@ -233,23 +237,23 @@ impl Inner {
         for _ in 0..ATTEMPTS {
             let mut seen = HashSet::new();
             let (first, again): (Vec<usize>, Vec<usize>) = (0..rows.len())
-                .filter(|&place| outcomes[place].is_none())
-                .partition(|&place| seen.insert(rows[place].id_text()));
+                .filter(|&index| outcomes[index].is_none())
+                .partition(|&index| seen.insert(rows[index].id_text()));
             let fresh =
-                new && again.is_empty() && first.iter().all(|&place| rows[place].event.fresh_id);
-            let sent: Vec<Row<'_>> = first.iter().map(|&place| rows[place]).collect();
+                new && again.is_empty() && first.iter().all(|&index| rows[index].event.fresh_id);
+            let sent: Vec<Row<'_>> = first.iter().map(|&index| rows[index]).collect();
             let stored = self
                 .insert_rows(handle, &sent, fresh)
                 .await
                 .map_err(|error| error.into_error(STORING))?;
             let mut known: Vec<usize> = again;
-            for (at, place) in first.into_iter().enumerate() {
+            for (at, index) in first.into_iter().enumerate() {
                 if stored.contains(at) {
-                    outcomes[place] = Some(AppendOutcome::Stored {
-                        deliveries: rows[place].handlers.len(),
+                    outcomes[index] = Some(AppendOutcome::Stored {
+                        deliveries: rows[index].handlers.len(),
                     });
                 } else {
-                    known.push(place);
+                    known.push(index);
                 }
             }
             let may_be_outdated = stored.len() == 0 && sent.iter().any(|row| row.version.is_some());

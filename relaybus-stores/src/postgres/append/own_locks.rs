@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use relaybus::store::{AppendBatch, Database, NewEvent};
 use relaybus::{Error, Result, event::EventId};
 
-use crate::postgres::encoding::args::{key_number, key_slot};
+use crate::postgres::encoding::args::{key_hash, key_lock_id};
 
 /// An exclusive lock that a publish holds until its transaction ends: on an ordering key, identified by its advisory
 /// lock number, or on an event id.
@@ -29,7 +29,7 @@ enum Lock {
 fn locks(event: &NewEvent) -> impl Iterator<Item = Lock> {
     let key = event
         .order_key()
-        .map(|key| Lock::Key(key_slot(key_number(key.as_str()))));
+        .map(|key| Lock::Key(key_lock_id(key_hash(key.as_str()))));
     // No other publish can use an id that the bus has just generated, so such an id is not tracked.
     let id = (!event.fresh_id).then(|| Lock::Id(event.envelope.id.clone()));
     key.into_iter().chain(id)
@@ -46,7 +46,11 @@ impl OwnLocks {
 
     /// Rejects a batch that needs a lock held by a transaction inside which the caller is running. `own` is the
     /// transaction that stores the batch, whose locks are no obstacle.
-    pub(crate) fn refuse_inside(&self, own: Option<&Database>, batch: &AppendBatch) -> Result<()> {
+    pub(crate) fn reject_self_deadlock(
+        &self,
+        own: Option<&Database>,
+        batch: &AppendBatch,
+    ) -> Result<()> {
         let all = self.all();
         for (_, held) in all
             .iter()
@@ -71,7 +75,7 @@ impl OwnLocks {
 
 /// One transaction's entry in [`OwnLocks`]. Dropping it removes the entry.
 #[derive(Debug)]
-pub(crate) struct Holder {
+pub(crate) struct TransactionLocks {
     /// Identifies the transaction, and reports whether the calling code runs inside it.
     pub(crate) transaction: Database,
     pub(crate) locks: Arc<OwnLocks>,
@@ -79,7 +83,7 @@ pub(crate) struct Holder {
     count: usize,
 }
 
-impl Holder {
+impl TransactionLocks {
     pub(crate) fn new(locks: &Arc<OwnLocks>) -> Self {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -92,7 +96,7 @@ impl Holder {
     }
 
     /// Records the keys and ids of a batch that the transaction is about to lock.
-    pub(crate) fn take(&mut self, batch: &AppendBatch) {
+    pub(crate) fn record(&mut self, batch: &AppendBatch) {
         let mut taken = batch.events.iter().flat_map(locks).peekable();
         if taken.peek().is_none() {
             return;
@@ -113,7 +117,7 @@ impl Holder {
     }
 }
 
-impl Drop for Holder {
+impl Drop for TransactionLocks {
     fn drop(&mut self) {
         if self.count > 0 {
             self.locks.all().retain(|(one, _)| *one != self.transaction);

@@ -10,15 +10,15 @@ use smallvec::SmallVec;
 use super::atomicity::Required;
 use super::key_locks::KeyLocks;
 use crate::postgres::connection::values::{PgValue, Values};
-use crate::postgres::encoding::args::{encode_id, key_number, key_slot};
-use crate::waking::Targets;
+use crate::postgres::encoding::args::{encode_id, key_hash, key_lock_id};
+use crate::waking::WakeTargets;
 
 /// The advisory lock numbers of a batch's ordering keys, sorted and without duplicates.
-pub(crate) fn slots_of(rows: &[Row<'_>]) -> Vec<i32> {
+pub(crate) fn key_lock_ids(rows: &[Row<'_>]) -> Vec<i32> {
     let mut slots: Vec<i32> = rows
         .iter()
-        .filter_map(Row::key)
-        .map(|key| key_slot(key_number(key)))
+        .filter_map(Row::order_key)
+        .map(|key| key_lock_id(key_hash(key)))
         .collect();
     slots.sort_unstable();
     slots.dedup();
@@ -26,8 +26,8 @@ pub(crate) fn slots_of(rows: &[Row<'_>]) -> Vec<i32> {
 }
 
 /// The handlers and lanes to wake for newly stored rows. Delayed events are left out.
-pub(crate) fn targets_of(rows: &[Row<'_>]) -> Targets {
-    let mut targets = Targets::default();
+pub(crate) fn targets_of(rows: &[Row<'_>]) -> WakeTargets {
+    let mut targets = WakeTargets::default();
     for row in rows.iter().filter(|row| row.is_due()) {
         targets.add_event(row.event);
     }
@@ -45,7 +45,7 @@ const MAX_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
 pub(crate) type Numbers = SmallVec<[i16; 4]>;
 
 /// An event's identifiers in their stored form: its encoded id and alias, and the numbers of its handlers.
-pub(crate) struct Names {
+pub(crate) struct StoredIds {
     pub(crate) id: Vec<u8>,
     pub(crate) alias: Option<Vec<u8>>,
     pub(crate) handlers: Numbers,
@@ -68,12 +68,12 @@ pub(crate) struct Row<'e> {
     pub(crate) handlers: &'e Numbers,
     pub(crate) now: Timestamp,
     /// Whether `now` is stored as the event's creation time. Otherwise the server's clock is used.
-    pub(crate) is_given: bool,
+    pub(crate) uses_publisher_clock: bool,
 }
 
 impl<'e> Row<'e> {
-    pub(crate) fn new(event: &'e NewEvent, names: &'e Names, batch: &AppendBatch) -> Self {
-        let is_given = !batch.by_store_clock;
+    pub(crate) fn new(event: &'e NewEvent, names: &'e StoredIds, batch: &AppendBatch) -> Self {
+        let uses_publisher_clock = !batch.by_store_clock;
         Self {
             event,
             id: &names.id,
@@ -83,12 +83,12 @@ impl<'e> Row<'e> {
             wake: None,
             handlers: &names.handlers,
             now: batch.now,
-            is_given,
+            uses_publisher_clock,
         }
     }
 
     /// Creates one row for each event of a batch.
-    pub(crate) fn all(batch: &'e AppendBatch, names: &'e [Names]) -> Vec<Self> {
+    pub(crate) fn all(batch: &'e AppendBatch, names: &'e [StoredIds]) -> Vec<Self> {
         batch
             .events
             .iter()
@@ -107,15 +107,15 @@ impl<'e> Row<'e> {
     }
 
     /// The publisher's time of storing, or `None` to use the server's clock.
-    pub(crate) fn stored(&self) -> Option<Timestamp> {
-        self.is_given.then_some(self.now)
+    pub(crate) fn publisher_time(&self) -> Option<Timestamp> {
+        self.uses_publisher_clock.then_some(self.now)
     }
 
     /// The value of the parameter `due`. With the publisher's clock, this is the due time. With the server's clock, it
     /// is the delay, encoded as a time after the Unix epoch.
     pub(crate) fn due(&self) -> Timestamp {
         let due_at = self.event.due_at;
-        if self.is_given {
+        if self.uses_publisher_clock {
             due_at
         } else {
             Timestamp::EPOCH.after(due_at.since(self.now).min(MAX_DELAY))
@@ -123,17 +123,17 @@ impl<'e> Row<'e> {
     }
 
     /// The key by which the event's deliveries are ordered, or `None` if the event has no key or is unordered.
-    pub(crate) fn key(&self) -> Option<&'e str> {
+    pub(crate) fn order_key(&self) -> Option<&'e str> {
         self.event.order_key().map(|key| key.as_str())
     }
 
     /// The key in the event's envelope, even if the event is unordered.
-    pub(crate) fn own_key(&self) -> Option<&'e str> {
+    pub(crate) fn envelope_key(&self) -> Option<&'e str> {
         self.event.envelope.key.as_ref().map(|key| key.as_str())
     }
 
     fn lane(&self) -> i16 {
-        i16::from(lane_of(self.key().unwrap_or_else(|| self.id_text())))
+        i16::from(lane_of(self.order_key().unwrap_or_else(|| self.id_text())))
     }
 
     fn occurred(&self) -> Option<Timestamp> {
@@ -186,7 +186,7 @@ impl<'e> Row<'e> {
         let causation = self.causation().map(Cow::Owned);
         let mut values = Values::with_capacity(21);
         values.push("id", PgValue::Bytes(Some(Cow::Borrowed(self.id))));
-        values.push("now", PgValue::Time(self.stored()));
+        values.push("now", PgValue::Time(self.publisher_time()));
         values.push("occurred", PgValue::Time(self.occurred()));
         values.push("handlers", PgValue::Int2s(self.handlers.to_vec()));
         values.push("type", PgValue::text(envelope.event_type.as_str()));
@@ -197,11 +197,11 @@ impl<'e> Row<'e> {
         values.push("payload", PgValue::Json(Some(self.payload())));
         values.push("due", PgValue::Time(Some(self.due())));
         values.push("lane", PgValue::Int2(self.lane()));
-        values.push("key", PgValue::Text(self.own_key().map(Cow::Borrowed)));
-        if let Some(number) = self.key().map(key_number) {
+        values.push("key", PgValue::Text(self.envelope_key().map(Cow::Borrowed)));
+        if let Some(number) = self.order_key().map(key_hash) {
             values.push("key_number", PgValue::Int8(Some(number)));
             values.push("lock_class", PgValue::Int4(lock_class));
-            values.push("slot", PgValue::Int4(key_slot(number)));
+            values.push("slot", PgValue::Int4(key_lock_id(number)));
             values.push("key_locks", PgValue::Int4(locks as i32));
         }
         values.push("wake", PgValue::Text(self.wake.map(Cow::Borrowed)));
@@ -228,7 +228,7 @@ pub(crate) fn values_of<'e>(
     let deliveries = Deliveries::of(rows, due);
     let mut values = Values::with_capacity(32);
     push_events(&mut values, rows);
-    let event_dues = unless_all(rows, &Some(due), |row| Some(row.due()));
+    let event_dues = unless_uniform(rows, &Some(due), |row| Some(row.due()));
     values.push("event_dues", PgValue::Times(event_dues));
     values.push("event_ids", PgValue::BytesList(deliveries.ids));
     values.push("lanes", PgValue::Int2s(deliveries.lanes));
@@ -236,12 +236,12 @@ pub(crate) fn values_of<'e>(
     values.push("due", PgValue::Time(Some(due)));
     values.push("sizes", PgValue::Int4s(deliveries.sizes));
     if let Some((slots, locks)) = keys {
-        let own_keys = rows.iter().map(|row| row.own_key().map(Cow::Borrowed));
-        let unordered = unless_all(rows, &0, |row| i16::from(row.event.is_unordered));
-        values.push("keys", PgValue::Texts(own_keys.collect()));
+        let envelope_keys = rows.iter().map(|row| row.envelope_key().map(Cow::Borrowed));
+        let unordered = unless_uniform(rows, &0, |row| i16::from(row.event.is_unordered));
+        values.push("keys", PgValue::Texts(envelope_keys.collect()));
         values.push("unordered", PgValue::Int2s(unordered));
         values.push("key_numbers", PgValue::Int8s(deliveries.keys));
-        values.push("places", PgValue::Int4s(deliveries.places));
+        values.push("places", PgValue::Int4s(deliveries.positions));
         values.push("lock_class", PgValue::Int4(lock_class));
         values.push("slots", PgValue::Int4s(slots));
         values.push("key_locks", PgValue::Int4(locks as i32));
@@ -267,21 +267,21 @@ pub(crate) fn values_of<'e>(
 /// Adds the parameter values for the columns of the `events` table.
 fn push_events<'e>(values: &mut Values<'e>, rows: &[Row<'e>]) {
     let first = rows.first();
-    let now = first.and_then(Row::stored);
+    let now = first.and_then(Row::publisher_time);
     let event_type = first.map_or("", |row| row.event.envelope.event_type.as_str());
     let source = first.map_or("", |row| &row.event.envelope.source);
     let ids = rows.iter().map(|row| Some(Cow::Borrowed(row.id)));
-    let stored = unless_all(rows, &now, Row::stored);
-    let occurred = unless_all(rows, &None, Row::occurred);
-    let types = unless_all(rows, &Some(event_type.into()), |row| {
+    let stored = unless_uniform(rows, &now, Row::publisher_time);
+    let occurred = unless_uniform(rows, &None, Row::occurred);
+    let types = unless_uniform(rows, &Some(event_type.into()), |row| {
         Some(Cow::Borrowed(row.event.envelope.event_type.as_str()))
     });
-    let sources = unless_all(rows, &Some(source.into()), |row| {
+    let sources = unless_uniform(rows, &Some(source.into()), |row| {
         Some(Cow::Borrowed(&*row.event.envelope.source))
     });
-    let correlations = unless_all(rows, &None, |row| row.correlation().map(Cow::Owned));
-    let causations = unless_all(rows, &None, |row| row.causation().map(Cow::Owned));
-    let headers = unless_all(rows, &None, Row::headers);
+    let correlations = unless_uniform(rows, &None, |row| row.correlation().map(Cow::Owned));
+    let causations = unless_uniform(rows, &None, |row| row.causation().map(Cow::Owned));
+    let headers = unless_uniform(rows, &None, Row::headers);
     let payloads = rows.iter().map(|row| Some(row.payload()));
     let (handlers, same) = handlers_of(rows);
     values.push("now", PgValue::Time(now));
@@ -303,7 +303,11 @@ fn push_events<'e>(values: &mut Values<'e>, rows: &[Row<'e>]) {
 }
 
 /// Collects one column of `rows`, or returns an empty array if every value equals `usual`.
-fn unless_all<'e, T: PartialEq>(rows: &[Row<'e>], usual: &T, of: impl Fn(&Row<'e>) -> T) -> Vec<T> {
+fn unless_uniform<'e, T: PartialEq>(
+    rows: &[Row<'e>],
+    usual: &T,
+    of: impl Fn(&Row<'e>) -> T,
+) -> Vec<T> {
     match rows.iter().position(|row| of(row) != *usual) {
         Some(_) => rows.iter().map(of).collect(),
         None => Vec::new(),
@@ -333,9 +337,9 @@ fn handlers_of(rows: &[Row<'_>]) -> (Handlers, Vec<i16>) {
     }
     let mut last = 0;
     for row in rows {
-        handlers.firsts.push(place(last + 1));
+        handlers.firsts.push(position(last + 1));
         last += row.handlers.len();
-        handlers.lasts.push(place(last));
+        handlers.lasts.push(position(last));
     }
     (handlers, Vec::new())
 }
@@ -347,7 +351,7 @@ struct Deliveries<'e> {
     due: Vec<Option<Timestamp>>,
     keys: Vec<Option<i64>>,
     /// The 1-based position of each delivery's event in the batch.
-    places: Vec<i32>,
+    positions: Vec<i32>,
     /// The size of each delivery's event in bytes, or 0 for a small event. Empty if all events are small.
     sizes: Vec<i32>,
 }
@@ -360,22 +364,22 @@ impl<'e> Deliveries<'e> {
             lanes: Vec::with_capacity(count),
             due: Vec::new(),
             keys: Vec::with_capacity(count),
-            places: Vec::with_capacity(count),
+            positions: Vec::with_capacity(count),
             sizes: Vec::new(),
         };
-        let tells_size = rows.iter().any(|row| row.size() > 0);
-        let tells_due = rows.iter().any(|row| row.due() != usual);
+        let has_sizes = rows.iter().any(|row| row.size() > 0);
+        let has_due_times = rows.iter().any(|row| row.due() != usual);
         for (at, row) in rows.iter().enumerate() {
-            let (lane, key) = (row.lane(), row.key().map(key_number));
+            let (lane, key) = (row.lane(), row.order_key().map(key_hash));
             for _ in row.handlers {
                 all.ids.push(Some(Cow::Borrowed(row.id)));
                 all.lanes.push(lane);
                 all.keys.push(key);
-                all.places.push(place(at + 1));
-                if tells_size {
+                all.positions.push(position(at + 1));
+                if has_sizes {
                     all.sizes.push(row.size());
                 }
-                if tells_due {
+                if has_due_times {
                     all.due.push(Some(row.due()));
                 }
             }
@@ -384,7 +388,7 @@ impl<'e> Deliveries<'e> {
     }
 }
 
-fn place(at: usize) -> i32 {
+fn position(at: usize) -> i32 {
     i32::try_from(at).unwrap_or(i32::MAX)
 }
 

@@ -7,12 +7,13 @@
 //! one statement, then notifies the other publishers.
 //!
 //! Invariants:
-//! - *Every slot is held or free.* A slot is the right to use one of these connections. Each slot, with or without an
-//!   open connection, is held by exactly one [`Slot`], is in `free`, or has not been used yet. Dropping a [`Slot`] for
-//!   any reason passes it to the first waiting publisher. A publisher therefore only waits while all slots are held.
-//! - *A connection is only reused when it is idle.* It is taken out of its [`Slot`] while a statement runs. If the
-//!   statement's future is dropped or its result is unknown, the connection is closed.
-//! - *Every waiting publisher gets an outcome.* It is notified that its events are stored, or it receives the slot,
+//! - *Every permit is held or free.* A permit is the right to use one of these connections. Each permit, with or
+//!   without an open connection, is held by exactly one [`ConnectionPermit`], is in `free`, or has not been used yet.
+//!   Dropping a [`ConnectionPermit`] for any reason passes it to the first waiting publisher. A publisher therefore
+//!   only waits while all permits are held.
+//! - *A connection is only reused when it is idle.* It is taken out of its [`ConnectionPermit`] while a statement runs.
+//!   If the statement's future is dropped or its result is unknown, the connection is closed.
+//! - *Every waiting publisher gets an outcome.* It is notified that its events are stored, or it receives the permit,
 //!   or it finds that the sender has gone. In the last case its events may or may not be stored.
 //! - *Key locks are only waited for briefly.* An application transaction may hold a key's lock indefinitely.
 //!   Waiting for it here would block events with other keys, and could make that transaction the victim of a
@@ -42,10 +43,10 @@ use sqlx::postgres::PgConnection;
 use sqlx::{ConnectOptions, Connection};
 use tokio::sync::oneshot;
 
-use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, pause, spawn, timed_out, within};
-use crate::postgres::connection::login::Login;
-use crate::postgres::connection::pooler::Way;
-use crate::postgres::connection::pooler::reached;
+use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timed_out, timeout};
+use crate::postgres::connection::login::CurrentOptions;
+use crate::postgres::connection::pooler::ServerLink;
+use crate::postgres::connection::pooler::adapt_options;
 
 /// The number of shared connections. While one waits for its commit, the other can send. With more connections, fewer
 /// events would share a statement.
@@ -55,10 +56,10 @@ pub(crate) const PUBLISHING_CONNECTIONS: usize = 2;
 pub(crate) const MAX_EVENTS: usize = 100;
 pub(crate) const MAX_BYTES: usize = 256 << 10;
 /// The interval of the check for idle connections. A connection that stays unused between two checks is closed.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a publisher waits in the queue before it falls back to the pool. This is longer than a typical disk stall,
 /// because such a stall would delay commits on the pool too.
-const WAIT: Duration = SERVER_TIMEOUT;
+const QUEUE_TIMEOUT: Duration = SERVER_TIMEOUT;
 const SETTINGS: [(&str, &str); 4] = [
     ("default_transaction_isolation", "read committed"),
     // In milliseconds: longer than a commit takes, and shorter than the server's `deadlock_timeout`.
@@ -68,12 +69,12 @@ const SETTINGS: [(&str, &str); 4] = [
 ];
 
 /// A copy of a queued publisher's batch, which another publisher can send for it.
-pub(crate) struct Parcel {
+pub(crate) struct QueuedBatch {
     pub(crate) batch: AppendBatch,
     bytes: usize,
 }
 
-impl Parcel {
+impl QueuedBatch {
     pub(crate) fn of(batch: &AppendBatch) -> Self {
         Self {
             batch: batch.clone(),
@@ -92,8 +93,8 @@ pub(crate) fn bytes_of(batch: &AppendBatch) -> usize {
 
 /// The result of a publisher's request for a shared connection.
 pub(crate) enum SendOutcome {
-    /// The publisher got a slot and sends its events itself.
-    Send(Slot),
+    /// The publisher got a permit and sends its events itself.
+    Send(ConnectionPermit),
     /// Another publisher has stored the events.
     Stored,
     /// The events were not sent. The publisher falls back to the pool.
@@ -104,39 +105,39 @@ pub(crate) enum SendOutcome {
 
 /// The shared connections and the queue of publishers that wait for them.
 #[derive(Debug)]
-pub(crate) struct Publishing {
-    login: Login,
-    way: Arc<Way>,
+pub(crate) struct SharedConnections {
+    login: CurrentOptions,
+    link: Arc<ServerLink>,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// The idle connections, with the most recently used one last.
-    free: Vec<Free>,
-    /// The number of slots that publishers hold, plus the connections in `free`.
+    free: Vec<IdleConnection>,
+    /// The number of permits that publishers hold, plus the connections in `free`.
     taken: usize,
     waiting: VecDeque<Waiting>,
     /// The ticket number of the publisher that joined the queue most recently.
     last: u64,
     is_closed: bool,
     /// The background task that closes idle connections.
-    sweeper: Option<AbortOnDrop>,
+    idle_closer: Option<AbortOnDrop>,
 }
 
 #[derive(Debug)]
-struct Free {
+struct IdleConnection {
     connection: PgConnection,
     is_shared: bool,
     /// Whether the connection has been unused since the previous check for idle connections.
-    was_here: bool,
+    was_idle: bool,
 }
 
 struct Waiting {
     number: u64,
     /// The batch for another publisher to send, or `None` if this publisher must send it alone.
-    parcel: Option<Parcel>,
-    answer: oneshot::Sender<Answer>,
+    queued: Option<QueuedBatch>,
+    reply: oneshot::Sender<Reply>,
 }
 
 impl std::fmt::Debug for Waiting {
@@ -147,23 +148,23 @@ impl std::fmt::Debug for Waiting {
     }
 }
 
-enum Answer {
-    Send(Slot),
+enum Reply {
+    Send(ConnectionPermit),
     Stored,
 }
 
 impl State {
     /// Takes the first publisher from the queue, skipping those whose future was dropped.
     fn first(&mut self) -> Option<Waiting> {
-        std::iter::from_fn(|| self.waiting.pop_front()).find(|one| !one.answer.is_closed())
+        std::iter::from_fn(|| self.waiting.pop_front()).find(|one| !one.reply.is_closed())
     }
 }
 
-impl Publishing {
-    pub(crate) fn new(login: Login, way: Arc<Way>) -> Arc<Self> {
+impl SharedConnections {
+    pub(crate) fn new(login: CurrentOptions, link: Arc<ServerLink>) -> Arc<Self> {
         Arc::new(Self {
             login,
-            way,
+            link,
             state: Mutex::default(),
         })
     }
@@ -172,44 +173,44 @@ impl Publishing {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the caller gets a slot, or until another publisher has sent the caller's batch. `parcel` copies that
-    /// batch, and is called only if the caller has to join the queue.
-    pub(crate) async fn enter(
+    /// Waits until the caller gets a permit, or until another publisher has sent the caller's batch. `queued` copies
+    /// that batch, and is called only if the caller has to join the queue.
+    pub(crate) async fn acquire(
         self: &Arc<Self>,
-        parcel: impl FnOnce() -> Option<Parcel>,
+        queued: impl FnOnce() -> Option<QueuedBatch>,
     ) -> SendOutcome {
-        let (number, mut answer) = {
+        let (number, mut reply) = {
             let mut state = self.state();
             if state.is_closed {
                 return SendOutcome::Unsent;
             }
             if let Some(free) = state.free.pop() {
-                return SendOutcome::Send(self.slot(Some(free.connection), free.is_shared));
+                return SendOutcome::Send(self.permit(Some(free.connection), free.is_shared));
             }
             if state.taken < PUBLISHING_CONNECTIONS {
                 state.taken += 1;
-                return SendOutcome::Send(self.slot(None, false));
+                return SendOutcome::Send(self.permit(None, false));
             }
             state.last += 1;
             let number = state.last;
-            let (answer, heard) = oneshot::channel();
+            let (reply, received) = oneshot::channel();
             state.waiting.push_back(Waiting {
                 number,
-                parcel: parcel(),
-                answer,
+                queued: queued(),
+                reply,
             });
-            (number, heard)
+            (number, received)
         };
-        let heard = match within(WAIT, &mut answer).await {
-            Some(heard) => heard,
+        let received = match timeout(QUEUE_TIMEOUT, &mut reply).await {
+            Some(received) => received,
             None if self.leave(number) => return SendOutcome::Unsent,
             // The wait timed out, but this publisher has already left the queue: another publisher is sending its batch
-            // or passing it a slot.
-            None => answer.await,
+            // or passing it a permit.
+            None => reply.await,
         };
-        match heard {
-            Ok(Answer::Send(slot)) => SendOutcome::Send(slot),
-            Ok(Answer::Stored) => SendOutcome::Stored,
+        match received {
+            Ok(Reply::Send(permit)) => SendOutcome::Send(permit),
+            Ok(Reply::Stored) => SendOutcome::Stored,
             Err(_) => SendOutcome::InDoubt,
         }
     }
@@ -217,34 +218,38 @@ impl Publishing {
     /// Removes a publisher from the queue, and returns whether it was still there.
     fn leave(&self, number: u64) -> bool {
         let mut state = self.state();
-        let place = state
+        let index = state
             .waiting
             .iter()
             .position(|waiting| waiting.number == number);
-        place.is_some_and(|place| state.waiting.remove(place).is_some())
+        index.is_some_and(|index| state.waiting.remove(index).is_some())
     }
 
-    fn slot(self: &Arc<Self>, connection: Option<PgConnection>, is_shared: bool) -> Slot {
-        Slot {
-            publishing: Arc::clone(self),
+    fn permit(
+        self: &Arc<Self>,
+        connection: Option<PgConnection>,
+        is_shared: bool,
+    ) -> ConnectionPermit {
+        ConnectionPermit {
+            shared: Arc::clone(self),
             connection,
             is_shared,
         }
     }
 
-    /// Passes a released slot to the first waiting publisher. If none is waiting, the connection becomes idle.
-    fn give(self: &Arc<Self>, connection: Option<PgConnection>, is_shared: bool) {
+    /// Passes a released permit to the first waiting publisher. If none is waiting, the connection becomes idle.
+    fn release(self: &Arc<Self>, connection: Option<PgConnection>, is_shared: bool) {
         let first = {
             let mut state = self.state();
             match (state.first(), connection) {
                 (Some(first), connection) => (first, connection),
                 (None, Some(connection)) if !state.is_closed => {
-                    state.free.push(Free {
+                    state.free.push(IdleConnection {
                         connection,
                         is_shared,
-                        was_here: false,
+                        was_idle: false,
                     });
-                    return self.sweep(&mut state);
+                    return self.start_idle_closer(&mut state);
                 }
                 (None, _) => {
                     state.taken -= 1;
@@ -252,49 +257,50 @@ impl Publishing {
                 }
             }
         };
-        // Send without holding the mutex. If the receiver has gone, the slot is dropped, which calls this method again.
+        // Send without holding the mutex. If the receiver has gone, the permit is dropped, which calls this method
+        // again.
         drop(
             first
                 .0
-                .answer
-                .send(Answer::Send(self.slot(first.1, is_shared))),
+                .reply
+                .send(Reply::Send(self.permit(first.1, is_shared))),
         );
     }
 
-    fn sweep(self: &Arc<Self>, state: &mut State) {
-        if state.sweeper.is_none() {
-            state.sweeper = Some(spawn(close_idle(Arc::downgrade(self))));
+    fn start_idle_closer(self: &Arc<Self>, state: &mut State) {
+        if state.idle_closer.is_none() {
+            state.idle_closer = Some(spawn(close_idle(Arc::downgrade(self))));
         }
     }
 
     /// Closes the idle connections now, and those in use when they are released.
     pub(crate) async fn close(&self) {
         for free in self.end() {
-            let _ = within(SERVER_TIMEOUT, free.connection.close()).await;
+            let _ = timeout(SERVER_TIMEOUT, free.connection.close()).await;
         }
     }
 
     /// Closes the idle connections. A later publish opens a new one.
     pub(crate) async fn close_free(&self) {
-        let free: Vec<Free> = {
+        let free: Vec<IdleConnection> = {
             let mut state = self.state();
             state.taken -= state.free.len();
             std::mem::take(&mut state.free)
         };
         for one in free {
-            let _ = within(SERVER_TIMEOUT, one.connection.close()).await;
+            let _ = timeout(SERVER_TIMEOUT, one.connection.close()).await;
         }
     }
 
-    /// Like [`Publishing::close`], but drops the idle connections instead of closing them gracefully.
+    /// Like [`SharedConnections::close`], but drops the idle connections instead of closing them gracefully.
     pub(crate) fn force_close(&self) {
         drop(self.end());
     }
 
-    fn end(&self) -> Vec<Free> {
+    fn end(&self) -> Vec<IdleConnection> {
         let mut state = self.state();
         state.is_closed = true;
-        state.sweeper = None;
+        state.idle_closer = None;
         let waiting = std::mem::take(&mut state.waiting);
         let free = std::mem::take(&mut state.free);
         state.taken -= free.len();
@@ -304,7 +310,7 @@ impl Publishing {
     }
 
     /// Drops all idle connections. After one connection has failed, the others have probably failed too.
-    fn forget(&self) {
+    fn drop_idle(&self) {
         let mut state = self.state();
         let free = std::mem::take(&mut state.free);
         state.taken -= free.len();
@@ -313,56 +319,56 @@ impl Publishing {
     }
 }
 
-/// The background task that closes connections which have stayed unused for a whole `IDLE` interval.
-async fn close_idle(publishing: Weak<Publishing>) {
+/// The background task that closes connections which have stayed unused for a whole `IDLE_TIMEOUT` interval.
+async fn close_idle(shared: Weak<SharedConnections>) {
     loop {
-        pause(IDLE).await;
-        let Some(publishing) = publishing.upgrade() else {
+        sleep(IDLE_TIMEOUT).await;
+        let Some(shared) = shared.upgrade() else {
             return;
         };
-        let idle: Vec<Free> = {
-            let mut state = publishing.state();
-            let idle: Vec<Free> = state
+        let idle: Vec<IdleConnection> = {
+            let mut state = shared.state();
+            let idle: Vec<IdleConnection> = state
                 .free
-                .extract_if(.., |free| std::mem::replace(&mut free.was_here, true))
+                .extract_if(.., |free| std::mem::replace(&mut free.was_idle, true))
                 .collect();
             state.taken -= idle.len();
             idle
         };
         for free in idle {
-            let _ = within(SERVER_TIMEOUT, free.connection.close()).await;
+            let _ = timeout(SERVER_TIMEOUT, free.connection.close()).await;
         }
     }
 }
 
 /// The exclusive right to use one shared connection. Dropping it passes it to the next waiting publisher.
-pub(crate) struct Slot {
-    publishing: Arc<Publishing>,
+pub(crate) struct ConnectionPermit {
+    shared: Arc<SharedConnections>,
     connection: Option<PgConnection>,
     /// Whether the connection's previous statement carried the batches of several publishers.
     is_shared: bool,
 }
 
-impl Slot {
-    /// Takes the connection out of the slot, or opens one if the slot has none.
+impl ConnectionPermit {
+    /// Takes the connection out of the permit, or opens one if the permit has none.
     pub(crate) async fn connection(&mut self) -> Result<PgConnection, sqlx::Error> {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
         }
-        let options = reached(
-            self.publishing.login.options(),
-            self.publishing.way.reach(),
+        let options = adapt_options(
+            self.shared.login.options(),
+            self.shared.link.features(),
             &SETTINGS,
         );
-        let opened = within(SERVER_TIMEOUT, options.connect())
+        let opened = timeout(SERVER_TIMEOUT, options.connect())
             .await
             .unwrap_or_else(timed_out)?;
-        self.publishing.way.note_opened();
+        self.shared.link.note_opened();
         Ok(opened)
     }
 
     /// Takes from the front of the queue as many batches as fit into one statement together with `batch`.
-    pub(crate) async fn others(&mut self, batch: &AppendBatch) -> Vec<Companion> {
+    pub(crate) async fn take_queued(&mut self, batch: &AppendBatch) -> Vec<BatchedPublish> {
         // The publishers of the previous statement have just been notified, and are likely to publish again. Yield, so
         // that they can join the queue in time for this statement.
         if self.is_shared {
@@ -373,8 +379,8 @@ impl Slot {
         others
     }
 
-    fn waiting(&self, batch: &AppendBatch) -> Vec<Companion> {
-        let mut state = self.publishing.state();
+    fn waiting(&self, batch: &AppendBatch) -> Vec<BatchedPublish> {
+        let mut state = self.shared.state();
         let mut others = Vec::new();
         let (mut events, mut bytes) = (batch.events.len(), 0);
         while let Some(next) = state.first() {
@@ -383,15 +389,15 @@ impl Slot {
             }
             match next {
                 Waiting {
-                    parcel: Some(parcel),
-                    answer,
+                    queued: Some(queued),
+                    reply,
                     ..
-                } if events + parcel.batch.events.len() <= MAX_EVENTS
-                    && bytes + parcel.bytes <= MAX_BYTES =>
+                } if events + queued.batch.events.len() <= MAX_EVENTS
+                    && bytes + queued.bytes <= MAX_BYTES =>
                 {
-                    events += parcel.batch.events.len();
-                    bytes += parcel.bytes;
-                    others.push(Companion { parcel, answer });
+                    events += queued.batch.events.len();
+                    bytes += queued.bytes;
+                    others.push(BatchedPublish { queued, reply });
                 }
                 next => {
                     state.waiting.push_front(next);
@@ -402,35 +408,35 @@ impl Slot {
         others
     }
 
-    /// Puts the connection back into the slot after its statement has returned, so that it can be reused.
+    /// Puts the connection back into the permit after its statement has returned, so that it can be reused.
     pub(crate) fn keep(&mut self, connection: PgConnection) {
         self.connection = Some(connection);
     }
 
-    /// Reports that the slot's connection has failed. This drops the idle connections, which may have failed too.
+    /// Reports that the permit's connection has failed. This drops the idle connections, which may have failed too.
     pub(crate) fn lost(&self) {
-        self.publishing.forget();
+        self.shared.drop_idle();
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let connection = self.connection.take();
-        self.publishing.give(connection, self.is_shared);
+        self.shared.release(connection, self.is_shared);
     }
 }
 
 /// A queued publish that another publisher has taken over to send. Dropping it reports [`SendOutcome::InDoubt`] to the
 /// waiting publisher.
-pub(crate) struct Companion {
-    pub(crate) parcel: Parcel,
-    answer: oneshot::Sender<Answer>,
+pub(crate) struct BatchedPublish {
+    pub(crate) queued: QueuedBatch,
+    reply: oneshot::Sender<Reply>,
 }
 
-impl Companion {
+impl BatchedPublish {
     /// Notifies the waiting publisher that its events are stored.
     pub(crate) fn stored(self) {
         // The send fails only if the publisher's future was dropped, which needs no handling.
-        let _ = self.answer.send(Answer::Stored);
+        let _ = self.reply.send(Reply::Stored);
     }
 }

@@ -44,18 +44,18 @@ impl Inner {
         let [sees_all, has_one_snapshot, sees_meta, has_queues] =
             [1, 2, 3, 4].map(|index| column(index) == Some(1));
         let version: Option<i64> = column(0);
-        let mut is_outdated: bool = false;
+        let mut is_stale_plan: bool = false;
         if let Some(version) = version
             && sees_all
             && (sees_meta || !has_one_snapshot)
         {
             let check: &Statement = &self.sql.snapshot_has_subscriptions;
-            is_outdated = has_one_snapshot
+            is_stale_plan = has_one_snapshot
                 && self
                     .rows_in(&mut handle, check, &[PgColumn::Int8])
                     .await?
                     .is_empty();
-            if !is_outdated {
+            if !is_stale_plan {
                 let subscriptions: Vec<Subscription> = self.list_in(&mut handle).await?;
                 self.note_additions(has_queues);
                 return Ok(Some((version, subscriptions)));
@@ -65,7 +65,7 @@ impl Inner {
             Some(read) => read.map(Some),
             // A serialization failure makes the caller retry, and the new transaction's snapshot has the current
             // subscriptions.
-            None if is_outdated => Err(Error::SerializationFailure {
+            None if is_stale_plan => Err(Error::SerializationFailure {
                 source: Some(unavailable().into()),
             }),
             None => Err(unavailable()),
@@ -76,7 +76,7 @@ impl Inner {
     /// transaction with an older snapshot might not see.
     async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
         use PgColumn::{Int8, Text};
-        let opened: u64 = self.way.opened();
+        let opened: u64 = self.link.connection_epoch();
         let rows: Rows = self
             .rows_in(
                 handle,
@@ -107,7 +107,7 @@ impl Inner {
             subscription.is_ready = number(Some(ready))? == 1;
             subscriptions.push(subscription);
         }
-        self.remember(&numbers, opened);
+        self.cache_numbers(&numbers, opened);
         Ok(subscriptions)
     }
 
@@ -124,7 +124,7 @@ impl Inner {
         self.sql.set_has_additions(true);
         let inner: Arc<Self> = Arc::clone(self);
         // An error is ignored, because without these checks the store merely uses slower statements.
-        detach(async move { drop(inner.look_for_additions().await) });
+        detach(async move { drop(inner.detect_additions().await) });
     }
 
     /// Returns the subscriptions from the cache if it has the current `version`, and otherwise reads them on a second
@@ -163,9 +163,9 @@ impl Inner {
         statement: &Statement,
         columns: &[PgColumn],
     ) -> Result<Rows> {
-        let answer = handle
+        let result = handle
             .run(statement, &Values::default(), columns, self.prepared())
             .await;
-        Ok(answer.map_err(|error| error.into_error(STORING))?.rows)
+        Ok(result.map_err(|error| error.into_error(STORING))?.rows)
     }
 }

@@ -33,19 +33,19 @@ use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
 /// If the clock jumped back by no more than this, scheduled retries keep their due times.
-const SMALL_STEP: Duration = Duration::from_secs(1);
+const JUMP_TOLERANCE: Duration = Duration::from_secs(1);
 /// How long after a backward jump each sweep repeats the adjustment. Transactions are assumed to end within this time.
-const LOOK_AGAIN: Duration = Duration::from_secs(600);
+const RECHECK_PERIOD: Duration = Duration::from_secs(600);
 /// Deliveries stored between the last dispatch cycle and a backward jump are assumed to be stamped at most this much
 /// later than that cycle.
 const SINCE_THE_LAST_TURN: Duration = Duration::from_secs(60);
 /// The most keyed, and the most unkeyed, deliveries per handler that one statement makes due. It exceeds any claim's
 /// size.
-const ROWS: i32 = 5_000;
+const MAX_ROWS: i32 = 5_000;
 
 /// A session's observations of the server's clock, from which it detects backward jumps.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ClockWatch {
     /// The time of the last dispatch cycle, or of the session's opening before the first cycle.
     last: Option<Timestamp>,
     /// The storage time of the newest event, if it was in the future when the session opened. The first cycle clears
@@ -53,15 +53,15 @@ pub(crate) struct Seen {
     newest: Option<Timestamp>,
     /// Set after a backward jump: the monotonic time until which sweeps repeat the adjustment, and the latest due time
     /// that they adjust.
-    look: Option<(Timestamp, Timestamp)>,
+    recheck: Option<(Timestamp, Timestamp)>,
 }
 
-impl Seen {
+impl ClockWatch {
     pub(crate) fn new(now: Timestamp, newest: Option<Timestamp>) -> Self {
         Self {
             last: Some(now),
             newest,
-            look: None,
+            recheck: None,
         }
     }
 }
@@ -69,7 +69,7 @@ impl Seen {
 impl Inner {
     /// Detects a backward clock jump, and makes the deliveries in the session's lanes that it has delayed due
     /// immediately.
-    pub(crate) async fn follow_the_clock(
+    pub(crate) async fn handle_clock_jump(
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
@@ -81,26 +81,26 @@ impl Inner {
         let went_back = Some(seen.newest.map_or(last, |newest| newest.max(last)))
             .filter(|latest| *latest > now);
         if let Some(latest) = went_back {
-            session.clock.look = Some((
-                request.steady.after(LOOK_AGAIN),
+            session.clock.recheck = Some((
+                request.steady.after(RECHECK_PERIOD),
                 latest.after(SINCE_THE_LAST_TURN),
             ));
         }
-        let Some((until, latest)) = session.clock.look else {
+        let Some((until, latest)) = session.clock.recheck else {
             return Ok(());
         };
         if until < request.steady || latest < now {
-            session.clock.look = None;
+            session.clock.recheck = None;
             return Ok(());
         }
         if went_back.is_none() && !request.sweep {
             return Ok(());
         }
-        let retries = went_back.is_some_and(|latest| latest > now.after(SMALL_STEP));
-        let turn = session.next_turn();
+        let retries = went_back.is_some_and(|latest| latest > now.after(JUMP_TOLERANCE));
+        let number = session.next_statement_number();
         let (mut handlers, mut masks) = (Vec::new(), Vec::new());
         for own in session.handlers.iter() {
-            let lanes = own.lanes.claimed();
+            let lanes = own.lanes.active();
             if !lanes.is_empty() {
                 handlers.push(own.id);
                 masks.push(lanes.bytes());
@@ -108,7 +108,7 @@ impl Inner {
         }
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
-            .bind("turn", turn)
+            .bind("turn", number)
             .bind("handlers", handlers)
             .bind("masks", masks)
             .bind("now", Time::from(now))
@@ -125,11 +125,11 @@ impl Inner {
                     Time::from(latest)
                 },
             )
-            .bind("rows", ROWS)
+            .bind("rows", MAX_ROWS)
             .bind("was_due", Time::from(last));
-        let rows = session.ask(TURN, &self.sql.bring_forward, binds).await?;
+        let rows = session.query(TURN, &self.sql.bring_forward, binds).await?;
         let moved: i64 = first_or_default(TURN, &rows, 0)?;
-        if moved >= i64::from(ROWS) {
+        if moved >= i64::from(MAX_ROWS) {
             // More rows may remain. Restore the earlier observations, so that the next cycle detects the jump again.
             (session.clock.last, session.clock.newest) = (seen.last, seen.newest);
         }
@@ -147,19 +147,19 @@ impl Inner {
         let connection = &mut session.connection;
         let newest = Binds::default().bind("now", Time::from(now));
         // The BRIN index on `created_at` supports only bitmap scans, which are disabled on this connection.
-        let answer = async {
+        let result = async {
             connection
                 .run("BEGIN; SET LOCAL enable_bitmapscan = on")
                 .await?;
             let rows = connection.rows(&self.sql.newest, newest).await?;
             connection.run("COMMIT").await.map(|()| rows)
         };
-        let answer = answer.await;
-        if answer.is_err() {
+        let result = result.await;
+        if result.is_err() {
             // Closing the connection rolls back the open transaction.
-            session.connection.hang_up();
+            session.connection.disconnect();
         }
-        let rows = answer.map_err(|error| store_error(CHECKING, error))?;
+        let rows = result.map_err(|error| store_error(CHECKING, error))?;
         let newest: Option<Time> = first_or_default(CHECKING, &rows, 0)?;
         Ok(newest.map(Timestamp::from))
     }

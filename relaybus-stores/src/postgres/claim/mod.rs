@@ -13,7 +13,7 @@
 //! deliveries in one snapshot. A session parks only a key that it holds, and claims that key again only after the
 //! settlement has returned, so no claim can miss the row.
 //!
-//! `search` decides which deliveries are scanned and which are skipped. While an old snapshot holds vacuum back, scans
+//! `scanner` decides which deliveries are scanned and which are skipped. While an old snapshot holds vacuum back, scans
 //! start at low-water marks, which skip dead index entries: see `survey` and `key_marks`.
 //!
 //! # Races and failures
@@ -45,14 +45,14 @@ use relaybus::store::{ClaimRequest, Completed, Run, RunPart, Settled, Turn, Turn
 use relaybus::{Result, clock::Timestamp};
 
 use self::result::Picked;
-use self::result::{Answer, Ended};
+use self::result::{Completions, TurnResult};
 use self::unreadable::Parked;
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::session::PostgresSession;
-use crate::postgres::scan::plan::{Asks, Claim, Free};
+use crate::postgres::scan::plan::{Capacity, ClaimOptions, ScanPlan};
 
 /// The most deliveries that a session may have in flight, which is as many ids as fit into its row. At this limit a
 /// dispatch cycle claims nothing and sets `Turn::full`, because more deliveries may be due.
@@ -65,16 +65,20 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         session.has_turned = true;
-        if request.sweep && self.way.has_row_security() {
+        if request.sweep && self.link.has_row_security() {
             self.check_row_security().await?;
         }
         self.update_marks(session, request).await;
-        if request.sweep || request.renew.is_some() || session.unsure || self.must_sign(session) {
-            self.look_around(session, request).await?;
+        if request.sweep
+            || request.renew.is_some()
+            || session.lanes_uncertain
+            || self.status_is_stale(session)
+        {
+            self.coordinate_sessions(session, request).await?;
         }
         self.rename_if_due(session).await?;
         session.finish(request.finished);
-        self.follow_the_clock(session, request).await?;
+        self.handle_clock_jump(session, request).await?;
         // Read the queues and rate limits before claiming, so that a failed read cannot lose the claim's result.
         let mut found = Vec::new();
         for search in request.searches {
@@ -84,7 +88,7 @@ impl Inner {
         if request.sweep && self.builder.scheduling {
             rate_limits = Some(self.rate_limits_for(session).await?);
         }
-        let ended = self.ended(session, request);
+        let ended = self.completions(session, request);
         let stays = session.held.len() - ended.ids.len() - ended.dropped.len();
         let room = MAX_HELD.saturating_sub(stays);
         let mut claim = request.claim;
@@ -92,30 +96,31 @@ impl Inner {
             claim.limit = claim.limit.min(room);
         }
         let claim = claim.filter(|claim| claim.limit > 0);
-        let (answer, more) = match claim.and_then(|claim| Some((claim, claim.queues?))) {
+        let (result, more) = match claim.and_then(|claim| Some((claim, claim.queues?))) {
             Some((claim, queues)) => {
-                let answer = self
+                let result = self
                     .send_queued(session, request, &ended, &claim, queues)
                     .await?;
-                let picks = answer.summary.picks;
-                let is_cut =
-                    answer.summary.heavy || picks >= claim.limit || picks > answer.picked.len();
-                (answer, is_cut)
+                let picks = result.summary.picks;
+                let is_cut = result.summary.hit_byte_limit
+                    || picks >= claim.limit
+                    || picks > result.picked.len();
+                (result, is_cut)
             }
             None => {
                 self.send_in_due_order(session, request, &ended, claim)
                     .await?
             }
         };
-        let mut turn = self.conclude(session, request, ended, answer).await?;
+        let mut turn = self.apply_result(session, request, ended, result).await?;
         (turn.more, turn.found, turn.rate_limits) = (more, found, rate_limits);
         turn.more |=
-            claim.is_some_and(|claim| claim.queues.is_none()) && session.search.has_skipped_keys();
+            claim.is_some_and(|claim| claim.queues.is_none()) && session.scanner.has_skipped_keys();
         turn.full = room == 0 && request.claim.is_some_and(|claim| claim.limit > 0);
         if let Some(listener) = &session.listener {
             let owned = session.handlers.iter();
-            listener.claims_from(owned.map(|own| (&own.name, own.lanes.claimed())));
-            turn.wakes_by_name = self.wakeups.hears_others();
+            listener.register_lanes(owned.map(|own| (&own.name, own.lanes.active())));
+            turn.wakes_by_name = self.wakeups.receives_notifications();
         }
         Ok(turn)
     }
@@ -126,32 +131,34 @@ impl Inner {
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
-        ended: &Ended,
+        ended: &Completions,
         claim: Option<ClaimRequest<'_>>,
-    ) -> Result<(Answer, bool)> {
-        let mut asks = claim.map_or_else(Asks::default, |claim| ask(session, &claim, request));
-        let answer = match claim {
-            Some(claim) if !asks.is_empty() => {
-                self.send_claim(session, request, ended, &claim, &mut asks)
+    ) -> Result<(TurnResult, bool)> {
+        let mut plan = claim.map_or_else(ScanPlan::default, |claim| {
+            plan_scan(session, &claim, request)
+        });
+        let result = match claim {
+            Some(claim) if !plan.is_empty() => {
+                self.send_claim(session, request, ended, &claim, &mut plan)
                     .await?
             }
-            _ => self.send_settled(session, request, ended).await?,
+            _ => self.send_without_claim(session, request, ended).await?,
         };
-        let more = session.search.learn(&asks, &answer.read);
-        Ok((answer, more))
+        let more = session.scanner.record(&plan, &result.result);
+        Ok((result, more))
     }
 
     /// The part of a dispatch cycle that concerns other sessions: rebalances the lanes, suspends sessions that have
     /// lost their liveness lock, and takes over dead sessions.
-    async fn look_around(
+    async fn coordinate_sessions(
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) -> Result<()> {
-        let silent = self
+        let missing = self
             .share_lanes(session, request)
             .await
-            .inspect_err(|_| session.unsure = true)?;
+            .inspect_err(|_| session.lanes_uncertain = true)?;
         if self.builder.margin == Duration::MAX {
             return Ok(());
         }
@@ -161,36 +168,36 @@ impl Inner {
                 .iter()
                 .any(|name| name == session_name(owner))
         };
-        session.ended.retain(|other| !lives(&other.owner));
-        let halted = self.halt_silent(session, &silent).await?;
+        session.expired.retain(|other| !lives(&other.owner));
+        let halted = self.halt_lockless(session, &missing).await?;
         let mut taken = 0;
         if session.may_take_over() {
             if request.renew.is_some() {
                 // Renew this session's lease first, because a takeover may have to scan all due deliveries.
-                self.send_settled(session, request, &Ended::default())
+                self.send_without_claim(session, request, &Completions::default())
                     .await?;
             }
-            taken = self.take_over_ended(session, request.now).await;
+            taken = self.take_over_dead(session, request.now).await;
             session.taken_over += taken;
         }
         if halted || taken > 0 {
             self.share_lanes(session, request)
                 .await
-                .inspect_err(|_| session.unsure = true)?;
+                .inspect_err(|_| session.lanes_uncertain = true)?;
         }
         Ok(())
     }
 
     /// Collects the request's completions in id order, and works out which runs end with them.
-    fn ended(&self, session: &PostgresSession, request: &TurnRequest<'_>) -> Ended {
-        let mut ended = Ended::default();
+    fn completions(&self, session: &PostgresSession, request: &TurnRequest<'_>) -> Completions {
+        let mut ended = Completions::default();
         let late_before = self.late_before(request.now);
         let mut order: Vec<usize> = (0..request.completed.len()).collect();
-        order.sort_by_key(|&place| request.completed[place].lease.position);
-        for place in order {
-            let completed = &request.completed[place];
+        order.sort_by_key(|&index| request.completed[index].lease.position);
+        for index in order {
+            let completed = &request.completed[index];
             let Some(held) = session.holds(&completed.lease) else {
-                ended.unheld.push(place);
+                ended.unheld.push(index);
                 continue;
             };
             ended.tids.push(held.tid);
@@ -211,7 +218,7 @@ impl Inner {
             };
             let Some(key) = held.key else { continue };
             let rest = session
-                .rest_of(held, completed.lease.position)
+                .others_in_run(held, completed.lease.position)
                 .filter(|id| !done.contains(id));
             let dropped = ended.dropped.len();
             ended.dropped.extend(rest);
@@ -230,41 +237,44 @@ impl Inner {
 
     /// Applies the statement's result to the session: forgets the completed deliveries, dead-letters unreadable ones,
     /// and builds the `Turn` for the dispatcher.
-    async fn conclude(
+    async fn apply_result(
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
-        ended: Ended,
-        answer: Answer,
+        ended: Completions,
+        result: TurnResult,
     ) -> Result<Turn> {
-        let Answer {
+        let TurnResult {
             summary,
             mut picked,
-            broken,
+            unreadable,
             exhausted,
             ..
-        } = answer;
+        } = result;
         // If this call fails or is cancelled from here on, the session's row lists deliveries that `held` lacks.
-        session.dirty = true;
+        session.in_flight_uncertain = true;
         let mut unseen = summary.picks != picked.len();
         let mut parked: Vec<Parked> = Vec::new();
-        if !broken.is_empty() {
-            parked.extend(self.bury_broken(session, &broken, request.now).await?);
+        if !unreadable.is_empty() {
+            parked.extend(
+                self.dead_letter_unreadable(session, &unreadable, request.now)
+                    .await?,
+            );
         }
-        if summary.picks != picked.len() + broken.len() {
-            parked.extend(self.bury_gone(session, request.now).await?);
+        if summary.picks != picked.len() + unreadable.len() {
+            parked.extend(self.dead_letter_orphaned(session, request.now).await?);
         }
         picked.retain(|one| !parked.iter().any(|letter| letter.blocks(&one.held)));
         let done: HashSet<i64> = summary.done.iter().copied().collect();
-        let answers = self
+        let outcomes = self
             .complete_missed(session, request, &ended, &done)
             .await?;
-        for (place, completed) in request.completed.iter().enumerate() {
+        for (index, completed) in request.completed.iter().enumerate() {
             let lease = &completed.lease;
             let held = session.holds(lease).copied();
             if let Some(held) = held {
                 session.forget(lease.position);
-                if answers[place] == Settled::Lost {
+                if outcomes[index] == Settled::Lost {
                     // The completion was rejected, so the key is still blocked. Discard the later deliveries of that
                     // key that this cycle claimed, before the dispatcher sees them.
                     let before = picked.len();
@@ -280,12 +290,12 @@ impl Inner {
             session.forget(*id);
         }
         for (handler, key) in exhausted {
-            session.search.key_claimed(handler, key);
+            session.scanner.key_claimed(handler, key);
         }
         // The session's row lists more deliveries than are in flight if some claimed ones were not returned: their
         // event was missing or unreadable, or their key turned out to be blocked.
-        session.dirty = unseen;
-        let mut turn = Turn::new(answers, runs_of(session, picked), false);
+        session.in_flight_uncertain = unseen;
+        let mut turn = Turn::new(outcomes, runs_of(session, picked), false);
         turn.lanes = turn
             .runs
             .iter()
@@ -293,14 +303,16 @@ impl Inner {
             .collect::<HashSet<_>>()
             .len();
         turn.taken_over = std::mem::take(&mut session.taken_over);
-        let ripens_in = session
-            .missed
-            .ripens_in()
-            .filter(|_| !session.pauses_takeovers());
-        turn.look_again = ripens_in.into_iter().chain(session.look_again.take()).min();
-        turn.store_time = session.told.take();
-        turn.paused =
-            std::mem::take(&mut session.has_untold_pauses).then(|| session.paused.targets());
+        let next_grace_end = session
+            .missing_locks
+            .next_grace_end()
+            .filter(|_| !session.is_backing_off());
+        turn.look_again = next_grace_end
+            .into_iter()
+            .chain(session.recheck_in.take())
+            .min();
+        turn.store_time = session.server_time.take();
+        turn.paused = std::mem::take(&mut session.pauses_changed).then(|| session.paused.targets());
         Ok(turn)
     }
 
@@ -310,32 +322,32 @@ impl Inner {
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
-        ended: &Ended,
+        ended: &Completions,
         done: &HashSet<i64>,
     ) -> Result<Vec<Settled>> {
         let mut missed = Vec::new();
-        for (place, completed) in request.completed.iter().enumerate() {
+        for (index, completed) in request.completed.iter().enumerate() {
             let is_done = done.contains(&completed.lease.position);
-            if (!is_done || ended.unheld.contains(&place))
+            if (!is_done || ended.unheld.contains(&index))
                 && !self
-                    .complete_by_place(session, completed, request.now)
+                    .complete_by_index(session, completed, request.now)
                     .await?
             {
-                missed.push(place);
+                missed.push(index);
             }
         }
-        let mut answers = vec![Settled::Applied; request.completed.len()];
-        let lease_at = |&place: &usize| &request.completed[place].lease;
-        let found = self.missed(missed.iter().map(lease_at)).await?;
-        for place in missed {
-            answers[place] = found[&request.completed[place].lease.position];
+        let mut outcomes = vec![Settled::Applied; request.completed.len()];
+        let lease_at = |&index: &usize| &request.completed[index].lease;
+        let found = self.gone_or_lost(missed.iter().map(lease_at)).await?;
+        for index in missed {
+            outcomes[index] = found[&request.completed[index].lease.position];
         }
-        Ok(answers)
+        Ok(outcomes)
     }
 
     /// Deletes a completed delivery through the due-order index, for when its `ctid` is outdated or unknown. Returns
     /// whether the row was deleted.
-    async fn complete_by_place(
+    async fn complete_by_index(
         &self,
         session: &mut PostgresSession,
         completed: &Completed,
@@ -347,9 +359,9 @@ impl Inner {
         };
         let (key, claims) = crate::postgres::lease::session::columns_of(lease);
         let text = if key.is_some() {
-            &self.sql.complete_alone_keyed
+            &self.sql.complete_keyed_by_index
         } else {
-            &self.sql.complete_alone_unkeyed
+            &self.sql.complete_unkeyed_by_index
         };
         let binds = Binds::default()
             .bind("late_before", Time::from(self.late_before(now)))
@@ -358,30 +370,34 @@ impl Inner {
             .bind("due_at", Time::from(lease.due_at))
             .bind("id", lease.position)
             .bind("claims", claims);
-        let rows = session.ask(TURN, text, binds).await?;
+        let rows = session.query(TURN, text, binds).await?;
         Ok(!rows.is_empty())
     }
 }
 
 /// Plans the scan for a claim, over the requested handlers that belong to this session and are not paused.
-fn ask(session: &mut PostgresSession, claim: &ClaimRequest<'_>, request: &TurnRequest<'_>) -> Asks {
+fn plan_scan(
+    session: &mut PostgresSession,
+    claim: &ClaimRequest<'_>,
+    request: &TurnRequest<'_>,
+) -> ScanPlan {
     let free = claim.handlers.iter().filter_map(|slots| {
-        let handler = session.place_of(&slots.handler)?;
+        let handler = session.index_of(&slots.handler)?;
         let is_paused = session.paused.blocks(&slots.handler, None);
-        (!is_paused).then(|| Free {
+        (!is_paused).then(|| Capacity {
             handler,
             slots: slots.limit.min(claim.limit),
-            lanes: session.handlers[handler].lanes.claimed().count(),
+            lanes: session.handlers[handler].lanes.active().count(),
         })
     });
     let free = free.collect();
-    let claim = Claim {
+    let claim = ClaimOptions {
         limit: claim.limit,
         is_partial: claim.is_partial,
         now: request.now,
         sweep: request.sweep,
     };
-    session.search.ask(free, claim)
+    session.scanner.plan(free, claim)
 }
 
 /// Groups the claimed deliveries into runs, and records them in the session as in flight.
@@ -389,7 +405,7 @@ fn runs_of(session: &mut PostgresSession, picked: Vec<Picked>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     let mut last = None;
     for one in picked {
-        session.take_in(one.id, one.held);
+        session.hold(one.id, one.held);
         match (runs.last_mut(), last == Some(one.run)) {
             (Some(run), true) => run.deliveries.push(one.claimed),
             _ => runs.push(Run::single(one.claimed)),

@@ -16,14 +16,14 @@ use relaybus::store::{ClaimRequest, TurnRequest};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::result::{Answer, Ended};
+use super::result::{Completions, TurnResult};
 use super::statement::{int, long, read_picked};
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::encoding::decode::{each_row, first_or_default};
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
-use crate::postgres::scan::low_water_marks::{Marks, NO_MARK};
+use crate::postgres::scan::low_water_marks::{LowWaterMarks, NO_MARK};
 use crate::statements::Statement;
 
 impl Inner {
@@ -31,37 +31,37 @@ impl Inner {
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
-        ended: &Ended,
+        ended: &Completions,
         claim: &ClaimRequest<'_>,
         queues: &QueueClaim,
-    ) -> Result<Answer> {
-        let place = session.place_of(&queues.handler).filter(|&place| {
-            session.handlers[place].lanes.claimed().count() > 0
+    ) -> Result<TurnResult> {
+        let index = session.index_of(&queues.handler).filter(|&index| {
+            session.handlers[index].lanes.active().count() > 0
                 && !session.paused.blocks(&queues.handler, None)
         });
-        let Some(place) = place else {
-            return self.send_settled(session, request, ended).await;
+        let Some(index) = index else {
+            return self.send_without_claim(session, request, ended).await;
         };
-        let has_index: bool = !session.unindexed.contains(&place);
+        let has_index: bool = !session.unindexed.contains(&index);
         let reads = queues.reads.iter();
         let reads: Vec<&QueueRead> = reads
             .filter(|read| has_index || read.queue == QueueId::default())
             .collect();
         let names: Vec<&str> = reads.iter().map(|read| read.queue.as_str()).collect();
         let limits: Vec<i32> = reads.iter().map(|read| int(read.limit)).collect();
-        let start: (Timestamp, i64) = (mark_of(session, place), 0);
+        let start: (Timestamp, i64) = (mark_of(session, index), 0);
         let cursors = reads
             .iter()
             .map(|read| read.after.map_or(start, |after| after.max(start)));
         let (times, ids): (Vec<Time>, Vec<i64>) =
             cursors.map(|(at, id)| (Time::from(at), id)).unzip();
         let binds = |session: &PostgresSession, binds: Binds| {
-            let own = &session.handlers[place];
+            let own = &session.handlers[index];
             let mut binds: Binds = binds
                 .bind("late", ended.late.as_slice())
                 .bind("limit", int(claim.limit))
                 .bind("handler", own.id)
-                .bind("mask", own.lanes.claimed().bytes())
+                .bind("mask", own.lanes.active().bytes())
                 .bind("queues", names.as_slice())
                 .bind("queue_rows", limits.as_slice())
                 .bind("queue_at", times.as_slice())
@@ -77,20 +77,20 @@ impl Inner {
         };
         let sent = self.send_turn(session, request, ended, statement, binds);
         let (summary, rows) = sent.await?;
-        let (mut picked, broken) = read_picked(session, rows)?;
+        let (mut picked, unreadable) = read_picked(session, rows)?;
         for one in &mut picked {
             let read = usize::try_from(one.run - 1)
                 .ok()
-                .and_then(|index| reads.get(index));
+                .and_then(|at| reads.get(at));
             one.claimed.queue = read.map(|read| read.queue.clone());
             // The statement returns the queue's position in `run`. Replace it, as each delivery is a run of its own.
             one.run = one.id;
         }
-        Ok(Answer {
+        Ok(TurnResult {
             summary,
             picked,
-            broken,
-            ..Answer::default()
+            unreadable,
+            ..TurnResult::default()
         })
     }
 
@@ -100,11 +100,11 @@ impl Inner {
         search: &QueueSearch,
         now: Timestamp,
     ) -> Result<Vec<QueueEntry>> {
-        let Some(place) = session.place_of(&search.handler) else {
+        let Some(index) = session.index_of(&search.handler) else {
             return Ok(Vec::new());
         };
         let (handler, mark): (i16, Timestamp) =
-            (session.handlers[place].id, mark_of(session, place));
+            (session.handlers[index].id, mark_of(session, index));
         let binds = || {
             Binds::default()
                 .bind("handler", handler)
@@ -115,8 +115,8 @@ impl Inner {
         // are only a few, they already show every queue that is due.
         if search.after.is_none() || mark != NO_MARK {
             let binds: Binds = binds().bind("now", Time::from(now));
-            let rows: Vec<PgRow> = session.ask(TURN, &self.sql.oldest_queued, binds).await?;
-            let mut entries: Vec<QueueEntry> = entries(session, place, &rows, now)?;
+            let rows: Vec<PgRow> = session.query(TURN, &self.sql.oldest_queued, binds).await?;
+            let mut entries: Vec<QueueEntry> = entries(session, index, &rows, now)?;
             let Some(after) = &search.after else {
                 return Ok(entries);
             };
@@ -128,15 +128,17 @@ impl Inner {
             }
         }
         let binds: Binds = binds().bind("after", search.after.as_ref().map(QueueId::as_str));
-        let rows: Vec<PgRow> = session.ask(TURN, &self.sql.first_of_queues, binds).await?;
-        entries(session, place, &rows, now)
+        let rows: Vec<PgRow> = session
+            .query(TURN, &self.sql.first_of_queues, binds)
+            .await?;
+        entries(session, index, &rows, now)
     }
 }
 
-/// Parses the result of a queue search for the handler at index `place`, and records whether the queue index is valid.
+/// Parses the result of a queue search for the handler at `index`, and records whether the queue index is valid.
 fn entries(
     session: &mut PostgresSession,
-    place: usize,
+    index: usize,
     rows: &[PgRow],
     now: Timestamp,
 ) -> Result<Vec<QueueEntry>> {
@@ -144,21 +146,21 @@ fn entries(
         return Ok(Vec::new());
     }
     if first_or_default::<bool>(TURN, rows, 2)? {
-        session.unindexed.remove(&place);
+        session.unindexed.remove(&index);
         return each_row(TURN, rows, entry);
     }
-    if session.unindexed.insert(place) {
+    if session.unindexed.insert(index) {
         tracing::warn!(
-            handler = %Escaped(&session.handlers[place].name),
+            handler = %Escaped(&session.handlers[index].name),
             "the index for scheduling is missing or invalid, so this worker ignores priorities and tenants until it is built: run `relaybus setup` as the owner of the tables"
         );
     }
     Ok(vec![QueueEntry::new(QueueId::default(), now)])
 }
 
-/// Returns the low-water mark of the handler at index `place`: no delivery in its queues is due before this time.
-fn mark_of(session: &PostgresSession, place: usize) -> Timestamp {
-    let of = |marks: &Marks| marks.of(session.handlers[place].id);
+/// Returns the low-water mark of the handler at `index`: no delivery in its queues is due before this time.
+fn mark_of(session: &PostgresSession, index: usize) -> Timestamp {
+    let of = |marks: &LowWaterMarks| marks.of(session.handlers[index].id);
     session
         .marks
         .as_ref()

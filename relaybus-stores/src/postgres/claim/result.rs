@@ -11,12 +11,14 @@ use sqlx::postgres::PgRow;
 use crate::postgres::encoding::args::{Tid, Time};
 use crate::postgres::encoding::event_columns::envelope;
 use crate::postgres::lease::session::Held;
-use crate::postgres::scan::plan::{Asks, Cursor, Found, Keyed, Read, Scan};
+use crate::postgres::scan::plan::{
+    Cursor, HandlerResult, KeyedResult, KeyedScan, ScanPlan, ScanResult,
+};
 
 /// The completions that a dispatch cycle sends, and the runs that end with them. `tids`, `ids` and `claims` are
 /// parallel arrays with one element per completed delivery.
 #[derive(Default)]
-pub(crate) struct Ended {
+pub(crate) struct Completions {
     pub(crate) tids: Vec<Tid>,
     pub(crate) ids: Vec<i64>,
     pub(crate) claims: Vec<i32>,
@@ -32,18 +34,18 @@ pub(crate) struct Ended {
 
 /// The parsed result of a dispatch cycle's statement.
 #[derive(Default)]
-pub(crate) struct Answer {
+pub(crate) struct TurnResult {
     pub(crate) summary: Summary,
     pub(crate) picked: Vec<Picked>,
     /// The `ctid` and id of each claimed delivery whose event cannot be decoded.
-    pub(crate) broken: Vec<(Tid, i64)>,
-    /// The scan results, in the form that `Search::learn` takes.
-    pub(crate) read: Read,
+    pub(crate) unreadable: Vec<(Tid, i64)>,
+    /// The scan results, in the form that `Scanner::record` takes.
+    pub(crate) result: ScanResult,
     /// The directly claimed keys from which the claim took everything it could, as handler index and key.
     pub(crate) exhausted: Vec<(usize, i64)>,
 }
 
-impl Ended {
+impl Completions {
     /// Whether the completions only need their rows deleted: no key's run ends, and no completion time is recorded.
     pub(crate) fn is_plain(&self) -> bool {
         self.keys.is_empty() && self.late.is_empty()
@@ -56,7 +58,7 @@ pub(crate) struct Summary {
     /// The ids of the completed deliveries that the statement deleted.
     pub(crate) done: Vec<i64>,
     /// The statement number in the session's row before this statement. `None` if the row no longer exists.
-    pub(crate) turn: Option<i64>,
+    pub(crate) statement_number: Option<i64>,
     /// The new `ctid` of the session's row, if the statement updated it.
     pub(crate) recorded: Option<Tid>,
     /// The number of deliveries that the statement selected, including any for which it returned no row.
@@ -64,10 +66,10 @@ pub(crate) struct Summary {
     /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
     pub(crate) unkeyed: usize,
     /// Whether deliveries were left unclaimed because the claim reached its byte limit.
-    pub(crate) heavy: bool,
+    pub(crate) hit_byte_limit: bool,
     /// The results of the scans of keyed deliveries, by handler number.
-    scans: Vec<(i16, Scan)>,
-    keyed: Keyed,
+    scans: Vec<(i16, KeyedResult)>,
+    keyed: KeyedScan,
 }
 
 /// A delivery that a dispatch cycle claimed.
@@ -94,7 +96,7 @@ impl Summary {
             done: row
                 .try_get_unchecked::<Option<Vec<i64>>, _>(0)?
                 .unwrap_or_default(),
-            turn: row.try_get_unchecked(1)?,
+            statement_number: row.try_get_unchecked(1)?,
             recorded: row.try_get_unchecked(2)?,
             ..Self::default()
         };
@@ -103,53 +105,61 @@ impl Summary {
         }
         summary.picks = count(row.try_get_unchecked(3)?);
         summary.unkeyed = count(row.try_get_unchecked(4)?);
-        summary.heavy = row.try_get_unchecked(5)?;
+        summary.hit_byte_limit = row.try_get_unchecked(5)?;
         summary.scans = read_scans(row)?;
         if let Some(is_due) = row.try_get_unchecked(13)? {
-            summary.keyed = Keyed::Asked { is_due };
+            summary.keyed = KeyedScan::Probed { is_due };
         }
         Ok(summary)
     }
 }
 
 /// Parses the results of the keyed scans, which arrive as parallel arrays with one element per handler.
-fn read_scans(row: &PgRow) -> Result<Vec<(i16, Scan)>, sqlx::Error> {
+fn read_scans(row: &PgRow) -> Result<Vec<(i16, KeyedResult)>, sqlx::Error> {
     let Some(handlers) = row.try_get_unchecked::<Option<Vec<i16>>, _>(6)? else {
         return Ok(Vec::new());
     };
-    let (rows, ours): (Vec<i64>, Vec<i64>) = (row.try_get_unchecked(7)?, row.try_get_unchecked(8)?);
+    let (rows, owned): (Vec<i64>, Vec<i64>) =
+        (row.try_get_unchecked(7)?, row.try_get_unchecked(8)?);
     let (ats, ids): (Vec<Time>, Vec<i64>) = (row.try_get_unchecked(9)?, row.try_get_unchecked(10)?);
     let heads: Vec<i64> = row.try_get_unchecked(11)?;
-    let strangers: Vec<Option<i64>> = row.try_get_unchecked(12)?;
-    let counts = rows.into_iter().zip(ours).zip(heads).zip(strangers);
+    let foreign_keys: Vec<Option<i64>> = row.try_get_unchecked(12)?;
+    let counts = rows.into_iter().zip(owned).zip(heads).zip(foreign_keys);
     let scans = counts.zip(ats.into_iter().zip(ids));
-    let scans = scans.map(|((((rows, ours), heads), strangers), (at, id))| Scan {
-        rows: count(rows),
-        ours: count(ours),
-        last: Cursor { at: at.into(), id },
-        heads: count(heads),
-        strangers: strangers.map_or(0, count),
-    });
+    let scans = scans.map(
+        |((((rows, owned), heads), foreign_keys), (at, id))| KeyedResult {
+            rows: count(rows),
+            owned: count(owned),
+            last: Cursor { at: at.into(), id },
+            heads: count(heads),
+            foreign_keys: foreign_keys.map_or(0, count),
+        },
+    );
     Ok(handlers.into_iter().zip(scans).collect())
 }
 
 impl Summary {
-    /// Converts the cycle's result into the form that `Search::learn` takes. `handlers` has the numbers of the scanned
-    /// handlers, in the order of `asks.handlers`.
-    pub(crate) fn learn(&self, picked: &[Picked], asks: &Asks, handlers: &[i16]) -> Read {
-        let place = |handler: i16| handlers.iter().position(|&number| number == handler);
-        let went_on = asks.goes_on.iter().map(|key| (key.handler, key.key));
-        let went_on: HashSet<(usize, i64)> = went_on.collect();
-        let mut found = vec![Found::default(); handlers.len()];
+    /// Converts the cycle's result into the form that `Scanner::record` takes. `handlers` has the numbers of the
+    /// scanned handlers, in the order of `plan.handlers`.
+    pub(crate) fn scan_result(
+        &self,
+        picked: &[Picked],
+        plan: &ScanPlan,
+        handlers: &[i16],
+    ) -> ScanResult {
+        let index_of = |handler: i16| handlers.iter().position(|&number| number == handler);
+        let continued = plan.continued.iter().map(|key| (key.handler, key.key));
+        let continued: HashSet<(usize, i64)> = continued.collect();
+        let mut found = vec![HandlerResult::default(); handlers.len()];
         let mut last_run = None;
         for one in picked {
-            let Some(place) = place(one.held.handler) else {
+            let Some(index) = index_of(one.held.handler) else {
                 continue;
             };
-            let found = &mut found[place];
+            let found = &mut found[index];
             if let Some(key) = one.held.key {
                 found.keys += usize::from(last_run != Some(one.run));
-                found.has_new_key |= !went_on.contains(&(asks.handlers[place].handler, key));
+                found.has_new_key |= !continued.contains(&(plan.handlers[index].handler, key));
             } else {
                 found.unkeyed += 1;
                 found.last = found.last.max(Some(Cursor {
@@ -160,15 +170,15 @@ impl Summary {
             last_run = Some(one.run);
         }
         for (handler, scan) in &self.scans {
-            if let Some(place) = place(*handler) {
-                found[place].scan = Some(*scan);
+            if let Some(index) = index_of(*handler) {
+                found[index].scan = Some(*scan);
             }
         }
-        Read {
+        ScanResult {
             found,
             unkeyed: self.unkeyed,
             keyed: self.keyed,
-            is_heavy: self.heavy,
+            hit_byte_limit: self.hit_byte_limit,
         }
     }
 }
@@ -178,7 +188,7 @@ const DELIVERY: usize = 14;
 
 /// Returns the `ctid` and id of the delivery in `row` if `error` is a decoding error, which means that another program
 /// wrote an unreadable event. Any other error is passed on.
-pub(crate) fn broken(row: &PgRow, error: sqlx::Error) -> Result<(Tid, i64), sqlx::Error> {
+pub(crate) fn unreadable_row(row: &PgRow, error: sqlx::Error) -> Result<(Tid, i64), sqlx::Error> {
     if !matches!(error, sqlx::Error::ColumnDecode { .. }) {
         return Err(error);
     }

@@ -13,7 +13,7 @@ use relaybus::{Error, Result};
 use sqlx::FromRow;
 use sqlx::postgres::PgRow;
 
-use super::result::{Answer, Ended, Picked, Summary, broken};
+use super::result::{Completions, Picked, Summary, TurnResult, unreadable_row};
 use crate::postgres::encoding::args::{Binds, Tid, Time};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::TURN;
@@ -21,7 +21,7 @@ use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
 use crate::postgres::scan::key_marks::Key;
-use crate::postgres::scan::plan::{Ask, Asks, Cursor, Look};
+use crate::postgres::scan::plan::{Cursor, HandlerScan, ScanPlan, ScanRange};
 use crate::statements::Statement;
 
 /// The default for how many followers the runs of one claim may have in total. The claim's limit counts only runs.
@@ -36,12 +36,12 @@ type Unreadable = (Tid, i64);
 
 impl Inner {
     /// Sends a dispatch cycle that only completes deliveries and renews the lease, without claiming.
-    pub(crate) async fn send_settled(
+    pub(crate) async fn send_without_claim(
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
-        ended: &Ended,
-    ) -> Result<Answer> {
+        ended: &Completions,
+    ) -> Result<TurnResult> {
         let (summary, _) = self
             .send_turn(
                 session,
@@ -51,9 +51,9 @@ impl Inner {
                 |_, binds| binds.bind("late", ended.late.as_slice()),
             )
             .await?;
-        Ok(Answer {
+        Ok(TurnResult {
             summary,
-            ..Answer::default()
+            ..TurnResult::default()
         })
     }
 
@@ -67,33 +67,33 @@ impl Inner {
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
-        ended: &Ended,
+        ended: &Completions,
         text: &Statement,
         claim: impl Fn(&PostgresSession, Binds) -> Binds,
     ) -> Result<(Summary, Vec<PgRow>)> {
         let failed = |error| store_error(TURN, error);
         let mut done = Vec::new();
         for _ in 0..ATTEMPTS {
-            let (turn, binds, record) = settle_binds(session, request, ended);
-            let binds = claim(session, binds).bind("row_at", session.place.hint());
+            let (number, binds, record) = common_binds(session, request, ended);
+            let binds = claim(session, binds).bind("row_at", session.location.hint());
             let mut rows = session.connection.rows(text, binds).await.map_err(failed)?;
             if rows.is_empty() {
                 return Err(Error::SessionLost);
             }
             let mut summary = Summary::read(&rows.remove(0)).map_err(failed)?;
-            let last = summary.turn.ok_or(Error::SessionLost)?;
-            if last >= turn {
+            let last = summary.statement_number.ok_or(Error::SessionLost)?;
+            if last >= number {
                 // Another worker has suspended the session by advancing its statement number. The completed deliveries
                 // were still deleted, and are reported as `Gone` when the caller resends them.
-                return Err(self.refused(session).await);
+                return Err(self.recover_from_rejection(session).await);
             }
             done.append(&mut summary.done);
             match summary.recorded {
-                Some(place) => session.place.moved(place),
+                Some(tid) => session.location.moved(tid),
                 None if record || summary.picks > 0 => continue,
                 None => {}
             }
-            session.dirty = false;
+            session.in_flight_uncertain = false;
             summary.done = done;
             return Ok((summary, rows));
         }
@@ -108,17 +108,17 @@ impl Inner {
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
-        ended: &Ended,
+        ended: &Completions,
         claim: &ClaimRequest<'_>,
-        asks: &mut Asks,
-    ) -> Result<Answer> {
-        let goes_on = self.keys_that_go_on(session, request.now, ended, asks);
-        let goes_on = goes_on.await?;
-        asks.go_on_with(goes_on);
-        let unkeyed = asks.want_only_unkeyed() && ended.is_plain() && session.runs.is_empty();
+        plan: &mut ScanPlan,
+    ) -> Result<TurnResult> {
+        let continued = self.continued_keys(session, request.now, ended, plan);
+        let continued = continued.await?;
+        plan.continue_keys(continued);
+        let unkeyed = plan.want_only_unkeyed() && ended.is_plain() && session.runs.is_empty();
         let mut marks: Vec<String> = Vec::new();
         if !unkeyed && session.marks.is_some() {
-            marks = self.key_marks(session, asks).await?;
+            marks = self.key_marks(session, plan).await?;
         }
         let text: &Statement = match (unkeyed, marks.is_empty()) {
             (true, _) => &self.sql.turn_unkeyed,
@@ -126,41 +126,45 @@ impl Inner {
             (false, false) => &self.sql.turn_marked,
         };
         let binds = |session: &PostgresSession, binds| match (unkeyed, marks.is_empty()) {
-            (true, _) => unkeyed_binds(binds, session, claim, asks),
-            (false, true) => claim_binds(binds, session, ended, claim, asks),
+            (true, _) => unkeyed_binds(binds, session, claim, plan),
+            (false, true) => claim_binds(binds, session, ended, claim, plan),
             (false, false) => {
-                claim_binds(binds, session, ended, claim, asks).bind("key_marks", marks.as_slice())
+                claim_binds(binds, session, ended, claim, plan).bind("key_marks", marks.as_slice())
             }
         };
         let (summary, rows) = self.send_turn(session, request, ended, text, binds).await?;
-        let (picked, unread) = read_picked(session, rows)?;
-        let read = summary.learn(&picked, asks, &ids_of(session, &asks.handlers));
-        Ok(Answer {
-            exhausted: asks.exhausted(&read),
-            read,
+        let (picked, unreadable) = read_picked(session, rows)?;
+        let result = summary.scan_result(&picked, plan, &ids_of(session, &plan.handlers));
+        Ok(TurnResult {
+            exhausted: plan.exhausted(&result),
+            result,
             summary,
             picked,
-            broken: unread,
+            unreadable,
         })
     }
 
     /// Queries in advance which keys the claim will find, and returns their low-water marks as the bind `key_marks`.
-    async fn key_marks(&self, session: &mut PostgresSession, asks: &Asks) -> Result<Vec<String>> {
-        let named = asks.goes_on.iter();
+    async fn key_marks(
+        &self,
+        session: &mut PostgresSession,
+        plan: &ScanPlan,
+    ) -> Result<Vec<String>> {
+        let named = plan.continued.iter();
         let mut keys: Vec<Key> = named
             .map(|one| (session.handlers[one.handler].id, one.key))
             .collect();
-        if asks.handlers.iter().any(Ask::looks_at_keyed) {
-            let (rows, ats, ids) = part(&asks.handlers, |ask| ask.keyed);
+        if plan.handlers.iter().any(HandlerScan::scans_keyed) {
+            let (rows, ats, ids) = range_binds(&plan.handlers, |scan| scan.keyed);
             let binds: Binds = Binds::default()
-                .bind("now", Time::from(asks.now))
-                .bind("handlers", ids_of(session, &asks.handlers))
-                .bind("masks", masks_of(session, &asks.handlers))
+                .bind("now", Time::from(plan.now))
+                .bind("handlers", ids_of(session, &plan.handlers))
+                .bind("masks", masks_of(session, &plan.handlers))
                 .bind("keyed_rows", rows)
                 .bind("keyed_at", ats)
                 .bind("keyed_id", ids)
-                .bind("keyed_limit", int(asks.keyed_limit()));
-            let rows: Vec<PgRow> = session.ask(TURN, &self.sql.due_keys, binds).await?;
+                .bind("keyed_limit", int(plan.keyed_limit()));
+            let rows: Vec<PgRow> = session.query(TURN, &self.sql.due_keys, binds).await?;
             let found: Vec<(i16, i64, i64)> = each_row(TURN, &rows, |row| FromRow::from_row(row))?;
             for (handler, key, sequence) in found {
                 session.key_marks.saw((handler, key), sequence);
@@ -179,28 +183,27 @@ pub(super) fn read_picked(
     session: &PostgresSession,
     rows: Vec<PgRow>,
 ) -> Result<(Vec<Picked>, Vec<Unreadable>)> {
-    let (mut picked, mut unread) = (Vec::with_capacity(rows.len()), Vec::new());
+    let (mut picked, mut unreadable) = (Vec::with_capacity(rows.len()), Vec::new());
     let name = |id: i16| session.handler(id).map(|own| own.name.clone());
     // Drop each row as soon as it is parsed, so that large events are not held in memory twice.
     for row in rows {
         match Picked::read(&row, session.epoch, name) {
             Ok(one) => picked.extend(one),
-            Err(error) => {
-                unread.push(broken(&row, error).map_err(|error| store_error(TURN, error))?)
-            }
+            Err(error) => unreadable
+                .push(unreadable_row(&row, error).map_err(|error| store_error(TURN, error))?),
         }
     }
-    Ok((picked, unread))
+    Ok((picked, unreadable))
 }
 
 /// Returns the ids of the held deliveries that lie after their handler's unkeyed cursor, including those that this
 /// cycle completes. The scan would find them again, so it must exclude them.
-fn found_again(session: &PostgresSession, asks: &[Ask]) -> Vec<i64> {
-    let from: HashMap<i16, Cursor> = asks
+fn held_after_cursors(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i64> {
+    let from: HashMap<i16, Cursor> = scans
         .iter()
-        .filter_map(|ask| Some((session.handlers[ask.handler].id, ask.unkeyed?.from)))
+        .filter_map(|scan| Some((session.handlers[scan.handler].id, scan.unkeyed?.from)))
         .collect();
-    let is_behind = |id: i64, held: &Held| {
+    let is_after_cursor = |id: i64, held: &Held| {
         let cursor = Cursor {
             at: held.due_at.into(),
             id,
@@ -210,35 +213,40 @@ fn found_again(session: &PostgresSession, asks: &[Ask]) -> Vec<i64> {
     session
         .held
         .iter()
-        .filter(|(id, held)| is_behind(**id, held))
+        .filter(|(id, held)| is_after_cursor(**id, held))
         .map(|(id, _)| *id)
         .collect()
 }
 
 /// Builds the array binds for the unkeyed or the keyed scan, with one element per handler: the row limits, the cursors'
 /// due times and the cursors' ids.
-fn part(asks: &[Ask], of: fn(&Ask) -> Option<Look>) -> (Vec<i32>, Vec<Time>, Vec<i64>) {
-    let nothing = Look {
+fn range_binds(
+    scans: &[HandlerScan],
+    of: fn(&HandlerScan) -> Option<ScanRange>,
+) -> (Vec<i32>, Vec<Time>, Vec<i64>) {
+    let nothing = ScanRange {
         rows: 0,
         from: Cursor::END,
     };
-    let looks = || asks.iter().map(|ask| of(ask).unwrap_or(nothing));
+    let ranges = || scans.iter().map(|scan| of(scan).unwrap_or(nothing));
     (
-        looks().map(|look| int(look.rows)).collect(),
-        looks().map(|look| Time::from(look.from.at)).collect(),
-        looks().map(|look| look.from.id).collect(),
+        ranges().map(|range| int(range.rows)).collect(),
+        ranges().map(|range| Time::from(range.from.at)).collect(),
+        ranges().map(|range| range.from.id).collect(),
     )
 }
 
-fn ids_of(session: &PostgresSession, asks: &[Ask]) -> Vec<i16> {
-    asks.iter()
-        .map(|ask| session.handlers[ask.handler].id)
+fn ids_of(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i16> {
+    scans
+        .iter()
+        .map(|scan| session.handlers[scan.handler].id)
         .collect()
 }
 
-fn masks_of<'s>(session: &'s PostgresSession, asks: &[Ask]) -> Vec<&'s [u8]> {
-    asks.iter()
-        .map(|ask| session.handlers[ask.handler].lanes.claimed().bytes())
+fn masks_of<'s>(session: &'s PostgresSession, scans: &[HandlerScan]) -> Vec<&'s [u8]> {
+    scans
+        .iter()
+        .map(|scan| session.handlers[scan.handler].lanes.active().bytes())
         .collect()
 }
 
@@ -246,26 +254,26 @@ fn unkeyed_binds(
     binds: Binds,
     session: &PostgresSession,
     claim: &ClaimRequest<'_>,
-    asks: &Asks,
+    plan: &ScanPlan,
 ) -> Binds {
-    let asks = &asks.handlers;
-    let (rows, ats, ids) = part(asks, |ask| ask.unkeyed);
-    let looks: Vec<Ask> = asks
+    let scans = &plan.handlers;
+    let (rows, ats, ids) = range_binds(scans, |scan| scan.unkeyed);
+    let keyed: Vec<HandlerScan> = scans
         .iter()
-        .filter(|ask| ask.looks_at_keyed())
+        .filter(|scan| scan.scans_keyed())
         .copied()
         .collect();
-    let (_, keyed_ats, keyed_ids) = part(&looks, |ask| ask.keyed);
+    let (_, keyed_ats, keyed_ids) = range_binds(&keyed, |scan| scan.keyed);
     binds
-        .bind("own", found_again(session, asks))
+        .bind("own", held_after_cursors(session, scans))
         .bind("limit", int(claim.limit))
-        .bind("handlers", ids_of(session, asks))
-        .bind("masks", masks_of(session, asks))
+        .bind("handlers", ids_of(session, scans))
+        .bind("masks", masks_of(session, scans))
         .bind("unkeyed_rows", rows)
         .bind("unkeyed_at", ats)
         .bind("unkeyed_id", ids)
-        .bind("keyed_handlers", ids_of(session, &looks))
-        .bind("keyed_masks", masks_of(session, &looks))
+        .bind("keyed_handlers", ids_of(session, &keyed))
+        .bind("keyed_masks", masks_of(session, &keyed))
         .bind("keyed_at", keyed_ats)
         .bind("keyed_id", keyed_ids)
         .bind("bytes", long(claim.bytes))
@@ -283,9 +291,9 @@ fn run_budget(claim: &ClaimRequest<'_>) -> usize {
 fn claim_binds(
     binds: Binds,
     session: &PostgresSession,
-    ended: &Ended,
+    ended: &Completions,
     claim: &ClaimRequest<'_>,
-    asks: &Asks,
+    plan: &ScanPlan,
 ) -> Binds {
     let free: HashSet<(i16, i64)> = ended
         .keys
@@ -299,9 +307,9 @@ fn claim_binds(
         .filter(|run| !free.contains(run))
         .chain(session.paused_keys())
         .collect();
-    let (goes_on, keyed_limit, asks) = (&asks.goes_on, asks.keyed_limit(), &asks.handlers);
-    let (unkeyed_rows, unkeyed_ats, unkeyed_ids) = part(asks, |ask| ask.unkeyed);
-    let (keyed_rows, keyed_ats, keyed_ids) = part(asks, |ask| ask.keyed);
+    let (continued, keyed_limit, scans) = (&plan.continued, plan.keyed_limit(), &plan.handlers);
+    let (unkeyed_rows, unkeyed_ats, unkeyed_ids) = range_binds(scans, |scan| scan.unkeyed);
+    let (keyed_rows, keyed_ats, keyed_ids) = range_binds(scans, |scan| scan.keyed);
     binds
         .bind("late", ended.late.as_slice())
         .bind("run_length", int(claim.run_length.max(1)))
@@ -318,26 +326,29 @@ fn claim_binds(
         )
         .bind(
             "on_handlers",
-            goes_on
+            continued
                 .iter()
                 .map(|key| session.handlers[key.handler].id)
                 .collect::<Vec<i16>>(),
         )
         .bind(
             "on_keys",
-            goes_on.iter().map(|key| key.key).collect::<Vec<i64>>(),
+            continued.iter().map(|key| key.key).collect::<Vec<i64>>(),
         )
         .bind(
             "on_after",
-            goes_on.iter().map(|key| key.after).collect::<Vec<i64>>(),
+            continued.iter().map(|key| key.after).collect::<Vec<i64>>(),
         )
         .bind("limit", int(claim.limit))
-        .bind("handlers", ids_of(session, asks))
+        .bind("handlers", ids_of(session, scans))
         .bind(
             "slots",
-            asks.iter().map(|ask| int(ask.slots)).collect::<Vec<i32>>(),
+            scans
+                .iter()
+                .map(|scan| int(scan.slots))
+                .collect::<Vec<i32>>(),
         )
-        .bind("masks", masks_of(session, asks))
+        .bind("masks", masks_of(session, scans))
         .bind("unkeyed_rows", unkeyed_rows)
         .bind("unkeyed_at", unkeyed_ats)
         .bind("unkeyed_id", unkeyed_ids)
@@ -350,27 +361,28 @@ fn claim_binds(
 
 /// Returns the next statement number, the binds that all dispatch cycle statements share, and whether the statement
 /// must update the session's row even if it claims nothing.
-fn settle_binds(
+fn common_binds(
     session: &mut PostgresSession,
     request: &TurnRequest<'_>,
-    ended: &Ended,
+    ended: &Completions,
 ) -> (i64, Binds, bool) {
     let ending: HashSet<i64> = ended.ids.iter().chain(&ended.dropped).copied().collect();
-    let record = request.renew.is_some() || session.dirty || !ended.dropped.is_empty();
+    let record =
+        request.renew.is_some() || session.in_flight_uncertain || !ended.dropped.is_empty();
     // Until the response arrives, the row's in-flight list may differ from `session.held`.
-    session.dirty = true;
-    let turn = session.next_turn();
+    session.in_flight_uncertain = true;
+    let number = session.next_statement_number();
     let binds = Binds::default()
         .bind("owner", session.owner.as_str())
         .bind("now", Time::from(request.now))
-        .bind("turn", turn)
+        .bind("turn", number)
         .bind("running", session.running(&ending))
         .bind("done_at", ended.tids.as_slice())
         .bind("done_ids", ended.ids.as_slice())
         .bind("done_claims", ended.claims.as_slice())
         .bind("expiry", request.renew.map(|at| session.expiry(at)))
         .bind("always", record);
-    (turn, binds, record)
+    (number, binds, record)
 }
 
 pub(super) fn int(number: usize) -> i32 {

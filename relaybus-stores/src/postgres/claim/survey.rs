@@ -1,5 +1,5 @@
 //! Creates, updates and drops a session's low-water marks. The query that computes them is called the *survey*. The
-//! module `marks` documents their invariant.
+//! module `low_water_marks` documents their invariant.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -12,7 +12,7 @@ use crate::postgres::encoding::args::Binds;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::scan::key_marks::KeyMarks;
-use crate::postgres::scan::low_water_marks::Marks;
+use crate::postgres::scan::low_water_marks::LowWaterMarks;
 
 impl Inner {
     /// While vacuum is held back, recomputes the low-water marks at every sweep and whenever they are stale. Otherwise
@@ -24,29 +24,30 @@ impl Inner {
     ) {
         // The marks are unreliable after a claim with an unknown outcome, which may have skipped keys, and after a
         // reconnect, because the server may have lost completions in a crash or failover.
-        let are_doubtful: bool = std::mem::take(&mut session.connection.is_new) || session.dirty;
+        let are_doubtful: bool =
+            std::mem::take(&mut session.connection.is_new) || session.in_flight_uncertain;
         if are_doubtful || !session.horizon.is_held_back {
             return self.drop_marks(session);
         }
-        let is_stale = |marks: &Marks| marks.are_stale(request.now);
+        let is_stale = |marks: &LowWaterMarks| marks.are_stale(request.now);
         if (request.sweep || session.marks.as_ref().is_none_or(is_stale))
             && let Err(error) = self.survey(session, request.now).await
         {
             tracing::warn!(error = %Escaped(&error), "could not skip the completed deliveries that vacuum cannot remove yet: claims are slower until the next attempt");
-            session.horizon.pause();
+            session.horizon.back_off();
             self.drop_marks(session);
         }
     }
 
     async fn survey(&self, session: &mut PostgresSession, now: Timestamp) -> sqlx::Result<()> {
         let ids: Vec<i16> = session.handlers.iter().map(|own| own.id).collect();
-        let marks: &mut Marks = session.marks.get_or_insert_default();
+        let marks: &mut LowWaterMarks = session.marks.get_or_insert_default();
         let binds: Binds = marks.survey(Some(ids), now);
         let rows: Vec<PgRow> = session.connection.rows(&self.sql.survey, binds).await?;
         *marks = marks.after(rows.first().ok_or(sqlx::Error::RowNotFound)?, now)?;
         session.key_marks.keep_for(&marks.server);
-        for (place, own) in session.handlers.iter().enumerate() {
-            session.search.set_mark(place, marks.of(own.id));
+        for (index, own) in session.handlers.iter().enumerate() {
+            session.scanner.set_mark(index, marks.of(own.id));
         }
         self.count_marks().get_or_insert_default();
         Ok(())
@@ -55,14 +56,14 @@ impl Inner {
     pub(crate) fn drop_marks(&self, session: &mut PostgresSession) {
         if session.marks.take().is_some() {
             session.key_marks = KeyMarks::default();
-            (0..session.handlers.len()).for_each(|place| session.search.set_mark(place, None));
+            (0..session.handlers.len()).for_each(|index| session.scanner.set_mark(index, None));
             *self.count_marks() = None;
         }
     }
 
     /// The store-wide low-water marks, which speed up the admin query that counts each handler's deliveries. They are
     /// `None` unless a session has marks.
-    pub(crate) fn count_marks(&self) -> MutexGuard<'_, Option<Marks>> {
+    pub(crate) fn count_marks(&self) -> MutexGuard<'_, Option<LowWaterMarks>> {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

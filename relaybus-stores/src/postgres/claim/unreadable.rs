@@ -13,11 +13,11 @@ use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
 
 /// The error message for a delivery whose event has been deleted.
-const GONE: &str =
+const ORPHANED: &str =
     "the event of this delivery was deleted from the table of events: delete its deliveries too";
 
 /// The error of a delivery whose event cannot be decoded.
-const BROKEN: &str =
+const UNREADABLE: &str =
     "the event of this delivery cannot be read, because another program wrote it: publish it again";
 
 /// A dead letter that has just parked its key. The claim may also have returned later deliveries of that key.
@@ -43,40 +43,46 @@ impl Parked {
 
 impl Inner {
     /// Dead-letters the deliveries whose events cannot be read.
-    pub(super) async fn bury_broken(
+    pub(super) async fn dead_letter_unreadable(
         &self,
         session: &mut PostgresSession,
-        broken: &[(Tid, i64)],
+        unreadable: &[(Tid, i64)],
         now: Timestamp,
     ) -> Result<Vec<Parked>> {
-        let (at, ids): (Vec<Tid>, Vec<i64>) = broken.iter().copied().unzip();
-        let binds = burial_binds(session, BROKEN, now)
+        let (at, ids): (Vec<Tid>, Vec<i64>) = unreadable.iter().copied().unzip();
+        let binds = dead_letter_binds(session, UNREADABLE, now)
             .bind("at", at)
             .bind("ids", ids);
-        let (statement, binds) =
-            session.dead_lettering(&self.sql.bury_broken, &self.sql.bury_broken_parking, binds);
-        parked_in(&session.ask(TURN, statement, binds).await?)
+        let (statement, binds) = session.dead_lettering(
+            &self.sql.dead_letter_unreadable,
+            &self.sql.park_unreadable,
+            binds,
+        );
+        parked_in(&session.query(TURN, statement, binds).await?)
     }
 
     /// Dead-letters the deliveries whose events another program has deleted.
-    pub(super) async fn bury_gone(
+    pub(super) async fn dead_letter_orphaned(
         &self,
         session: &mut PostgresSession,
         now: Timestamp,
     ) -> Result<Vec<Parked>> {
-        let binds = burial_binds(session, GONE, now).bind("owner", session.owner.as_str());
-        let (statement, binds) =
-            session.dead_lettering(&self.sql.bury_gone, &self.sql.bury_gone_parking, binds);
-        parked_in(&session.ask(TURN, statement, binds).await?)
+        let binds = dead_letter_binds(session, ORPHANED, now).bind("owner", session.owner.as_str());
+        let (statement, binds) = session.dead_lettering(
+            &self.sql.dead_letter_orphaned,
+            &self.sql.park_orphaned,
+            binds,
+        );
+        parked_in(&session.query(TURN, statement, binds).await?)
     }
 }
 
 /// The binds shared by the statements that dead-letter deliveries with a missing or unreadable event.
-fn burial_binds(session: &PostgresSession, why: &'static str, now: Timestamp) -> Binds {
+fn dead_letter_binds(session: &PostgresSession, why: &'static str, now: Timestamp) -> Binds {
     let error = ErrorInfo::of(&Error::store(why, None)).to_json();
     let all = session.handlers.iter();
-    let kinds = all.map(|own| (own.id, ErrorId::of(&own.name, &error).0));
-    let (handlers, error_ids): (Vec<i16>, Vec<i32>) = kinds.unzip();
+    let groups = all.map(|own| (own.id, ErrorId::of(&own.name, &error).0));
+    let (handlers, error_ids): (Vec<i16>, Vec<i32>) = groups.unzip();
     Binds::default()
         .bind("handlers", handlers)
         .bind("error_ids", error_ids)

@@ -15,9 +15,9 @@ use sqlx::Row;
 
 use super::pool::PgClientPool;
 use super::transaction::ClientTransaction;
-use crate::postgres::connection::commit::{CHECK, check};
+use crate::postgres::connection::commit::{CHECK_MARKER, check};
 use crate::postgres::connection::handle::RunError;
-use crate::postgres::connection::shares::Shares;
+use crate::postgres::connection::shares::PoolQuotas;
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::fault_of_code;
 use crate::postgres::schema::name::CURRENT_SCHEMA;
@@ -32,7 +32,7 @@ use crate::postgres::{
 pub struct ClientStore<P> {
     store: PostgresStore,
     pool: P,
-    shares: Arc<Shares>,
+    shares: Arc<PoolQuotas>,
 }
 
 impl PostgresStore {
@@ -46,7 +46,7 @@ impl PostgresStore {
     pub fn transactions_on<P: PgClientPool>(self, pool: P) -> ClientStore<P> {
         ClientStore {
             store: self,
-            shares: Arc::new(Shares::of(pool.max_connections())),
+            shares: Arc::new(PoolQuotas::of(pool.max_connections())),
             pool,
         }
     }
@@ -72,16 +72,20 @@ impl<P: PgClientPool> ClientStore<P> {
     async fn require_same_database(&self) -> Result<()> {
         const CHECKING: &str = "check the pool that was passed to `transactions_on`";
         let identity = &self.store.inner.sql.database_identity;
-        let rows = self.store.inner.read(CHECKING, identity).await?;
+        let rows = self
+            .store
+            .inner
+            .fetch_with_retry(CHECKING, identity)
+            .await?;
         let ours: Vec<_> = each_row(CHECKING, &rows, |row| {
             Ok(vec![PgValue::owned_text(row.try_get(0)?)])
         })?;
         let mut theirs = self.begin(&TransactionOptions::default()).await?;
         let connection: &mut P::Handle = theirs.connection();
-        let answer = connection
+        let result = connection
             .query_unprepared(identity.text(), &[], &[PgColumn::Text])
             .await;
-        let answer = answer.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
+        let result = result.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
         let schema = connection
             .query_unprepared(CURRENT_SCHEMA, &[], &[PgColumn::Text])
             .await;
@@ -90,7 +94,7 @@ impl<P: PgClientPool> ClientStore<P> {
             self.store.inner.warn_about_search_path(current.as_deref());
         }
         theirs.commit().await?;
-        if answer.rows == ours {
+        if result.rows == ours {
             return Ok(());
         }
         Err(relaybus::Error::configuration(format!(
@@ -115,7 +119,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
 
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.store.capabilities();
-        capabilities.handler_transactions = Some(self.shares.most_handlers);
+        capabilities.handler_transactions = Some(self.shares.max_handlers);
         capabilities.handle_advice = Some(
             "The type must come from the client whose pool was passed to `transactions_on`, because a bus supports only one client",
         );
@@ -138,7 +142,9 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
 
     fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
         match P::sqlstate(error) {
-            Some(code) => fault_of_code(&code, self.store.inner.way.read_only.is_server()),
+            Some(code) => {
+                fault_of_code(&code, self.store.inner.link.read_only.server_is_read_only())
+            }
             None => self.store.fault_in(error),
         }
     }
@@ -155,7 +161,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
 
     async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
         let inner = &self.store.inner;
-        self.store.located(inner.know_the_way().await)?;
+        self.store.with_address(inner.detect_pooler().await)?;
         let share = match options.completes {
             true => Some(self.shares.handler().await?),
             false => None,
@@ -179,7 +185,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
     ) -> Result<Settled> {
         // Check first that the transaction is still open. Outside a transaction, a pooler could send the protocol
         // messages of the completion to different server sessions.
-        check(transaction, CHECK).await?;
+        check(transaction, CHECK_MARKER).await?;
         let inner = &self.store.inner;
         inner
             .complete_in(transaction.handle(), completed, now)

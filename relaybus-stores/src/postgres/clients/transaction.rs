@@ -17,13 +17,13 @@ use relaybus::store::{
 use relaybus::{Error, Result};
 
 use super::pool::PgClientPool;
-use crate::lent::Lent;
-use crate::postgres::background::to_its_end;
+use crate::lent::Registered;
+use crate::postgres::background::run_to_completion;
 use crate::postgres::connection::commit::{
-    CHECK, Commits, Sent, TransactionState, check, commit_after, protect_writes,
+    CHECK_MARKER, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
 };
 use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
-use crate::postgres::connection::shares::Share;
+use crate::postgres::connection::shares::PoolPermit;
 use crate::postgres::connection::transaction::{isolation_text, runtime_ended, settings_text};
 use crate::postgres::error::ends_connection;
 use crate::postgres::inner::Inner;
@@ -31,10 +31,10 @@ use crate::postgres::inner::Inner;
 /// A transaction of a [`ClientStore`](super::ClientStore). It dereferences to the client's own type, so you can run
 /// your queries in it. Dropping it rolls it back.
 pub struct ClientTransaction<P: PgClientPool> {
-    open: Lent<P::Transaction>,
+    open: Registered<P::Transaction>,
     /// Whether the client tracks its transactions, and so notices when it ends this one.
     is_tracked: bool,
-    state: TransactionState,
+    state: CommitState,
 }
 
 impl<P: PgClientPool> ClientTransaction<P> {
@@ -42,21 +42,22 @@ impl<P: PgClientPool> ClientTransaction<P> {
         inner: &Inner,
         pool: P,
         options: &TransactionOptions,
-        share: Option<Share>,
+        share: Option<PoolPermit>,
     ) -> Result<Self> {
         let settings =
-            settings_text(options, inner.way.server().version) + &inner.liveness_settings("LOCAL");
+            settings_text(options, inner.link.server().version) + &inner.liveness_settings("LOCAL");
         let modes = isolation_text(options).trim();
         let chain =
             (inner.builder.chains == Some(true)).then(|| format!("BEGIN {modes}; {settings}"));
-        let begun = to_its_end(async move { pool.begin_transaction(modes, &settings).await }).await;
+        let begun =
+            run_to_completion(async move { pool.begin_transaction(modes, &settings).await }).await;
         let begun = begun.ok_or_else(runtime_ended)?;
         let mut open: P::Transaction =
             begun.map_err(|error| RunError::Foreign(error).into_error("open a transaction"))?;
         Ok(Self {
             is_tracked: BorrowMut::<P::Handle>::borrow_mut(&mut open).knows_transaction_is_open(),
-            open: Lent::new(open, Borrow::<P::Handle>::borrow),
-            state: TransactionState::new(inner, options, chain, false, share),
+            open: Registered::new(open, Borrow::<P::Handle>::borrow),
+            state: CommitState::new(inner, options, chain, false, share),
         })
     }
 
@@ -71,7 +72,7 @@ impl<P: PgClientPool> ClientTransaction<P> {
 impl<P: PgClientPool> Commits for ClientTransaction<P> {
     const REUSES_SAVEPOINTS: bool = P::REUSES_SAVEPOINTS;
 
-    fn state(&mut self) -> &mut TransactionState {
+    fn state(&mut self) -> &mut CommitState {
         &mut self.state
     }
 
@@ -81,24 +82,24 @@ impl<P: PgClientPool> Commits for ClientTransaction<P> {
             .map_err(RunError::Foreign)
     }
 
-    async fn send(&mut self, before: &[&str], from_commit: &[&str]) -> Sent {
+    async fn send(&mut self, before: &[&str], from_commit: &[&str]) -> CommitOutcome {
         let (text, chains) = (
             [before, from_commit].concat().join("; "),
             from_commit.len() > 1,
         );
         let Err(error) = P::execute_batch(&mut self.open, &text).await else {
-            return Sent::Committed { is_usable: true };
+            return CommitOutcome::Committed { is_usable: true };
         };
         let is_in_doubt: bool = match error.sqlstate.as_deref() {
             Some(code) => ends_connection(code) || chains && can_interrupt_settings(code),
             None => true,
         };
         let error = RunError::Foreign(error);
-        Sent::Failed { error, is_in_doubt }
+        CommitOutcome::Failed { error, is_in_doubt }
     }
 
     async fn release(self, _is_usable: bool) {
-        drop(self.state.marks);
+        drop(self.state.flags);
         P::end_empty(self.open.into_inner()).await;
     }
 }
@@ -113,7 +114,7 @@ fn can_interrupt_settings(code: &str) -> bool {
 impl<P: PgClientPool> fmt::Debug for ClientTransaction<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientTransaction")
-            .field("published", &!self.state.marks.published.is_empty())
+            .field("published", &!self.state.flags.published.is_empty())
             .finish_non_exhaustive()
     }
 }
@@ -135,7 +136,7 @@ impl<P: PgClientPool> DerefMut for ClientTransaction<P> {
 impl<P: PgClientPool> HandleOf<PostgreSql> for ClientTransaction<P> {
     fn handle(&mut self) -> PgHandle<'_> {
         let client: &mut P::Handle = (*self.open).borrow_mut();
-        PgHandle(Kind::OwnForeign(client, &mut self.state.marks))
+        PgHandle(Kind::StoreClient(client, &mut self.state.flags))
     }
 }
 
@@ -145,7 +146,7 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     async fn commit(mut self) -> Result<(), CommitError> {
         // Always check at the commit that the transaction is open. Some clients run statements through a shared
         // reference, so the application may have ended it without the store noticing.
-        self.state.marks.is_verified = false;
+        self.state.flags.is_verified = false;
         commit_after(self, None, false).await.map(drop)
     }
 
@@ -165,7 +166,7 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     }
 
     fn is_lost(&self) -> bool {
-        self.state.marks.lost
+        self.state.flags.lost
     }
 
     async fn check_open(&mut self) -> Result<()> {
@@ -175,7 +176,7 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
         if !P::ENDS_UNNOTICED {
             return Ok(());
         }
-        check(self, CHECK).await
+        check(self, CHECK_MARKER).await
     }
 
     async fn protect_writes(&mut self) -> Result<()> {
@@ -183,6 +184,6 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     }
 
     fn database(&self) -> Option<&Database> {
-        Some(&self.state.marks.holder.transaction)
+        Some(&self.state.flags.holder.transaction)
     }
 }

@@ -11,23 +11,23 @@ use std::time::Duration;
 use relaybus::store::{Turn, TurnRequest};
 use relaybus::{Error, Result};
 
-use crate::postgres::background::{SERVER_TIMEOUT, spawn, within};
+use crate::postgres::background::{SERVER_TIMEOUT, spawn, timeout};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
-use crate::waking::Targets;
+use crate::waking::WakeTargets;
 
 impl Inner {
     pub(crate) async fn close(&self) {
         self.optional_steps.cancel();
         self.wakeups.close();
-        self.publishing.close().await;
+        self.shared.close().await;
         if self.owns_pool {
             self.pool.close().await;
         }
         if let Some(spare) = self.spare.take() {
             spare.close().await;
         }
-        self.work_pool.close().await;
+        self.internal_pool.close().await;
     }
 
     /// Starts the task that waits for the application to close its pool.
@@ -40,8 +40,8 @@ impl Inner {
         let watch = async move {
             closed.await;
             if let Some(inner) = inner.upgrade() {
-                inner.way.keeps_none.store(true, Ordering::SeqCst);
-                inner.wakeups.listeners.wake(&Targets::everything());
+                inner.link.closes_on_release.store(true, Ordering::SeqCst);
+                inner.wakeups.listeners.wake(&WakeTargets::everything());
                 inner.close_if_unused().await;
             }
         };
@@ -77,18 +77,18 @@ impl Inner {
     }
 
     pub(crate) async fn close_if_unused(&self) {
-        if self.wakeups.signs.are_needed() {
+        if self.wakeups.liveness_lock.is_needed() {
             return;
         }
         self.optional_steps.cancel();
         self.wakeups.close();
-        self.publishing.close_free().await;
+        self.shared.close_free().await;
         if let Some(spare) = self.spare.take() {
             spare.close().await;
         }
-        while let Some(connection) = self.work_pool.try_acquire() {
+        while let Some(connection) = self.internal_pool.try_acquire() {
             // A failure drops the connection, which closes it too.
-            drop(within(SERVER_TIMEOUT, connection.close()).await);
+            drop(timeout(SERVER_TIMEOUT, connection.close()).await);
         }
     }
 }

@@ -14,22 +14,22 @@
 //!
 //! | Check | When | What it catches |
 //! | --- | --- | --- |
-//! | `Marks::running` | Before the commit | A call of the store that was dropped halfway |
-//! | The marker, in [`CHECK`] or in the completion | In the commit message, unless a publish has just checked it | A transaction that has ended, or has failed and would report a successful `COMMIT` |
+//! | `TransactionState::call_in_progress` | Before the commit | A call of the store that was dropped halfway |
+//! | The marker, in [`CHECK_MARKER`] or in the completion | In the commit message, unless a publish has just checked it | A transaction that has ended, or has failed and would report a successful `COMMIT` |
 //! | The fencing token, in the completion | In the commit message | A lost lease |
 //! | [`NO_SAVEPOINT`] | After the first shared event, and in the commit message | An event that rolled back to an earlier event's savepoint |
 //! | [`FORBID_COMMIT`] | From the first shared event to the commit message | An event's own `COMMIT`, which would store the earlier events' writes twice |
-//! | A guarded session (see `taken`), or else [`CHECK`] after each shared event | Throughout | Later events whose writes would commit by themselves after an early end |
+//! | A guarded session (see `pooled_transaction`), or else [`CHECK_MARKER`] after each shared event | Throughout | Later events whose writes would commit by themselves after an early end |
 
 use std::sync::Arc;
 
 use relaybus::Error;
 use relaybus::store::{CommitError, LeftSavepoint, StoreTransaction, TransactionOptions};
 
-use super::handle::{Marks, RunError};
+use super::handle::{RunError, TransactionState};
 use super::pooled_transaction::UNGUARD;
 use super::read_only::Uncommitted;
-use super::shares::Share;
+use super::shares::PoolPermit;
 use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
@@ -38,7 +38,7 @@ use crate::postgres::wakeups::Wakeups;
 const LEASE_LOST: &str = "RB002";
 /// Fails if the transaction is aborted, or if it lacks the setting with which the store marks its own transactions. The
 /// error comes from reading a setting that does not exist.
-pub(crate) const CHECK: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
+pub(crate) const CHECK_MARKER: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
     THEN current_setting('relaybus.transaction_has_ended') END";
 /// Fails with [`IN_SAVEPOINT`] while a savepoint exists. `ROLLBACK TO` keeps its savepoint, so this detects such a
 /// rollback.
@@ -51,7 +51,7 @@ const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
 
 /// Everything that a transaction has besides its connection. Declare this field after the connection, so that it is
 /// dropped later, and a handler's share of the pool is released only after the connection.
-pub(crate) struct TransactionState {
+pub(crate) struct CommitState {
     /// The statements that begin the next transaction on this connection, or `None` if the connection returns to its
     /// pool after each commit.
     chain: Option<String>,
@@ -59,35 +59,35 @@ pub(crate) struct TransactionState {
     pub(crate) is_guarded: bool,
     /// Whether several events share this transaction, so that [`FORBID_COMMIT`] is in force.
     is_shared: bool,
-    pub(crate) marks: Marks,
+    pub(crate) flags: TransactionState,
     wakeups: Arc<Wakeups>,
     end: Uncommitted,
     /// The permit to use one of the pool connections that are allotted to handlers. `None` for any other transaction.
-    pub(super) share: Option<Share>,
+    pub(super) share: Option<PoolPermit>,
 }
 
-impl TransactionState {
+impl CommitState {
     pub(crate) fn new(
         store: &Inner,
         options: &TransactionOptions,
         chain: Option<String>,
         is_guarded: bool,
-        share: Option<Share>,
+        share: Option<PoolPermit>,
     ) -> Self {
         Self {
             chain,
             is_guarded,
             is_shared: false,
-            marks: Marks::new(&store.own_locks, options.budget),
+            flags: TransactionState::new(&store.own_locks, options.budget),
             wakeups: Arc::clone(&store.wakeups),
-            end: Uncommitted(Some(Arc::clone(&store.way))),
+            end: Uncommitted(Some(Arc::clone(&store.link))),
             share,
         }
     }
 }
 
 /// The outcome of the protocol message that contains the `COMMIT`.
-pub(crate) enum Sent {
+pub(crate) enum CommitOutcome {
     /// The commit succeeded. `is_usable` is `false` if a statement after it failed, so that the connection cannot be
     /// reused as it is.
     Committed {
@@ -104,13 +104,17 @@ pub(crate) trait Commits: StoreTransaction {
     /// See [`PgClientPool::REUSES_SAVEPOINTS`](crate::postgres::clients::PgClientPool::REUSES_SAVEPOINTS).
     const REUSES_SAVEPOINTS: bool;
 
-    fn state(&mut self) -> &mut TransactionState;
+    fn state(&mut self) -> &mut CommitState;
 
     /// Runs statements in the transaction, without committing it.
     fn run(&mut self, text: &str) -> impl Future<Output = Result<(), RunError>> + Send;
 
     /// Sends `before` and then `from_commit`, whose first statement is the commit, in one protocol message.
-    fn send(&mut self, before: &[&str], from_commit: &[&str]) -> impl Future<Output = Sent> + Send;
+    fn send(
+        &mut self,
+        before: &[&str],
+        from_commit: &[&str],
+    ) -> impl Future<Output = CommitOutcome> + Send;
 
     /// Releases the connection after a commit.
     fn release(self, is_usable: bool) -> impl Future<Output = ()> + Send;
@@ -121,9 +125,9 @@ pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<()
     let state = transaction.state();
     match (state.is_shared, state.is_guarded) {
         (true, true) => transaction.check_open().await,
-        (true, false) => check(transaction, CHECK).await,
+        (true, false) => check(transaction, CHECK_MARKER).await,
         (false, _) => {
-            let mut statements = vec![CHECK];
+            let mut statements = vec![CHECK_MARKER];
             // A rollback to an older savepoint would also remove the cursor, so check that no savepoint exists.
             statements.extend(T::REUSES_SAVEPOINTS.then_some(NO_SAVEPOINT));
             statements.push(FORBID_COMMIT);
@@ -137,9 +141,9 @@ pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<()
 /// Runs SQL checks of the transaction in a round trip of their own, and records whether the connection was lost.
 pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), Error> {
     transaction.run(checks).await.map_err(|error| {
-        let marks = &mut transaction.state().marks;
-        marks.lost |= error.is_connection_lost();
-        failure(error, "use a transaction", marks)
+        let flags = &mut transaction.state().flags;
+        flags.lost |= error.is_connection_lost();
+        failure(error, "use a transaction", flags)
     })
 }
 
@@ -151,12 +155,12 @@ pub(crate) async fn commit_after<T: Commits>(
     wants_chain: bool,
 ) -> Result<Option<T>, CommitError> {
     let state = transaction.state();
-    if state.marks.running {
+    if state.flags.call_in_progress {
         return Err(CommitError::RolledBack(unusable()));
     }
     let chain = state.chain.take().filter(|_| wants_chain);
     let checks = [
-        completion.or((!state.marks.is_verified).then_some(CHECK)),
+        completion.or((!state.flags.is_verified).then_some(CHECK_MARKER)),
         (state.is_shared && T::REUSES_SAVEPOINTS).then_some(NO_SAVEPOINT),
         state.is_shared.then_some(ALLOW_COMMIT),
         (state.is_guarded && chain.is_none()).then_some(UNGUARD),
@@ -171,10 +175,10 @@ pub(crate) async fn commit_after<T: Commits>(
     let sent = transaction.send(&before, from_commit).await;
     let state = transaction.state();
     let is_usable = match sent {
-        Sent::Committed { is_usable } => is_usable,
-        Sent::Failed { error, is_in_doubt } => {
+        CommitOutcome::Committed { is_usable } => is_usable,
+        CommitOutcome::Failed { error, is_in_doubt } => {
             let what = completion.map_or("commit a transaction", |_| COMPLETING);
-            let error = failure(error, what, &state.marks);
+            let error = failure(error, what, &state.flags);
             // The caller may inspect or update the deliveries next, so roll back now to release their row locks.
             drop(transaction.rollback().await);
             return Err(match is_in_doubt {
@@ -183,9 +187,9 @@ pub(crate) async fn commit_after<T: Commits>(
             });
         }
     };
-    state.wakeups.committed(&state.marks.published);
+    state.wakeups.committed(&state.flags.published);
     if chain.is_some() && is_usable {
-        (state.chain, state.marks, state.is_shared) = (chain, state.marks.next(), false);
+        (state.chain, state.flags, state.is_shared) = (chain, state.flags.next(), false);
         return Ok(Some(transaction));
     }
     state.end.committed();
@@ -193,11 +197,11 @@ pub(crate) async fn commit_after<T: Commits>(
     Ok(None)
 }
 
-fn failure(error: RunError, what: &str, marks: &Marks) -> Error {
+fn failure(error: RunError, what: &str, flags: &TransactionState) -> Error {
     match error.code().as_deref() {
         Some(LEASE_LOST) => Error::LeaseLost,
         Some(IN_SAVEPOINT) => Error::transaction_ended(Some(Box::new(LeftSavepoint))),
-        _ => error.into_error_within(what, marks.budget),
+        _ => error.into_error_within(what, flags.budget),
     }
 }
 

@@ -14,10 +14,10 @@ use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Postgres, Row};
 
 use super::values::{PgValue, Values};
-use crate::postgres::append::own_locks::{Holder, OwnLocks};
+use crate::postgres::append::own_locks::{OwnLocks, TransactionLocks};
 use crate::postgres::error::{self, coded_error, store_error};
 use crate::statements::Statement;
-use crate::waking::Targets;
+use crate::waking::WakeTargets;
 
 /// A marker type for the PostgreSQL store. It tells the compiler which connection and transaction types you can use to
 /// publish events.
@@ -34,25 +34,25 @@ pub struct PgHandle<'c>(pub(crate) Kind<'c>);
 
 pub(crate) enum Kind<'c> {
     /// A sqlx connection or transaction that the application passed in.
-    Sqlx(&'c mut PgConnection),
+    AppSqlx(&'c mut PgConnection),
     /// A sqlx connection or transaction that the store uses only for one publish without a caller's transaction.
-    Alone(&'c mut PgConnection),
+    Detached(&'c mut PgConnection),
     /// A sqlx transaction that the store opened for a handler or for `bus.transaction`.
-    Own(&'c mut PgConnection, &'c mut Marks),
+    StoreSqlx(&'c mut PgConnection, &'c mut TransactionState),
     /// A connection or transaction of a client other than sqlx 0.9, which the application passed in.
-    Foreign(&'c mut dyn PgClient),
+    AppClient(&'c mut dyn PgClient),
     /// A transaction that the store opened with a client other than sqlx 0.9.
-    OwnForeign(&'c mut dyn PgClient, &'c mut Marks),
+    StoreClient(&'c mut dyn PgClient, &'c mut TransactionState),
 }
 
 /// The state that the store tracks for a transaction that it has opened.
 #[derive(Debug)]
-pub(crate) struct Marks {
+pub(crate) struct TransactionState {
     /// The stored deliveries that are due at once. Their owners are woken after the commit.
-    pub(crate) published: Targets,
+    pub(crate) published: WakeTargets,
     /// Set while a store call runs in this transaction. If it is still set at the next call or at the commit, that
     /// call's future was dropped midway, and the transaction must not commit.
-    pub(crate) running: bool,
+    pub(crate) call_in_progress: bool,
     /// Whether the transaction's connection was lost.
     pub(crate) lost: bool,
     /// Whether the commit can skip its check that the transaction is still open. That is so if the last statement
@@ -60,18 +60,18 @@ pub(crate) struct Marks {
     pub(crate) is_verified: bool,
     /// The transaction's timeout.
     pub(crate) budget: Option<Duration>,
-    pub(crate) holder: Holder,
+    pub(crate) holder: TransactionLocks,
 }
 
-impl Marks {
+impl TransactionState {
     pub(crate) fn new(locks: &Arc<OwnLocks>, budget: Option<Duration>) -> Self {
         Self {
-            published: Targets::default(),
-            running: false,
+            published: WakeTargets::default(),
+            call_in_progress: false,
             lost: false,
             is_verified: false,
             budget,
-            holder: Holder::new(locks),
+            holder: TransactionLocks::new(locks),
         }
     }
 
@@ -85,7 +85,7 @@ impl<'c> PgHandle<'c> {
     /// Wraps a PostgreSQL client other than sqlx, so that the store can run its statements in that client's
     /// transaction.
     pub fn client(client: &'c mut dyn PgClient) -> Self {
-        Self(Kind::Foreign(client))
+        Self(Kind::AppClient(client))
     }
 }
 
@@ -224,12 +224,12 @@ impl PgHandle<'_> {
         columns: &[PgColumn],
         prepared: bool,
     ) -> std::result::Result<PgAnswer, RunError> {
-        let text = statement.sent_with(&values.names);
+        let text = statement.checked_sql(&values.names);
         let connection = match &mut self.0 {
-            Kind::Sqlx(connection) | Kind::Alone(connection) | Kind::Own(connection, _) => {
-                &mut **connection
-            }
-            Kind::Foreign(client) | Kind::OwnForeign(client, _) => {
+            Kind::AppSqlx(connection)
+            | Kind::Detached(connection)
+            | Kind::StoreSqlx(connection, _) => &mut **connection,
+            Kind::AppClient(client) | Kind::StoreClient(client, _) => {
                 let running = match prepared {
                     true => client.query(&text, &values.all, columns),
                     false => client.query_unprepared(&text, &values.all, columns),
@@ -246,10 +246,10 @@ impl PgHandle<'_> {
         PgAnswer::read(&rows, columns, read_column).map_err(RunError::Sqlx)
     }
 
-    pub(crate) fn marks(&mut self) -> Option<&mut Marks> {
+    pub(crate) fn state(&mut self) -> Option<&mut TransactionState> {
         match &mut self.0 {
-            Kind::Own(_, marks) | Kind::OwnForeign(_, marks) => Some(marks),
-            Kind::Sqlx(_) | Kind::Alone(_) | Kind::Foreign(_) => None,
+            Kind::StoreSqlx(_, state) | Kind::StoreClient(_, state) => Some(state),
+            Kind::AppSqlx(_) | Kind::Detached(_) | Kind::AppClient(_) => None,
         }
     }
 }
@@ -300,12 +300,12 @@ impl RunError {
         self.code().is_some_and(|code| code == "55P03")
     }
 
-    pub(crate) fn is_outdated(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if error::is_outdated(error))
+    pub(crate) fn is_stale_plan(&self) -> bool {
+        matches!(self, Self::Sqlx(error) if error::is_stale_plan(error))
     }
 
-    pub(crate) fn is_disconnect(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if error::is_disconnect(error))
+    pub(crate) fn needs_new_connection(&self) -> bool {
+        matches!(self, Self::Sqlx(error) if error::needs_new_connection(error))
     }
 
     pub(crate) fn into_source(self) -> BoxError {
@@ -344,19 +344,19 @@ impl RunError {
 
 impl HandleOf<PostgreSql> for PgConnection {
     fn handle(&mut self) -> PgHandle<'_> {
-        PgHandle(Kind::Sqlx(self))
+        PgHandle(Kind::AppSqlx(self))
     }
 }
 
 impl HandleOf<PostgreSql> for sqlx::Transaction<'_, Postgres> {
     fn handle(&mut self) -> PgHandle<'_> {
-        PgHandle(Kind::Sqlx(self))
+        PgHandle(Kind::AppSqlx(self))
     }
 }
 
 impl HandleOf<PostgreSql> for PoolConnection<Postgres> {
     fn handle(&mut self) -> PgHandle<'_> {
-        PgHandle(Kind::Sqlx(self))
+        PgHandle(Kind::AppSqlx(self))
     }
 }
 

@@ -9,21 +9,21 @@ use sqlx::postgres::{PgConnectOptions, PgPool};
 
 /// Provides the pool's current connect options, including the credentials. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Login {
+pub(crate) struct CurrentOptions {
     pool: PgPool,
-    /// The options that the previous call of [`Login::changed`] saw.
+    /// The options that the previous call of [`CurrentOptions::if_changed`] saw.
     last: Arc<Mutex<Option<Arc<PgConnectOptions>>>>,
 }
 
 /// Hides the password in the options.
-impl std::fmt::Debug for Login {
+impl std::fmt::Debug for CurrentOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Login").finish_non_exhaustive()
     }
 }
 
-impl Login {
-    pub(crate) fn as_in(pool: &PgPool) -> Self {
+impl CurrentOptions {
+    pub(crate) fn of_pool(pool: &PgPool) -> Self {
         Self {
             pool: pool.clone(),
             last: Arc::default(),
@@ -36,7 +36,7 @@ impl Login {
 
     /// Calls `take` with the pool's options if they have been replaced since the previous call. Concurrent callers wait
     /// until `take` returns, so that none of them connects with the old options.
-    pub(crate) fn changed(&self, take: impl FnOnce(PgConnectOptions)) {
+    pub(crate) fn if_changed(&self, take: impl FnOnce(PgConnectOptions)) {
         let now = self.pool.connect_options();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if !last.as_ref().is_some_and(|last| Arc::ptr_eq(last, &now)) {

@@ -13,12 +13,12 @@ use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::{AssertSqlSafe, Connection, PgPool, Row};
 
-use super::pooler::reached;
-use crate::postgres::background::{SERVER_TIMEOUT, pause, to_its_end, within};
+use super::pooler::adapt_options;
+use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, sleep, timeout};
 use crate::postgres::encoding::args::{Binds, Time, query};
-use crate::postgres::error::{is_connection_lost, is_outdated, store_error};
+use crate::postgres::error::{is_connection_lost, is_stale_plan, store_error};
 use crate::postgres::inner::Inner;
-use crate::postgres::options::WORK_CONNECTIONS;
+use crate::postgres::options::INTERNAL_CONNECTIONS;
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
 
@@ -35,18 +35,21 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(3);
 impl Inner {
     /// Returns the pool for internal statements, after giving it the transaction pool's current connect options. It
     /// waits briefly for an idle connection, so that the pool does not grow needlessly.
-    pub(crate) async fn work(&self) -> Result<&PgPool> {
-        self.know_the_way().await?;
-        self.login.changed(|options| {
-            self.work_pool
-                .set_connect_options(reached(options, self.way.reach(), &SETTINGS));
+    pub(crate) async fn internal_pool(&self) -> Result<&PgPool> {
+        self.detect_pooler().await?;
+        self.login.if_changed(|options| {
+            self.internal_pool.set_connect_options(adapt_options(
+                options,
+                self.link.features(),
+                &SETTINGS,
+            ));
         });
-        let pool: &PgPool = &self.work_pool;
+        let pool: &PgPool = &self.internal_pool;
         for _ in 0..RETURN_CHECKS {
-            if pool.num_idle() > 0 || !(1..WORK_CONNECTIONS).contains(&pool.size()) {
+            if pool.num_idle() > 0 || !(1..INTERNAL_CONNECTIONS).contains(&pool.size()) {
                 break;
             }
-            pause(RETURN_CHECK_INTERVAL).await;
+            sleep(RETURN_CHECK_INTERVAL).await;
         }
         Ok(pool)
     }
@@ -55,63 +58,63 @@ impl Inner {
     /// this is the internal pool, so that the transaction pool opens no connection until it is needed.
     pub(crate) async fn pool_for_checks(&self) -> Result<&PgPool> {
         if self.owns_pool {
-            self.work().await
+            self.internal_pool().await
         } else {
             Ok(&self.pool)
         }
     }
 
     /// Probes for a pooler between the store and the server, unless that has already been done.
-    pub(crate) async fn know_the_way(&self) -> Result<()> {
-        if self.way.is_known() {
+    pub(crate) async fn detect_pooler(&self) -> Result<()> {
+        if self.link.is_known() {
             return Ok(());
         }
         let plain = self.login.options();
-        let found = |reach| {
+        let found = |features| {
             if self.owns_pool {
                 self.pool
-                    .set_connect_options(reached(plain.clone(), reach, &[]));
+                    .set_connect_options(adapt_options(plain.clone(), features, &[]));
             }
         };
         // Boxed, because a future that opens a connection is large, and nearly every call would contain it.
-        let looked = Box::pin(self.way.look(&plain, found)).await;
-        looked.map_err(|error| store_error("reach the server", error))
+        let probed = Box::pin(self.link.probe(&plain, found)).await;
+        probed.map_err(|error| store_error("reach the server", error))
     }
 
     /// Whether the store uses prepared statements.
     pub(crate) fn prepared(&self) -> bool {
-        self.way.reach().prepared
+        self.link.features().prepared
     }
 
     /// Runs a statement in its own transaction on the internal pool, and returns its rows. `what` names the operation
     /// in error messages.
-    pub(crate) async fn ask(
+    pub(crate) async fn fetch(
         &self,
         what: &str,
         statement: &Statement,
         binds: Binds,
     ) -> Result<Vec<PgRow>> {
-        self.work().await?;
-        Box::pin(self.try_ask(statement, binds))
+        self.internal_pool().await?;
+        Box::pin(self.try_fetch(statement, binds))
             .await
             .map_err(|error| self.failed(what, error))
     }
 
-    /// Like [`Inner::ask`], but returns sqlx's error, or `Err(None)` if the Tokio runtime has shut down. The probe for
-    /// a pooler must have run already.
-    async fn try_ask(
+    /// Like [`Inner::fetch`], but returns sqlx's error, or `Err(None)` if the Tokio runtime has shut down. The probe
+    /// for a pooler must have run already.
+    async fn try_fetch(
         &self,
         statement: &Statement,
         binds: Binds,
     ) -> std::result::Result<Vec<PgRow>, Option<sqlx::Error>> {
-        let (pool, reach) = (self.work_pool.clone(), self.way.reach());
-        if reach.settings {
-            return fetch(&pool, statement, binds, reach.prepared)
+        let (pool, features) = (self.internal_pool.clone(), self.link.features());
+        if features.settings {
+            return fetch_from(&pool, statement, binds, features.prepared)
                 .await
                 .map_err(Some);
         }
-        let query = query(statement, binds).persistent(reach.prepared);
-        let ended = to_its_end(async move {
+        let query = query(statement, binds).persistent(features.prepared);
+        let ended = run_to_completion(async move {
             let mut tx = pool.begin_with(BEGIN).await?;
             let rows = query.fetch_all(&mut *tx).await?;
             tx.commit().await.map(|()| rows)
@@ -126,27 +129,33 @@ impl Inner {
                 None,
             );
         };
-        self.way.note(&error);
+        self.link.inspect_error(&error);
         store_error(what, error)
     }
 
     /// Runs a read-only statement and returns its rows. If an idle connection turns out to be dead, it retries on
     /// another.
-    pub(crate) async fn read(&self, what: &str, statement: &Statement) -> Result<Vec<PgRow>> {
-        self.work().await?;
-        for _ in 0..WORK_CONNECTIONS {
-            match self.try_ask(statement, Binds::default()).await {
+    pub(crate) async fn fetch_with_retry(
+        &self,
+        what: &str,
+        statement: &Statement,
+    ) -> Result<Vec<PgRow>> {
+        self.internal_pool().await?;
+        for _ in 0..INTERNAL_CONNECTIONS {
+            match self.try_fetch(statement, Binds::default()).await {
                 Err(Some(error)) if is_connection_lost(&error) => {}
-                answer => return answer.map_err(|error| self.failed(what, error)),
+                result => return result.map_err(|error| self.failed(what, error)),
             }
         }
-        self.ask(what, statement, Binds::default()).await
+        self.fetch(what, statement, Binds::default()).await
     }
 
     /// Reads the server's current time, rather than the start time of a transaction.
     pub(crate) async fn server_time(&self) -> Result<Timestamp> {
         const READING: &str = "read the server's clock";
-        let rows = self.ask(READING, &self.sql.clock, Binds::default()).await?;
+        let rows = self
+            .fetch(READING, &self.sql.clock, Binds::default())
+            .await?;
         let row = rows
             .first()
             .ok_or_else(|| Error::store("the server did not return its current time", None))?;
@@ -160,35 +169,35 @@ impl Inner {
 /// because the pool rotates through its connections.
 pub(crate) async fn trim(pool: PgPool) {
     loop {
-        pause(TRIM_INTERVAL).await;
+        sleep(TRIM_INTERVAL).await;
         while pool.num_idle() > 1
             && let Some(connection) = pool.try_acquire()
         {
             // A failure drops the connection, which closes it too.
-            let _ = within(SERVER_TIMEOUT, connection.close()).await;
+            let _ = timeout(SERVER_TIMEOUT, connection.close()).await;
         }
     }
 }
 
 /// Runs a statement and returns its rows. If a schema change has invalidated the prepared statement, it has had no
 /// effect, so it is prepared again and retried once.
-async fn fetch(
+async fn fetch_from(
     pool: &PgPool,
     statement: &Statement,
     binds: Binds,
     prepare: bool,
 ) -> std::result::Result<Vec<PgRow>, sqlx::Error> {
     let mut connection = pool.acquire().await?;
-    let text = statement.sent_with(&binds.1);
+    let text = statement.checked_sql(&binds.1);
     let query = |binds: PgArguments| {
         sqlx::query_with(AssertSqlSafe(Arc::clone(&text)), binds).persistent(prepare)
     };
     let (binds, again) = (binds.0.clone(), binds.0);
     match query(binds).fetch_all(&mut *connection).await {
-        Err(error) if prepare && is_outdated(&error) => {
+        Err(error) if prepare && is_stale_plan(&error) => {
             connection.clear_cached_statements().await?;
             query(again).fetch_all(&mut *connection).await
         }
-        answer => answer,
+        result => result,
     }
 }

@@ -8,7 +8,7 @@
 //! | How the store's use ends | What removes the guard |
 //! | --- | --- |
 //! | A commit | The message that commits |
-//! | A rollback, a failed commit, or a future that is dropped at any point | [`Taken::end`], in a task of its own |
+//! | A rollback, a failed commit, or a future that is dropped at any point | [`PooledTransaction::end`], in a task of its own |
 //! | That task fails, or the message that begins fails halfway | The pool retires its connections |
 //! | The runtime ends, or the connection is lost | sqlx closes a connection that it could not test |
 //!
@@ -23,8 +23,8 @@ use sqlx::postgres::{PgDatabaseError, PgSeverity};
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Postgres, Transaction};
 
 use super::checkout::Checkout;
-use super::pooler::Way;
-use crate::lent::Lent;
+use super::pooler::ServerLink;
+use crate::lent::Registered;
 use crate::postgres::background::{detach, instant};
 
 /// Makes the server session read-only by default, and commits that setting. It must run in an empty transaction. The
@@ -37,8 +37,8 @@ const MAX_ROLLBACK_TRIES: usize = 8;
 
 /// A pool connection with an open transaction.
 #[derive(Debug)]
-pub(crate) struct Taken {
-    pub(super) transaction: Lent<Transaction<'static, Postgres>>,
+pub(crate) struct PooledTransaction {
+    pub(super) transaction: Registered<Transaction<'static, Postgres>>,
     /// When it was taken from the pool.
     pub(super) since: Instant,
     /// Whether the transaction is the unused one that follows a commit. The server session is then not guarded
@@ -47,30 +47,30 @@ pub(crate) struct Taken {
     pool: PgPool,
     /// Set if the store makes this server session read-only outside its transaction. If that cannot be undone, this is
     /// used to retire the pool's connections.
-    guard: Option<Arc<Way>>,
+    guard: Option<Arc<ServerLink>>,
 }
 
-impl Taken {
+impl PooledTransaction {
     /// Takes a connection and sends `begin`. The caller must not drop this future.
     pub(super) async fn begin(
         pool: PgPool,
         begin: String,
-        guard: Option<Arc<Way>>,
+        guard: Option<Arc<ServerLink>>,
     ) -> sqlx::Result<Checkout<Self>> {
         let begun = pool.begin_with(AssertSqlSafe(begin)).await;
-        if let (Err(error), Some(way)) = (&begun, &guard)
+        if let (Err(error), Some(link)) = (&begun, &guard)
             && session_survives(error)
         {
-            way.read_only.retire_connections();
+            link.read_only.retire_connections();
         }
-        let taken = Self {
-            transaction: Lent::new(begun?, Deref::deref),
+        let pooled = Self {
+            transaction: Registered::new(begun?, Deref::deref),
             since: instant(),
             is_empty: false,
             pool,
             guard,
         };
-        Ok(Checkout::new(taken, |taken| detach(taken.end())))
+        Ok(Checkout::new(pooled, |pooled| detach(pooled.end())))
     }
 
     /// Undoes any uncommitted work, and returns the connection to the pool. The caller must not drop this future.
@@ -81,7 +81,7 @@ impl Taken {
             match (closed.do_until(emptied).await, &self.guard) {
                 (Ok(Ok(())), _) => {}
                 (Err(_) | Ok(Err(sqlx::Error::Io(_))), _) | (_, None) => return,
-                (Ok(Err(_)), Some(way)) => return way.read_only.retire_connections(),
+                (Ok(Err(_)), Some(link)) => return link.read_only.retire_connections(),
             }
         }
         // A rollback of the empty transaction would appear as a failure in the server's statistics.

@@ -23,13 +23,13 @@ use sqlx::{ConnectOptions, Connection, Row};
 use tokio::sync::OnceCell;
 
 use super::read_only::ReadOnly;
-use crate::postgres::background::{SERVER_TIMEOUT, timed_out, within};
+use crate::postgres::background::{SERVER_TIMEOUT, timed_out, timeout};
 use crate::postgres::error::sqlstate;
 
 /// The dummy setting that the probe sends at connection startup, to see whether startup settings reach the server.
-const MARK: &str = "relaybus.arrived";
+const PROBE_SETTING: &str = "relaybus.arrived";
 /// How many rounds of queries check whether two connections each keep their own server session.
-const LOOKS: usize = 4;
+const PROBE_ROUNDS: usize = 4;
 /// Returns its own name in the server's list of prepared statements, which shows whether a pooler has renamed it.
 const NAMES: &str = "SELECT name FROM pg_prepared_statements WHERE statement LIKE 'SELECT name FROM pg_prepared_statements%'";
 /// The prefix of the names that sqlx gives to prepared statements.
@@ -37,7 +37,7 @@ const OURS: &str = "sqlx_s_";
 
 /// Which features of a server session work on the store's connections. A pooler may break any of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reach {
+pub(crate) struct SessionFeatures {
     /// Whether settings that are sent at connection startup reach the server, and last as long as the connection.
     pub(crate) settings: bool,
     /// Whether statements are prepared once per connection and then reused.
@@ -46,7 +46,7 @@ pub(crate) struct Reach {
     pub(crate) listens: bool,
 }
 
-impl Reach {
+impl SessionFeatures {
     const DIRECT: Self = Self {
         settings: true,
         prepared: true,
@@ -76,47 +76,47 @@ impl Server {
 
 /// What the store knows about the server and any pooler in front of it. All of the store's connections share it.
 #[derive(Debug)]
-pub(crate) struct Way {
+pub(crate) struct ServerLink {
     /// Whether the application has enabled prepared statements.
-    wanted: bool,
-    found: OnceCell<(Reach, Server)>,
+    wants_prepared: bool,
+    found: OnceCell<(SessionFeatures, Server)>,
     /// Set when an error shows that a pooler loses prepared statements. It overrides the result of the probe.
-    given_up: AtomicBool,
-    /// Counts the connections that the store has opened for writing. See [`Way::opened`].
+    lost_prepared: AtomicBool,
+    /// Counts the connections that the store has opened for writing. See [`ServerLink::connection_epoch`].
     opened: AtomicU64,
     /// Whether row-level security applied to the store's tables at the last check.
     has_row_security: AtomicBool,
     pub(crate) read_only: ReadOnly,
     /// Whether the store's pools close each connection after its use.
-    pub(crate) keeps_none: AtomicBool,
+    pub(crate) closes_on_release: AtomicBool,
 }
 
-impl Way {
+impl ServerLink {
     pub(crate) fn new(prepared: bool) -> Self {
         Self {
-            wanted: prepared,
+            wants_prepared: prepared,
             found: OnceCell::new(),
-            given_up: AtomicBool::new(false),
+            lost_prepared: AtomicBool::new(false),
             opened: AtomicU64::new(0),
             has_row_security: AtomicBool::new(false),
             read_only: ReadOnly::default(),
-            keeps_none: AtomicBool::new(false),
+            closes_on_release: AtomicBool::new(false),
         }
     }
 
     /// Returns which session features work. Until the probe has run, it assumes that neither startup settings nor
     /// prepared statements do.
-    pub(crate) fn reach(&self) -> Reach {
-        let found = self.found.get().map(|(reach, _)| *reach);
-        let found = found.unwrap_or(Reach {
+    pub(crate) fn features(&self) -> SessionFeatures {
+        let found = self.found.get().map(|(features, _)| *features);
+        let found = found.unwrap_or(SessionFeatures {
             settings: false,
             prepared: false,
             listens: true,
         });
-        let given_up = self.given_up.load(Ordering::Relaxed);
-        Reach {
-            prepared: found.prepared && !given_up,
-            settings: found.settings && !given_up,
+        let lost_prepared = self.lost_prepared.load(Ordering::Relaxed);
+        SessionFeatures {
+            prepared: found.prepared && !lost_prepared,
+            settings: found.settings && !lost_prepared,
             ..found
         }
     }
@@ -131,14 +131,14 @@ impl Way {
     /// Counts a new connection. Call this before sending anything on it. Connections to a pooler in transaction mode
     /// are not counted, because they do not show whether the server has changed.
     pub(crate) fn note_opened(&self) {
-        if self.reach().listens {
+        if self.features().listens {
             self.opened.fetch_add(1, Ordering::AcqRel);
         }
     }
 
     /// How many connections the store has opened for writing. A new connection may lead to a restored or replaced
     /// server, so data that was cached at a lower count may be stale.
-    pub(crate) fn opened(&self) -> u64 {
+    pub(crate) fn connection_epoch(&self) -> u64 {
         self.opened.load(Ordering::Acquire)
     }
 
@@ -164,29 +164,29 @@ impl Way {
     ///
     /// # Errors
     /// When the server cannot be reached.
-    pub(crate) async fn look(
+    pub(crate) async fn probe(
         &self,
         options: &PgConnectOptions,
-        found: impl FnOnce(Reach),
+        found: impl FnOnce(SessionFeatures),
     ) -> Result<(), sqlx::Error> {
-        let look = async {
-            let (mut reach, server) = look(options).await?;
-            if self.wanted && !reach.prepared {
+        let probe = async {
+            let (mut features, server) = probe(options).await?;
+            if self.wants_prepared && !features.prepared {
                 warn();
             }
-            reach.prepared &= self.wanted;
-            found(reach);
-            Ok::<_, sqlx::Error>((reach, server))
+            features.prepared &= self.wants_prepared;
+            found(features);
+            Ok::<_, sqlx::Error>((features, server))
         };
-        self.found.get_or_try_init(|| look).await.map(|_| ())
+        self.found.get_or_try_init(|| probe).await.map(|_| ())
     }
 
     /// Inspects an error for signs of a read-only connection or of lost prepared statements. In the latter case, it
     /// turns prepared statements off and returns `true`.
-    pub(crate) fn note(&self, error: &sqlx::Error) -> bool {
+    pub(crate) fn inspect_error(&self, error: &sqlx::Error) -> bool {
         self.read_only.note(error);
-        let lost = self.reach().prepared && loses_statements(error);
-        if lost && !self.given_up.swap(true, Ordering::Relaxed) {
+        let lost = self.features().prepared && loses_statements(error);
+        if lost && !self.lost_prepared.swap(true, Ordering::Relaxed) {
             warn();
         }
         lost
@@ -206,19 +206,19 @@ fn loses_statements(error: &sqlx::Error) -> bool {
 }
 
 /// Whether a connection was rejected because of the settings in its startup message.
-fn refuses_settings(error: &sqlx::Error) -> bool {
+fn rejects_settings(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "08P01" | "0A000"))
 }
 
 async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
-    within(SERVER_TIMEOUT, options.connect())
+    timeout(SERVER_TIMEOUT, options.connect())
         .await
         .unwrap_or_else(timed_out)
 }
 
 /// Runs the probe: detects which session features work, and what the server supports.
-async fn look(options: &PgConnectOptions) -> Result<(Reach, Server), sqlx::Error> {
-    match connect(&options.clone().options([(MARK, "on")])).await {
+async fn probe(options: &PgConnectOptions) -> Result<(SessionFeatures, Server), sqlx::Error> {
+    match connect(&options.clone().options([(PROBE_SETTING, "on")])).await {
         Ok(mut connection) => {
             let mark = sqlx::raw_sql("SELECT current_setting('relaybus.arrived', true)");
             let arrived: Option<String> = mark.fetch_one(&mut connection).await?.try_get(0)?;
@@ -226,19 +226,19 @@ async fn look(options: &PgConnectOptions) -> Result<(Reach, Server), sqlx::Error
             // If the graceful close fails, the connection is dropped, which closes it too.
             let _ = connection.close().await;
             if arrived.as_deref() == Some("on") {
-                return Ok((Reach::DIRECT, server));
+                return Ok((SessionFeatures::DIRECT, server));
             }
         }
-        Err(error) if refuses_settings(&error) => {}
+        Err(error) if rejects_settings(&error) => {}
         Err(error) => return Err(error),
     }
-    let options = plain(options.clone());
+    let options = pooler_options(options.clone());
     let (keeps, server) = keeps_sessions(&options).await?;
     if keeps {
         return Ok((
-            Reach {
+            SessionFeatures {
                 settings: false,
-                ..Reach::DIRECT
+                ..SessionFeatures::DIRECT
             },
             server,
         ));
@@ -247,7 +247,7 @@ async fn look(options: &PgConnectOptions) -> Result<(Reach, Server), sqlx::Error
         "detected a connection pooler in transaction mode, which does not deliver notifications: events from other processes are only found by polling"
     );
     Ok((
-        Reach {
+        SessionFeatures {
             settings: false,
             prepared: names_statements(&options).await?,
             listens: false,
@@ -258,17 +258,17 @@ async fn look(options: &PgConnectOptions) -> Result<(Reach, Server), sqlx::Error
 
 /// Adapts the connect options of an internal connection to the result of the probe. It adds `settings` if startup
 /// settings work, and disables the statement cache if prepared statements do not.
-pub(crate) fn reached(
+pub(crate) fn adapt_options(
     options: PgConnectOptions,
-    reach: Reach,
+    features: SessionFeatures,
     settings: &[(&str, &str)],
 ) -> PgConnectOptions {
-    let options = if reach.settings {
+    let options = if features.settings {
         options.options(settings.iter().copied())
     } else {
-        plain(options)
+        pooler_options(options)
     };
-    if reach.prepared {
+    if features.prepared {
         options
     } else {
         options.statement_cache_capacity(0)
@@ -277,7 +277,7 @@ pub(crate) fn reached(
 
 /// Removes sqlx's default startup setting `extra_float_digits`, because a pooler rejects settings that it does not
 /// know.
-fn plain(options: PgConnectOptions) -> PgConnectOptions {
+fn pooler_options(options: PgConnectOptions) -> PgConnectOptions {
     options.extra_float_digits(None)
 }
 
@@ -288,8 +288,8 @@ async fn keeps_sessions(options: &PgConnectOptions) -> Result<(bool, Server), sq
     let (first, second) = (session(&mut one).await?, session(&mut other).await?);
     // If the two connections simply alternated, a round-robin pooler could always give each the same session. So the
     // number of queries on one of them grows with each round.
-    for look in 1..=LOOKS {
-        for _ in 0..look {
+    for round in 1..=PROBE_ROUNDS {
+        for _ in 0..round {
             if session(&mut other).await? != second {
                 return Ok((false, server));
             }
@@ -344,15 +344,15 @@ mod tests {
 
     #[test]
     fn before_the_first_look_nothing_is_prepared() {
-        let way = Way::new(true);
+        let link = ServerLink::new(true);
         assert_eq!(
-            way.reach(),
-            Reach {
+            link.features(),
+            SessionFeatures {
                 settings: false,
                 prepared: false,
                 listens: true
             }
         );
-        assert!(!way.note(&sqlx::Error::PoolTimedOut));
+        assert!(!link.inspect_error(&sqlx::Error::PoolTimedOut));
     }
 }

@@ -7,16 +7,16 @@
 //!
 //! The store closes an internal connection as soon as a write on it is rejected. Pool connections also run
 //! application statements, whose errors the store does not see. So every transaction that does not commit, and
-//! every SQLSTATE `25006`, triggers a check of the pools' idle connections, at most once per [`PACE`]. If one of
-//! them is read-only, the store opens a new connection to test whether the server accepts writes:
+//! every SQLSTATE `25006`, triggers a check of the pools' idle connections, at most once per [`CHECK_INTERVAL`]. If one
+//! of them is read-only, the store opens a new connection to test whether the server accepts writes:
 //!
 //! - If it does not, nothing is closed, because a replacement would be read-only too. The store tests again after
-//!   [`PACE`], and until then attributes rejected writes to the database rather than to handlers.
+//!   [`CHECK_INTERVAL`], and until then attributes rejected writes to the database rather than to handlers.
 //! - If it does, the store closes the idle read-only connections, and checks again later for those that were in
 //!   use.
 //!
-//! Transactions therefore recover within [`PACE`] plus one check after the server becomes writable. Behind a pooler
-//! in transaction mode, the server sessions belong to the pooler, so closing a connection would not help.
+//! Transactions therefore recover within [`CHECK_INTERVAL`] plus one check after the server becomes writable. Behind a
+//! pooler in transaction mode, the server sessions belong to the pooler, so closing a connection would not help.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,23 +26,23 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool};
 use sqlx::{ConnectOptions, Connection, Row};
 use tokio::sync::Notify;
 
-use super::login::Login;
-use super::pooler::Way;
-use crate::postgres::background::{SERVER_TIMEOUT, instant, passed_since, pause, within};
+use super::login::CurrentOptions;
+use super::pooler::ServerLink;
+use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, sleep, timeout};
 use crate::postgres::error::sqlstate;
 
 /// The minimum interval between two checks for read-only connections.
-const PACE: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before the first check, which lets the failed transaction return its connection to the pool.
-const GIVEN_BACK: Duration = Duration::from_millis(20);
+const RETURN_DELAY: Duration = Duration::from_millis(20);
 /// How many more checks follow one that closed a connection or found no writable server. They catch the read-only
 /// connections that were in use at the time.
-const LOOKS: u32 = 4;
+const RECHECKS: u32 = 4;
 
 /// The state of the search for read-only connections.
 #[derive(Debug, Default)]
 pub(crate) struct ReadOnly {
-    suspected: Notify,
+    check_requested: Notify,
     /// Whether the server itself is read-only: at the last check, even a new connection could not write.
     is_server: AtomicBool,
     retired_at: Mutex<Option<Instant>>,
@@ -55,7 +55,7 @@ impl ReadOnly {
             .retired_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(instant());
-        self.suspect();
+        self.request_check();
     }
 
     /// Whether a connection of this age was opened before the last `retire_connections`, and so must be replaced.
@@ -64,23 +64,23 @@ impl ReadOnly {
             .retired_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        retired_at.is_some_and(|at| age >= passed_since(at))
+        retired_at.is_some_and(|at| age >= elapsed_since(at))
     }
 
     /// Requests a check of the pools, because a statement may have run on a read-only connection.
-    pub(crate) fn suspect(&self) {
-        self.suspected.notify_one();
+    pub(crate) fn request_check(&self) {
+        self.check_requested.notify_one();
     }
 
     /// Requests a check of the pools if the error is a rejected write.
     pub(crate) fn note(&self, error: &sqlx::Error) {
-        if is_refusal(error) {
-            self.suspect();
+        if is_read_only_error(error) {
+            self.request_check();
         }
     }
 
     /// Whether the server is known to reject writes even on new connections.
-    pub(crate) fn is_server(&self) -> bool {
+    pub(crate) fn server_is_read_only(&self) -> bool {
         self.is_server.load(Ordering::Relaxed)
     }
 
@@ -99,14 +99,14 @@ impl ReadOnly {
 }
 
 /// Whether a statement was rejected because its transaction is read-only.
-pub(crate) fn is_refusal(error: &sqlx::Error) -> bool {
+pub(crate) fn is_read_only_error(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| code == "25006")
 }
 
 /// A drop guard that requests a check for read-only connections unless its transaction has committed. The store does
 /// not see the errors of the application's statements, and one of them may have been a rejected write.
 #[derive(Debug)]
-pub(crate) struct Uncommitted(pub(crate) Option<Arc<Way>>);
+pub(crate) struct Uncommitted(pub(crate) Option<Arc<ServerLink>>);
 
 impl Uncommitted {
     pub(crate) fn committed(&mut self) {
@@ -116,55 +116,55 @@ impl Uncommitted {
 
 impl Drop for Uncommitted {
     fn drop(&mut self) {
-        if let Some(way) = &self.0 {
-            way.read_only.suspect();
+        if let Some(link) = &self.0 {
+            link.read_only.request_check();
         }
     }
 }
 
 /// The background task that closes the pools' read-only connections when new connections can write.
-pub(crate) async fn replace(way: Arc<Way>, pools: Vec<PgPool>, login: Login) {
+pub(crate) async fn replace(link: Arc<ServerLink>, pools: Vec<PgPool>, login: CurrentOptions) {
     loop {
-        way.read_only.suspected.notified().await;
-        pause(GIVEN_BACK).await;
-        let mut looks = 1;
-        while looks > 0 && way.reach().listens {
-            looks -= 1;
-            if way.read_only.is_server() || look(&pools, false).await > 0 {
+        link.read_only.check_requested.notified().await;
+        sleep(RETURN_DELAY).await;
+        let mut checks = 1;
+        while checks > 0 && link.features().listens {
+            checks -= 1;
+            if link.read_only.server_is_read_only() || count_read_only(&pools, false).await > 0 {
                 match can_write(&login.options()).await {
                     Some(true) => {
-                        way.read_only.set(false);
-                        let closed = look(&pools, true).await;
+                        link.read_only.set(false);
+                        let closed = count_read_only(&pools, true).await;
                         if closed > 0 {
                             tracing::info!(
                                 closed,
                                 "replacing read-only connections, because the server accepts writes on new connections"
                             );
-                            looks = LOOKS;
+                            checks = RECHECKS;
                         }
                     }
                     Some(false) => {
-                        way.read_only.set(true);
-                        looks = LOOKS;
+                        link.read_only.set(true);
+                        checks = RECHECKS;
                     }
                     // The server is unreachable, so its connections fail by themselves. Check again later.
-                    None => looks = LOOKS,
+                    None => checks = RECHECKS,
                 }
             }
-            pause(PACE).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }
 
 /// Counts the pools' idle connections that are read-only, and closes them if `close` is set.
-async fn look(pools: &[PgPool], close: bool) -> usize {
+async fn count_read_only(pools: &[PgPool], close: bool) -> usize {
     let mut found = 0;
     for pool in pools {
         for _ in 0..pool.num_idle() {
             let Some(mut connection) = pool.try_acquire() else {
                 break;
             };
-            if within(SERVER_TIMEOUT, is_read_only(&mut connection)).await == Some(true) {
+            if timeout(SERVER_TIMEOUT, is_read_only(&mut connection)).await == Some(true) {
                 found += 1;
                 if close {
                     connection.close_on_drop();
@@ -177,18 +177,18 @@ async fn look(pools: &[PgPool], close: bool) -> usize {
 
 /// Whether a new connection can write, or `None` if none could be opened and queried in time.
 async fn can_write(options: &PgConnectOptions) -> Option<bool> {
-    let mut connection = within(SERVER_TIMEOUT, options.connect()).await?.ok()?;
-    let answer = within(SERVER_TIMEOUT, is_read_only(&mut connection)).await?;
-    let _ = within(SERVER_TIMEOUT, connection.close()).await;
-    Some(!answer)
+    let mut connection = timeout(SERVER_TIMEOUT, options.connect()).await?.ok()?;
+    let result = timeout(SERVER_TIMEOUT, is_read_only(&mut connection)).await?;
+    let _ = timeout(SERVER_TIMEOUT, connection.close()).await;
+    Some(!result)
 }
 
 /// Whether a new transaction on this connection would be read-only.
 pub(crate) async fn is_read_only(connection: &mut PgConnection) -> bool {
-    let answer = sqlx::raw_sql("SHOW transaction_read_only")
+    let result = sqlx::raw_sql("SHOW transaction_read_only")
         .fetch_one(connection)
         .await;
-    answer
+    result
         .and_then(|row| row.try_get::<String, _>(0))
-        .is_ok_and(|answer| answer == "on")
+        .is_ok_and(|result| result == "on")
 }

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use sqlx::PgPool;
 
 use super::checkout::Checkout;
-use super::pooled_transaction::Taken;
-use crate::postgres::background::{detach, instant, passed_since, pause};
+use super::pooled_transaction::PooledTransaction;
+use crate::postgres::background::{detach, elapsed_since, instant, sleep};
 
 /// A connection that is unused for this long returns to the pool, at the latest after twice this time.
 const MAX_IDLE: Duration = Duration::from_millis(5);
@@ -22,16 +22,16 @@ const MAX_IDLE: Duration = Duration::from_millis(5);
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 
 /// The kept connections, each with the time at which it became idle, oldest first.
-type Idle = Vec<(Checkout<Taken>, Instant)>;
+type Idle = Vec<(Checkout<PooledTransaction>, Instant)>;
 
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct ReusableConnections {
     pool: PgPool,
     /// The kept connections, or `None` while the task that returns them to the pool is not running.
     idle: Mutex<Option<Idle>>,
 }
 
-impl Kept {
+impl ReusableConnections {
     pub(crate) fn new(pool: PgPool) -> Arc<Self> {
         let idle = Mutex::default();
         Arc::new(Self { pool, idle })
@@ -42,23 +42,23 @@ impl Kept {
     }
 
     /// Takes the most recently used connection.
-    pub(crate) fn take(&self) -> Option<Checkout<Taken>> {
-        let (taken, since) = self.idle().as_mut()?.pop()?;
+    pub(crate) fn take(&self) -> Option<Checkout<PooledTransaction>> {
+        let (pooled, since) = self.idle().as_mut()?.pop()?;
         // Check the idle time here too, because the task that returns idle connections cannot run while the application
         // blocks the runtime.
-        (passed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(taken)
+        (elapsed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(pooled)
     }
 
     /// Keeps a connection whose transaction is empty, or returns it to the pool.
-    pub(crate) fn put(self: &Arc<Self>, taken: Checkout<Taken>) {
+    pub(crate) fn put(self: &Arc<Self>, pooled: Checkout<PooledTransaction>) {
         let pool = &self.pool;
         let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
-        if !has_spare || passed_since(taken.since) >= MAX_CHECKOUT {
+        if !has_spare || elapsed_since(pooled.since) >= MAX_CHECKOUT {
             return;
         }
         let mut idle = self.idle();
         let needs_task = idle.is_none();
-        idle.get_or_insert_default().push((taken, instant()));
+        idle.get_or_insert_default().push((pooled, instant()));
         drop(idle);
         if needs_task {
             detach(Returning(Arc::clone(self)).run());
@@ -68,15 +68,15 @@ impl Kept {
 
 /// The task that returns idle connections. Dropping it returns all of them, because sqlx can only do that while the
 /// runtime exists.
-struct Returning(Arc<Kept>);
+struct Returning(Arc<ReusableConnections>);
 
 impl Returning {
     async fn run(self) {
         loop {
-            pause(MAX_IDLE).await;
+            sleep(MAX_IDLE).await;
             let mut idle = self.0.idle();
             let all = idle.get_or_insert_default();
-            all.retain(|(_, since)| passed_since(*since) < MAX_IDLE);
+            all.retain(|(_, since)| elapsed_since(*since) < MAX_IDLE);
             if all.is_empty() {
                 return;
             }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use relaybus::Error;
 
-use crate::postgres::background::{instant, passed_since, to_its_end, within};
+use crate::postgres::background::{elapsed_since, instant, run_to_completion, timeout};
 use crate::postgres::inner::Inner;
 use crate::postgres::options::CONNECTION_WAIT;
 
@@ -40,20 +40,20 @@ impl Inner {
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let limit: Duration = match (self.way.is_known(), self.way.reach().settings) {
+        let limit: Duration = match (self.link.is_known(), self.link.features().settings) {
             // Without a pooler, no publisher can occupy the store's own connections.
             (true, true) => return Some(Box::pin(work).await),
             (true, false) => POOLER_WAIT,
             (false, _) => CONNECTION_WAIT,
         };
         let (inner, since) = (Arc::clone(self), self.waiting_since.join());
-        let left: Duration = limit.checked_sub(passed_since(*since))?;
-        let task = to_its_end(Box::pin(async move {
+        let left: Duration = limit.checked_sub(elapsed_since(*since))?;
+        let task = run_to_completion(Box::pin(async move {
             let (_since, value) = (since, work.await);
             *inner.waiting_since.lock() = Weak::new();
             value
         }));
-        within(left, task).await.flatten()
+        timeout(left, task).await.flatten()
     }
 }
 

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, ConnectOptions};
 
-use super::login::Login;
-use super::pooler::Way;
-use super::pooler::reached;
-use crate::postgres::background::{SERVER_TIMEOUT, timed_out, within};
-use crate::postgres::background::{instant, passed_since};
-use crate::postgres::encoding::args::{Binds, learn_types, query};
-use crate::postgres::error::{is_disconnect, is_outdated};
+use super::login::CurrentOptions;
+use super::pooler::ServerLink;
+use super::pooler::adapt_options;
+use crate::postgres::background::{SERVER_TIMEOUT, timed_out, timeout};
+use crate::postgres::background::{elapsed_since, instant};
+use crate::postgres::encoding::args::{Binds, cache_tid_types, query};
+use crate::postgres::error::{is_stale_plan, needs_new_connection};
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
 
@@ -38,11 +38,11 @@ const TRUSTED_IDLE: Duration = Duration::from_millis(1_500);
 /// A connection that is opened at first use and after each loss.
 #[derive(Debug)]
 pub(crate) struct SessionConnection {
-    login: Login,
+    login: CurrentOptions,
     connection: Option<PgConnection>,
     used_at: Instant,
     statement_timeout: Duration,
-    way: Arc<Way>,
+    link: Arc<ServerLink>,
     /// Whether [`SessionConnection::run`] has begun a transaction that is still open.
     in_transaction: bool,
     /// Set whenever a connection is opened, because the server may have restarted or failed over in the meantime.
@@ -50,20 +50,24 @@ pub(crate) struct SessionConnection {
 }
 
 impl SessionConnection {
-    pub(crate) fn new(login: Login, statement_timeout: Duration, way: Arc<Way>) -> Self {
+    pub(crate) fn new(
+        login: CurrentOptions,
+        statement_timeout: Duration,
+        link: Arc<ServerLink>,
+    ) -> Self {
         Self {
             login,
             connection: None,
             used_at: instant(),
             statement_timeout,
-            way,
+            link,
             in_transaction: false,
             is_new: false,
         }
     }
 
     /// The client-side timeout for a response, which exceeds the server's statement timeout.
-    fn limit(&self) -> Duration {
+    fn client_timeout(&self) -> Duration {
         self.statement_timeout + SERVER_TIMEOUT
     }
 
@@ -74,10 +78,10 @@ impl SessionConnection {
         let mut settings = vec![
             ("default_transaction_isolation", "read committed"),
             ("statement_timeout", &*timeout),
-            ("row_security", self.way.row_security()),
+            ("row_security", self.link.row_security()),
         ];
         settings.extend(SETTINGS);
-        reached(self.login.options(), self.way.reach(), &settings)
+        adapt_options(self.login.options(), self.link.features(), &settings)
     }
 
     /// A `BEGIN` that applies the same settings as `options` to one transaction, for use behind a pooler.
@@ -85,7 +89,7 @@ impl SessionConnection {
         let mut text = format!(
             "{BEGIN}; SET LOCAL statement_timeout = {}; SET LOCAL row_security = {}",
             self.statement_timeout.as_millis(),
-            self.way.row_security()
+            self.link.row_security()
         );
         for (name, value) in SETTINGS {
             text.push_str(&format!("; SET LOCAL {name} = {value}"));
@@ -100,9 +104,9 @@ impl SessionConnection {
         binds: Binds,
     ) -> Result<Vec<PgRow>, sqlx::Error> {
         let mut connection = self.take().await?;
-        let query = query(statement, binds).persistent(self.way.reach().prepared);
+        let query = query(statement, binds).persistent(self.link.features().prepared);
         // Behind a pooler, startup settings do not work, so the statement runs in a transaction that sets them.
-        let begin = (!self.in_transaction && !self.way.reach().settings).then(|| self.begin());
+        let begin = (!self.in_transaction && !self.link.features().settings).then(|| self.begin());
         let all = async {
             let Some(begin) = begin else {
                 return query.fetch_all(&mut connection).await;
@@ -110,14 +114,16 @@ impl SessionConnection {
             sqlx::raw_sql(AssertSqlSafe(begin))
                 .execute(&mut connection)
                 .await?;
-            let answer = query.fetch_all(&mut connection).await;
-            let end = if answer.is_ok() { "COMMIT" } else { "ROLLBACK" };
+            let result = query.fetch_all(&mut connection).await;
+            let end = if result.is_ok() { "COMMIT" } else { "ROLLBACK" };
             let ended = sqlx::raw_sql(end).execute(&mut connection).await;
-            answer.and_then(|rows| ended.map(|_| rows))
+            result.and_then(|rows| ended.map(|_| rows))
         };
         // If the future is dropped here, it drops the connection too, so no later statement can read this response.
-        let answer = within(self.limit(), all).await.unwrap_or_else(timed_out);
-        self.give_back(connection, answer)
+        let result = timeout(self.client_timeout(), all)
+            .await
+            .unwrap_or_else(timed_out);
+        self.give_back(connection, result)
     }
 
     /// Runs `BEGIN`, `COMMIT` or `ROLLBACK`, and records whether a transaction is open.
@@ -129,14 +135,17 @@ impl SessionConnection {
     /// Runs SQL without parameters, such as `SET LOCAL`, and leaves `in_transaction` unchanged.
     pub(crate) async fn set(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
         let mut connection = self.take().await?;
-        let answer = within(self.limit(), sqlx::raw_sql(text).execute(&mut connection))
-            .await
-            .unwrap_or_else(timed_out);
-        self.give_back(connection, answer).map(|_| ())
+        let result = timeout(
+            self.client_timeout(),
+            sqlx::raw_sql(text).execute(&mut connection),
+        )
+        .await
+        .unwrap_or_else(timed_out);
+        self.give_back(connection, result).map(|_| ())
     }
 
     /// Drops the connection, which rolls back any open transaction. The next statement opens a new one.
-    pub(crate) fn hang_up(&mut self) {
+    pub(crate) fn disconnect(&mut self) {
         self.in_transaction = false;
         self.connection = None;
     }
@@ -144,16 +153,17 @@ impl SessionConnection {
     /// Closes the connection gracefully, so that the server does not log a lost client.
     pub(crate) async fn close(self) {
         if let Some(connection) = self.connection {
-            let _ = within(SERVER_TIMEOUT, sqlx::Connection::close(connection)).await;
+            let _ = timeout(SERVER_TIMEOUT, sqlx::Connection::close(connection)).await;
         }
     }
 
     async fn take(&mut self) -> Result<PgConnection, sqlx::Error> {
         if let Some(mut connection) = self.connection.take() {
-            let is_trusted: bool = self.in_transaction || passed_since(self.used_at) < TRUSTED_IDLE;
+            let is_trusted: bool =
+                self.in_transaction || elapsed_since(self.used_at) < TRUSTED_IDLE;
             if is_trusted
                 || matches!(
-                    within(SERVER_TIMEOUT, sqlx::Connection::ping(&mut connection)).await,
+                    timeout(SERVER_TIMEOUT, sqlx::Connection::ping(&mut connection)).await,
                     Some(Ok(()))
                 )
             {
@@ -161,16 +171,16 @@ impl SessionConnection {
             }
         }
         self.is_new = true;
-        within(SERVER_TIMEOUT, self.open())
+        timeout(SERVER_TIMEOUT, self.open())
             .await
             .unwrap_or_else(timed_out)
     }
 
     async fn open(&self) -> Result<PgConnection, sqlx::Error> {
         let mut connection = self.options().connect().await?;
-        self.way.note_opened();
-        if !self.way.reach().prepared {
-            learn_types(&mut connection).await?;
+        self.link.note_opened();
+        if !self.link.features().prepared {
+            cache_tid_types(&mut connection).await?;
         }
         Ok(connection)
     }
@@ -178,15 +188,17 @@ impl SessionConnection {
     fn give_back<T>(
         &mut self,
         connection: PgConnection,
-        answer: Result<T, sqlx::Error>,
+        result: Result<T, sqlx::Error>,
     ) -> Result<T, sqlx::Error> {
         // Discard the connection if it is broken or read-only, or if its prepared statements are missing or outdated.
-        let is_good = |error| !self.way.note(error) && !is_disconnect(error) && !is_outdated(error);
-        if answer.as_ref().err().is_none_or(is_good) {
+        let is_good = |error| {
+            !self.link.inspect_error(error) && !needs_new_connection(error) && !is_stale_plan(error)
+        };
+        if result.as_ref().err().is_none_or(is_good) {
             (self.connection, self.used_at) = (Some(connection), instant());
         } else {
             self.in_transaction = false;
         }
-        answer
+        result
     }
 }

@@ -20,27 +20,27 @@ use std::sync::Arc;
 use relaybus::{Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::postgres::background::within;
+use crate::postgres::background::timeout;
 use crate::postgres::error::STORING;
 use crate::postgres::error::store_error;
 use crate::postgres::options::CONNECTION_WAIT;
 
 /// The semaphores that limit how many pool connections handlers and waiting publishes may use.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub(crate) struct PoolQuotas {
     handlers: Arc<Semaphore>,
     publishes: Arc<Semaphore>,
     /// The maximum number of handlers that can hold a pool connection at the same time.
-    pub(crate) most_handlers: usize,
+    pub(crate) max_handlers: usize,
 }
 
 /// A permit to use one pool connection. Dropping it releases it.
 #[derive(Debug)]
-pub(crate) struct Share(
+pub(crate) struct PoolPermit(
     #[allow(dead_code, reason = "the share is released when it is dropped")] OwnedSemaphorePermit,
 );
 
-impl Shares {
+impl PoolQuotas {
     /// Divides a pool that has this many connections.
     pub(crate) fn of(connections: u32) -> Self {
         let (handlers, publishes) =
@@ -48,20 +48,20 @@ impl Shares {
         Self {
             handlers: Arc::new(Semaphore::new(handlers)),
             publishes: Arc::new(Semaphore::new(publishes)),
-            most_handlers: handlers,
+            max_handlers: handlers,
         }
     }
 
-    pub(crate) async fn handler(&self) -> Result<Share> {
+    pub(crate) async fn handler(&self) -> Result<PoolPermit> {
         let share = Arc::clone(&self.handlers).acquire_owned().await;
         share
-            .map(Share)
+            .map(PoolPermit)
             .map_err(|_| Error::lifecycle("the store is closed"))
     }
 
-    pub(crate) async fn publish(&self) -> Result<Share> {
-        match within(CONNECTION_WAIT, Arc::clone(&self.publishes).acquire_owned()).await {
-            Some(Ok(share)) => Ok(Share(share)),
+    pub(crate) async fn publish(&self) -> Result<PoolPermit> {
+        match timeout(CONNECTION_WAIT, Arc::clone(&self.publishes).acquire_owned()).await {
+            Some(Ok(share)) => Ok(PoolPermit(share)),
             _ => Err(store_error(STORING, sqlx::Error::PoolTimedOut)),
         }
     }

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::session_connection::SessionConnection;
-use crate::postgres::background::{detach, pause};
+use crate::postgres::background::{detach, sleep};
 
 const MAX_IDLE: Duration = Duration::from_millis(200);
 
 /// The kept connection, and a count of the calls of `put`. The count keeps an earlier call's timer from closing a
 /// connection that has been reused since.
 #[derive(Debug, Default)]
-pub(crate) struct Spare(Mutex<(Option<SessionConnection>, u64)>);
+pub(crate) struct IdleAdminConnection(Mutex<(Option<SessionConnection>, u64)>);
 
-impl Spare {
+impl IdleAdminConnection {
     fn lock(&self) -> MutexGuard<'_, (Option<SessionConnection>, u64)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -33,7 +33,7 @@ impl Spare {
             if let Some(replaced) = replaced {
                 replaced.close().await;
             }
-            pause(MAX_IDLE).await;
+            sleep(MAX_IDLE).await;
             let unused: Option<SessionConnection> = {
                 let (connection, latest) = &mut *spare.lock();
                 connection.take_if(|_| *latest == number)

@@ -5,7 +5,7 @@ use relaybus::Result;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{ConnectOptions, Connection};
 
-use crate::postgres::background::{SERVER_TIMEOUT, within};
+use crate::postgres::background::{SERVER_TIMEOUT, timeout};
 use crate::postgres::error::{ENABLE_TLS, is_built_without_tls, store_error};
 use crate::postgres::inner::Inner;
 
@@ -42,7 +42,7 @@ impl Inner {
 /// tries to open such a connection.
 async fn lacks_tls(options: &PgConnectOptions) -> bool {
     let options = options.clone().ssl_mode(PgSslMode::Require);
-    let tried = within(SERVER_TIMEOUT, async {
+    let tried = timeout(SERVER_TIMEOUT, async {
         options.connect().await?.close().await
     });
     matches!(tried.await, Some(Err(error)) if is_built_without_tls(&error))

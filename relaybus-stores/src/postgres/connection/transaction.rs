@@ -1,7 +1,7 @@
 //! Transactions that the store opens.
 //!
 //! Invariant: a transaction commits or rolls back as a whole. The module `commit` lists the checks that ensure this,
-//! and the module `taken` returns the connection to the pool.
+//! and the module `pooled_transaction` returns the connection to the pool.
 //!
 //! - *The `begin` future is dropped.* sqlx 0.9.0 forgets a transaction whose `BEGIN` is in flight, so `BEGIN` runs to completion
 //!   in its own task. If the caller has gone by then, the transaction is rolled back.
@@ -26,11 +26,13 @@ use sqlx::{AssertSqlSafe, Connection};
 
 use super::checkout::Checkout;
 pub(crate) use super::commit::unusable;
-use super::commit::{CHECK, Commits, Sent, TransactionState, check, commit_after, protect_writes};
+use super::commit::{
+    CHECK_MARKER, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
+};
 use super::handle::{Kind, PgHandle, PostgreSql, RunError};
-use super::pooled_transaction::{GUARD, Taken};
-use super::reuse::Kept;
-use crate::postgres::background::to_its_end;
+use super::pooled_transaction::{GUARD, PooledTransaction};
+use super::reuse::ReusableConnections;
+use crate::postgres::background::run_to_completion;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::options::CHECK_CLIENT;
@@ -51,17 +53,17 @@ const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 /// A transaction of a [`PostgresStore`](crate::PostgresStore). It dereferences to a sqlx `PgConnection`, so you can
 /// run your own queries in it. Dropping it rolls it back.
 pub struct PgTransaction {
-    taken: Checkout<Taken>,
+    pooled: Checkout<PooledTransaction>,
     /// The short-lived cache that takes the connection after the commit, if the server session is guarded (see
-    /// `taken`).
-    kept: Arc<Kept>,
-    state: TransactionState,
+    /// `pooled_transaction`).
+    kept: Arc<ReusableConnections>,
+    state: CommitState,
 }
 
 impl fmt::Debug for PgTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PgTransaction")
-            .field("published", &!self.state.marks.published.is_empty())
+            .field("published", &!self.state.flags.published.is_empty())
             .finish_non_exhaustive()
     }
 }
@@ -70,7 +72,7 @@ impl Deref for PgTransaction {
     type Target = PgConnection;
 
     fn deref(&self) -> &PgConnection {
-        &self.taken.transaction
+        &self.pooled.transaction
     }
 }
 
@@ -82,10 +84,10 @@ impl DerefMut for PgTransaction {
 
 impl HandleOf<PostgreSql> for PgTransaction {
     fn handle(&mut self) -> PgHandle<'_> {
-        self.state.marks.is_verified = false;
-        PgHandle(Kind::Own(
-            &mut self.taken.transaction,
-            &mut self.state.marks,
+        self.state.flags.is_verified = false;
+        PgHandle(Kind::StoreSqlx(
+            &mut self.pooled.transaction,
+            &mut self.state.flags,
         ))
     }
 }
@@ -96,7 +98,7 @@ impl Lends<PgTransaction> for PostgreSql {}
 
 impl Inner {
     pub(crate) async fn begin(&self, options: &TransactionOptions) -> Result<PgTransaction> {
-        self.know_the_way().await?;
+        self.detect_pooler().await?;
         let share = if options.completes {
             Some(self.shares.handler().await?)
         } else {
@@ -104,10 +106,10 @@ impl Inner {
         };
         // Make the server session read-only outside this transaction only if the store has the session to itself.
         // Behind a pooler, other clients use it too.
-        let is_guarded = self.owns_pool && self.way.reach().settings;
+        let is_guarded = self.owns_pool && self.link.features().settings;
         let modes = isolation_text(options);
-        let settings = settings_text(options, self.way.server().version);
-        let (taken, chain) = if is_guarded {
+        let settings = settings_text(options, self.link.server().version);
+        let (pooled, chain) = if is_guarded {
             // `READ WRITE` overrides the session's read-only default. That is safe, because a chained transaction only
             // follows a committed completion, which proves that the session may write.
             let chain = format!("BEGIN READ WRITE{modes}; {settings}");
@@ -125,31 +127,40 @@ impl Inner {
             .unwrap_or(self.owns_pool)
             .then_some(chain);
         Ok(PgTransaction {
-            taken,
+            pooled,
             kept: Arc::clone(&self.kept),
-            state: TransactionState::new(self, options, chain, is_guarded, share),
+            state: CommitState::new(self, options, chain, is_guarded, share),
         })
     }
 
-    async fn begin_guarded(&self, modes: &str, settings: &str) -> Result<Checkout<Taken>> {
+    async fn begin_guarded(
+        &self,
+        modes: &str,
+        settings: &str,
+    ) -> Result<Checkout<PooledTransaction>> {
         let text = match modes {
             "" => format!("{GUARD}; {settings}"),
             _ => format!("{GUARD}; SET TRANSACTION{modes}; {settings}"),
         };
-        if let Some(mut taken) = self.kept.take() {
-            taken.is_empty = false;
+        if let Some(mut pooled) = self.kept.take() {
+            pooled.is_empty = false;
             let sent = sqlx::raw_sql(AssertSqlSafe(text.as_str()));
-            if sent.execute(&mut **taken.transaction).await.is_ok() {
-                return Ok(taken);
+            if sent.execute(&mut **pooled.transaction).await.is_ok() {
+                return Ok(pooled);
             }
         }
         let text = format!("BEGIN{}; {text}", self.liveness_settings("SESSION"));
         self.begin_on_pool(text, true).await
     }
 
-    async fn begin_on_pool(&self, text: String, is_guarded: bool) -> Result<Checkout<Taken>> {
-        let guard = is_guarded.then(|| Arc::clone(&self.way));
-        let begun = to_its_end(Taken::begin(self.pool.clone(), text, guard)).await;
+    async fn begin_on_pool(
+        &self,
+        text: String,
+        is_guarded: bool,
+    ) -> Result<Checkout<PooledTransaction>> {
+        let guard = is_guarded.then(|| Arc::clone(&self.link));
+        let begun =
+            run_to_completion(PooledTransaction::begin(self.pool.clone(), text, guard)).await;
         let begun = begun.ok_or_else(runtime_ended)?;
         begun.map_err(|error| store_error("open a transaction", error))
     }
@@ -157,7 +168,7 @@ impl Inner {
     /// Returns the `SET` statements that make the server notice a lost client, each preceded by a semicolon. `scope` is
     /// `LOCAL` or `SESSION`.
     pub(crate) fn liveness_settings(&self, scope: &str) -> String {
-        let check = self.way.server().checks_client.then_some(CHECK_CLIENT);
+        let check = self.link.server().checks_client.then_some(CHECK_CLIENT);
         let settings = KEEPALIVES.into_iter().chain(check);
         settings
             .flat_map(|one| ["; SET ", scope, " ", one])
@@ -202,15 +213,15 @@ impl PgTransaction {
     ///
     /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection.
     pub fn connection(&mut self) -> &mut PgConnection {
-        self.state.marks.is_verified = false;
-        &mut self.taken.transaction
+        self.state.flags.is_verified = false;
+        &mut self.pooled.transaction
     }
 }
 
 impl Commits for PgTransaction {
     const REUSES_SAVEPOINTS: bool = true;
 
-    fn state(&mut self) -> &mut TransactionState {
+    fn state(&mut self) -> &mut CommitState {
         &mut self.state
     }
 
@@ -219,7 +230,7 @@ impl Commits for PgTransaction {
         sent.await.map(drop).map_err(RunError::Sqlx)
     }
 
-    async fn send(&mut self, before: &[&str], from_commit: &[&str]) -> Sent {
+    async fn send(&mut self, before: &[&str], from_commit: &[&str]) -> CommitOutcome {
         let (mut finished, mut failure) = (0, None);
         let text = [before, from_commit].concat().join("; ");
         let mut results = sqlx::raw_sql(AssertSqlSafe(text)).execute_many(self.connection());
@@ -233,16 +244,16 @@ impl Commits for PgTransaction {
         match failure {
             Some(error) if finished <= before.len() => {
                 let is_in_doubt: bool = error.is_connection_lost();
-                Sent::Failed { error, is_in_doubt }
+                CommitOutcome::Failed { error, is_in_doubt }
             }
-            _ => Sent::Committed { is_usable },
+            _ => CommitOutcome::Committed { is_usable },
         }
     }
 
     async fn release(mut self, is_usable: bool) {
-        self.taken.is_empty = is_usable;
+        self.pooled.is_empty = is_usable;
         if is_usable && self.state.is_guarded {
-            self.kept.put(self.taken);
+            self.kept.put(self.pooled);
         }
     }
 }
@@ -259,7 +270,7 @@ impl StoreTransaction for PgTransaction {
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
             );
         }
-        to_its_end(self.taken.release().end()).await;
+        run_to_completion(self.pooled.release().end()).await;
         Ok(())
     }
 
@@ -274,7 +285,7 @@ impl StoreTransaction for PgTransaction {
     }
 
     fn is_lost(&self) -> bool {
-        self.state.marks.lost
+        self.state.flags.lost
     }
 
     async fn check_open(&mut self) -> Result<()> {
@@ -282,7 +293,7 @@ impl StoreTransaction for PgTransaction {
             return Ok(());
         }
         // sqlx also considers a transaction ended when its connection is lost, so send a query to distinguish the two.
-        match check(self, CHECK).await {
+        match check(self, CHECK_MARKER).await {
             Err(error) if self.is_lost() => Err(error),
             _ => Err(Error::transaction_ended(None)),
         }
@@ -294,7 +305,7 @@ impl StoreTransaction for PgTransaction {
 
     /// Identifies this transaction, so that code inside it cannot wait for its locks through another publish.
     fn database(&self) -> Option<&Database> {
-        Some(&self.state.marks.holder.transaction)
+        Some(&self.state.flags.holder.transaction)
     }
 }
 

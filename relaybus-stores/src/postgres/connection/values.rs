@@ -8,20 +8,20 @@ use sqlx::Arguments;
 use sqlx::postgres::PgArguments;
 
 use crate::postgres::encoding::args::{Binds, JsonText, Time};
-use crate::statements::Given;
+use crate::statements::BoundNames;
 
 /// The parameter values of one statement, in bind order. A single value needs no heap allocation.
 #[derive(Debug, Default)]
 pub(crate) struct Values<'v> {
     pub(super) all: SmallVec<[PgValue<'v>; 1]>,
-    pub(super) names: Given,
+    pub(super) names: BoundNames,
 }
 
 impl<'v> Values<'v> {
     pub(crate) fn with_capacity(values: usize) -> Self {
         Self {
             all: SmallVec::with_capacity(values),
-            names: Given::default(),
+            names: BoundNames::default(),
         }
     }
 

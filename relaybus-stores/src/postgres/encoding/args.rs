@@ -13,12 +13,12 @@ use sqlx::query::Query;
 use sqlx::{Arguments, AssertSqlSafe, Decode, Encode, Postgres, Type};
 
 pub(crate) use crate::ids::{decode_id, encode_id};
-use crate::machine::clock_name_or_own;
-use crate::statements::{Given, Statement};
+use crate::machine::clock_or_process_name;
+use crate::statements::{BoundNames, Statement};
 
 /// The parameter values of one statement, in the order `$1`, `$2` and so on, with their names for debug checks.
 #[derive(Debug, Default)]
-pub(crate) struct Binds(pub(crate) PgArguments, pub(crate) Given);
+pub(crate) struct Binds(pub(crate) PgArguments, pub(crate) BoundNames);
 
 impl Binds {
     /// Adds the value of a parameter.
@@ -50,7 +50,7 @@ impl Binds {
 
 /// Creates a sqlx query from a statement and its parameter values.
 pub(crate) fn query(statement: &Statement, binds: Binds) -> Query<'static, Postgres, PgArguments> {
-    sqlx::query_with(AssertSqlSafe(statement.sent_with(&binds.1)), binds.0)
+    sqlx::query_with(AssertSqlSafe(statement.checked_sql(&binds.1)), binds.0)
 }
 
 /// Microseconds from the Unix epoch to PostgreSQL's, 2000-01-01.
@@ -168,7 +168,7 @@ impl Encode<'_, Postgres> for JsonText<'_> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tid {
     pub(crate) block: u32,
-    pub(crate) place: u16,
+    pub(crate) offset: u16,
 }
 
 impl Type<Postgres> for Tid {
@@ -186,7 +186,7 @@ impl PgHasArrayType for Tid {
 impl Encode<'_, Postgres> for Tid {
     fn encode_by_ref(&self, buf: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
         buf.extend_from_slice(&self.block.to_be_bytes());
-        buf.extend_from_slice(&self.place.to_be_bytes());
+        buf.extend_from_slice(&self.offset.to_be_bytes());
         Ok(IsNull::No)
     }
 }
@@ -197,22 +197,22 @@ impl Decode<'_, Postgres> for Tid {
         let [a, b, c, d, e, f] = bytes;
         Ok(Self {
             block: u32::from_be_bytes([a, b, c, d]),
-            place: u16::from_be_bytes([e, f]),
+            offset: u16::from_be_bytes([e, f]),
         })
     }
 }
 
 /// A null parameter of the named type, `tid` or `tid[]`. sqlx does not know these types, so binding one by name makes
 /// it look the type up on the server.
-struct NoTid(&'static str);
+struct NullTid(&'static str);
 
-impl Type<Postgres> for NoTid {
+impl Type<Postgres> for NullTid {
     fn type_info() -> PgTypeInfo {
         PgTypeInfo::with_name("tid")
     }
 }
 
-impl Encode<'_, Postgres> for NoTid {
+impl Encode<'_, Postgres> for NullTid {
     fn encode_by_ref(&self, _: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
         Ok(IsNull::Yes)
     }
@@ -224,9 +224,9 @@ impl Encode<'_, Postgres> for NoTid {
 
 /// Makes sqlx cache the types `tid` and `tid[]` on this connection. Otherwise it would look them up between parsing and
 /// running an unnamed statement, and that lookup would make the server discard the statement.
-pub(crate) async fn learn_types(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+pub(crate) async fn cache_tid_types(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
-    let binds = Binds::default().with(NoTid("tid")).with(NoTid("tid[]"));
+    let binds = Binds::default().with(NullTid("tid")).with(NullTid("tid[]"));
     let learn =
         sqlx::query_with("SELECT $1::tid IS NULL AND $2::tid[] IS NULL", binds.0).persistent(false);
     learn.fetch_one(&mut *connection).await?;
@@ -240,13 +240,13 @@ pub(crate) async fn learn_types(connection: &mut PgConnection) -> Result<(), sql
 ///
 /// Two keys with the same hash are ordered as one key: their deliveries wait for each other, but nothing else is
 /// affected.
-pub(crate) fn key_number(key: &str) -> i64 {
+pub(crate) fn key_hash(key: &str) -> i64 {
     relaybus::store::stable_hash(key).cast_signed()
 }
 
 /// Folds a key's hash into the number of the advisory lock under which that key's events get their sequence numbers.
 /// The result is never negative.
-pub(crate) fn key_slot(key: i64) -> i32 {
+pub(crate) fn key_lock_id(key: i64) -> i32 {
     let bits = key.cast_unsigned();
     let folded = (bits ^ (bits >> 32)) & 0x7fff_ffff;
     i32::try_from(folded).unwrap_or(0)
@@ -254,7 +254,7 @@ pub(crate) fn key_slot(key: i64) -> i32 {
 
 /// Identifies the monotonic clock with which this process measures leases, as a hash of the clock's name.
 pub(crate) fn clock_number() -> i32 {
-    key_slot(key_number(clock_name_or_own()))
+    key_lock_id(key_hash(clock_or_process_name()))
 }
 
 /// Converts a fencing token's counter to the type of the `claims` column. A value out of range becomes -1, which
@@ -271,9 +271,9 @@ mod tests {
     fn key_numbers_never_change() {
         // Deliveries store these hashes, so a different hash function would break the order between a key's old and new
         // events.
-        assert_eq!(key_number(""), -3_750_763_034_362_895_579);
-        assert_eq!(key_number("a"), -5_808_556_873_153_909_620);
-        assert!((0..10_000).all(|n| key_slot(key_number(&format!("k{n}"))) >= 0));
+        assert_eq!(key_hash(""), -3_750_763_034_362_895_579);
+        assert_eq!(key_hash("a"), -5_808_556_873_153_909_620);
+        assert!((0..10_000).all(|n| key_lock_id(key_hash(&format!("k{n}"))) >= 0));
     }
 
     #[test]

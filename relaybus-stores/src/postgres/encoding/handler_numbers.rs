@@ -43,9 +43,9 @@ use std::sync::{Arc, PoisonError};
 use relaybus::{Error, Result, registry::HandlerId};
 use sqlx::Row;
 
-use super::args::{Binds, key_number, query};
+use super::args::{Binds, key_hash, query};
 use super::decode::each_row;
-use crate::postgres::background::to_its_end;
+use crate::postgres::background::run_to_completion;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
 use crate::postgres::connection::second_connection::unavailable;
 use crate::postgres::connection::values::{PgValue, Values};
@@ -59,10 +59,10 @@ const NUMBERS: u64 = i16::MAX as u64;
 
 /// The in-process cache of handler numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Remembered {
+pub(crate) struct NumberCache {
     numbers: HashMap<HandlerId, i16>,
-    /// The value of `Way::opened` when the numbers were read. The cache is stale once another connection has been
-    /// opened. `None` if it is empty or has been invalidated explicitly.
+    /// The value of `ServerLink::connection_epoch` when the numbers were read. The cache is stale once another
+    /// connection has been opened. `None` if it is empty or has been invalidated explicitly.
     opened: Option<u64>,
 }
 
@@ -75,7 +75,7 @@ impl Inner {
         &self,
         names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
     ) -> Result<HashMap<HandlerId, i16>> {
-        if let Ok(known) = self.remembered(|numbers| pick(numbers, names.clone())) {
+        if let Ok(known) = self.with_cache(|numbers| pick(numbers, names.clone())) {
             return Ok(known);
         }
         if let Ok(known) = pick(&self.read_handlers().await?, names.clone()) {
@@ -99,7 +99,7 @@ impl Inner {
         handle: &mut PgHandle<'_>,
         names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
     ) -> Result<HashMap<HandlerId, i16>> {
-        if let Ok(known) = self.remembered(|numbers| pick(numbers, names.clone())) {
+        if let Ok(known) = self.with_cache(|numbers| pick(numbers, names.clone())) {
             return Ok(known);
         }
         let read = Box::pin(self.read_handlers_in(handle)).await;
@@ -122,8 +122,8 @@ impl Inner {
     /// because a completion with a wrong number merely fails.
     pub(crate) async fn claimed_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
         let last = {
-            let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
-            remembered.numbers.get(name).copied()
+            let cache = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+            cache.numbers.get(name).copied()
         };
         match last {
             Some(number) => Ok(Some(number)),
@@ -133,25 +133,25 @@ impl Inner {
 
     /// Returns a handler's number, or `None` if the handler is not registered. This does not register it.
     pub(crate) async fn known_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
-        let known = self.remembered(|numbers| numbers.get(name).copied());
+        let known = self.with_cache(|numbers| numbers.get(name).copied());
         match known {
             Some(number) => Ok(Some(number)),
             None => Ok(self.read_handlers().await?.get(name).copied()),
         }
     }
 
-    /// Calls `look` with the cached numbers, or with an empty map if the cache is stale.
-    fn remembered<T>(&self, look: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
-        let remembered = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
-        if remembered.opened == Some(self.way.opened()) {
-            look(&remembered.numbers)
+    /// Calls `read` with the cached numbers, or with an empty map if the cache is stale.
+    fn with_cache<T>(&self, read: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
+        let cache = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
+        if cache.opened == Some(self.link.connection_epoch()) {
+            read(&cache.numbers)
         } else {
-            look(&HashMap::new())
+            read(&HashMap::new())
         }
     }
 
     /// Invalidates the cache, so that the next lookup reads the numbers again.
-    pub(crate) fn forget_handlers(&self) {
+    pub(crate) fn invalidate_numbers(&self) {
         self.handlers
             .write()
             .unwrap_or_else(PoisonError::into_inner)
@@ -162,12 +162,15 @@ impl Inner {
         // Sort the names, so that a hash collision between two of them is always resolved in the same way.
         wanted.sort_unstable();
         wanted.dedup();
-        let (pool, names) = (self.work().await?.clone(), self.sql.known_handlers.clone());
+        let (pool, names) = (
+            self.internal_pool().await?.clone(),
+            self.sql.known_handlers.clone(),
+        );
         let text = self.sql.add_handler_names.clone();
         let class =
-            self.names.lock_class() ^ super::args::key_slot(key_number("relaybus handlers"));
+            self.names.lock_class() ^ super::args::key_lock_id(key_hash("relaybus handlers"));
         let prepared = self.prepared();
-        let added = to_its_end(async move {
+        let added = run_to_completion(async move {
             let mut tx = pool.begin_with(crate::postgres::sql::BEGIN).await?;
             sqlx::query("SELECT pg_advisory_xact_lock($1, $2)")
                 .persistent(prepared)
@@ -184,7 +187,7 @@ impl Inner {
                 .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
             let taken =
                 taken.collect::<std::result::Result<HashMap<i16, String>, sqlx::Error>>()?;
-            let (numbers, names) = numbered(taken, wanted);
+            let (numbers, names) = assign_numbers(taken, wanted);
             let add = Binds::default().bind("ids", numbers).bind("names", names);
             let add = query(&text, add).persistent(prepared);
             add.execute(&mut *tx).await?;
@@ -203,12 +206,14 @@ impl Inner {
         const READING: &str = "read the handlers";
         // Read the count before the query. A connection that is opened during the query may lead to a restored
         // database, and must invalidate this result.
-        let opened = self.way.opened();
-        let rows = self.read(READING, &self.sql.known_handlers).await?;
+        let opened = self.link.connection_epoch();
+        let rows = self
+            .fetch_with_retry(READING, &self.sql.known_handlers)
+            .await?;
         let numbers: HashMap<HandlerId, i16> = each_row(READING, &rows, |row| {
             Ok((HandlerId::stored(row.try_get(1)?), row.try_get(0)?))
         })?;
-        self.remember(&numbers, opened);
+        self.cache_numbers(&numbers, opened);
         Ok(numbers)
     }
 
@@ -218,7 +223,11 @@ impl Inner {
         &self,
         handle: &mut PgHandle<'_>,
     ) -> Result<HashMap<HandlerId, i16>, RunError> {
-        let (opened, values, prepared) = (self.way.opened(), Values::default(), self.prepared());
+        let (opened, values, prepared) = (
+            self.link.connection_epoch(),
+            Values::default(),
+            self.prepared(),
+        );
         let allowed = handle.run(
             &self.sql.may_read_handlers,
             &values,
@@ -240,23 +249,23 @@ impl Inner {
             _ => None,
         });
         let numbers = numbers.collect();
-        self.remember(&numbers, opened);
+        self.cache_numbers(&numbers, opened);
         Ok(numbers)
     }
 
-    /// Caches handler numbers. `opened` is the value of `Way::opened` from before they were read.
-    pub(crate) fn remember(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
-        let mut remembered = self
+    /// Caches handler numbers. `opened` is the value of `ServerLink::connection_epoch` from before they were read.
+    pub(crate) fn cache_numbers(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
+        let mut cache = self
             .handlers
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        if remembered.opened < Some(opened) {
-            remembered.numbers.clear();
-            remembered.opened = Some(opened);
+        if cache.opened < Some(opened) {
+            cache.numbers.clear();
+            cache.opened = Some(opened);
         }
-        if remembered.opened == Some(opened) {
+        if cache.opened == Some(opened) {
             // Merge instead of replacing, because a transaction's snapshot may lack the newest names.
-            remembered.numbers.extend(numbers.clone());
+            cache.numbers.extend(numbers.clone());
         }
     }
 }
@@ -278,11 +287,11 @@ fn pick<'n>(
 
 /// Assigns a number to each wanted name that has none yet: the name's hash, or the next free number after it. A name is
 /// left out if all numbers are taken.
-fn numbered(mut taken: HashMap<i16, String>, wanted: Vec<String>) -> (Vec<i16>, Vec<String>) {
-    let there: std::collections::HashSet<String> = taken.values().cloned().collect();
+fn assign_numbers(mut taken: HashMap<i16, String>, wanted: Vec<String>) -> (Vec<i16>, Vec<String>) {
+    let existing: std::collections::HashSet<String> = taken.values().cloned().collect();
     let mut added = (Vec::new(), Vec::new());
-    for name in wanted.into_iter().filter(|name| !there.contains(name)) {
-        let hash = key_number(&name).cast_unsigned();
+    for name in wanted.into_iter().filter(|name| !existing.contains(name)) {
+        let hash = key_hash(&name).cast_unsigned();
         for step in 0..NUMBERS {
             // The number is at most `NUMBERS`, so it fits an `i16`.
             let number = i16::try_from((hash.wrapping_add(step)) % NUMBERS + 1).unwrap_or(i16::MAX);
@@ -306,7 +315,7 @@ mod tests {
             .iter()
             .map(|(number, name)| (*number, (*name).to_owned()))
             .collect();
-        let (numbers, names) = numbered(
+        let (numbers, names) = assign_numbers(
             taken,
             wanted.iter().map(|name| (*name).to_owned()).collect(),
         );

@@ -8,14 +8,15 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::session::PostgresSession;
-use super::takeover::{BEGIN, HeldRow, LONG, Locked};
-use crate::lanes::Mask;
-use crate::postgres::background::{instant, passed_since};
+use super::takeover::{BEGIN, HeldRow, LockedSession, TAKEOVER_TIMEOUT};
+use crate::lanes::LaneSet;
+use crate::postgres::background::{elapsed_since, instant};
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
-/// How many times `sign` tries to catch up with the row's statement number, which each further halt advances again.
+/// How many times `write_status` tries to catch up with the row's statement number, which each further halt advances
+/// again.
 const ATTEMPTS: usize = 5;
 
 impl Inner {
@@ -23,31 +24,40 @@ impl Inner {
     /// lock.
     pub(crate) fn note_end(&self, error: &Error) {
         if matches!(error, Error::SessionLost) {
-            self.wakeups.signs.closed();
+            self.wakeups.liveness_lock.closed();
         }
     }
 
     /// Writes the current key of the liveness lock, the request for lanes (`wants`) and the free-slot report to the
     /// session's row. This advances the row's statement number, so an earlier statement that arrives late has no
     /// effect. If another worker has halted the session, it adopts the row's number and tries again.
-    pub(crate) async fn sign(&self, session: &mut PostgresSession, wants: bool) -> Result<()> {
-        const SIGNING: &str = "update the session's liveness lock";
-        let failed = |error| store_error(SIGNING, error);
+    pub(crate) async fn write_status(
+        &self,
+        session: &mut PostgresSession,
+        wants: bool,
+    ) -> Result<()> {
+        const WRITING: &str = "update the session's liveness lock";
+        let failed = |error| store_error(WRITING, error);
         for _ in 0..ATTEMPTS {
-            let (mark, turn) = (self.wakeups.signs.mark(), session.next_turn());
-            session.unsigned = true;
+            let (lock, number) = (
+                self.wakeups.liveness_lock.identity(),
+                session.next_statement_number(),
+            );
+            session.status_uncertain = true;
             let binds = Binds::default()
                 .bind("owner", session.owner.as_str())
                 .bind("renamed", session.renamed.as_deref())
-                .bind("turn", turn)
+                .bind("turn", number)
                 .bind("wants", wants)
                 .bind("handlers", super::report::list(session))
-                .bind("life", mark.map(|mark| mark.key));
-            let rows = session.ask(SIGNING, &self.sql.sign, binds).await?;
+                .bind("life", lock.map(|lock| lock.key));
+            let rows = session
+                .query(WRITING, &self.sql.write_status, binds)
+                .await?;
             let row = rows.first().ok_or(Error::SessionLost)?;
             if let Some(owner) = row.try_get_unchecked(1).map_err(failed)? {
                 (session.owner, session.no) = (owner, row.try_get_unchecked(2).map_err(failed)?);
-                (session.mark, session.wants, session.unsigned) = (mark, wants, false);
+                (session.lock, session.wants, session.status_uncertain) = (lock, wants, false);
                 if session.renamed.take().is_some() {
                     self.record_session_revision(session).await;
                 }
@@ -61,17 +71,17 @@ impl Inner {
         ))
     }
 
-    /// Whether the session's row needs `sign`: the liveness lock has been lost or replaced since the row was written,
-    /// or the outcome of the last write is unknown.
-    pub(crate) fn must_sign(&self, session: &PostgresSession) -> bool {
-        session.unsigned || session.mark != self.wakeups.signs.mark()
+    /// Whether the session's row needs `write_status`: the liveness lock has been lost or replaced since the row was
+    /// written, or the outcome of the last write is unknown.
+    pub(crate) fn status_is_stale(&self, session: &PostgresSession) -> bool {
+        session.status_uncertain || session.lock != self.wakeups.liveness_lock.identity()
     }
 
     /// Handles a statement that was rejected because the session's row is missing or has a higher statement number.
     /// Returns `SessionLost` if the session was taken over. If it was only halted, resumes it and returns a retryable
     /// error.
-    pub(crate) async fn refused(&self, session: &mut PostgresSession) -> Error {
-        match self.sign(session, session.wants).await {
+    pub(crate) async fn recover_from_rejection(&self, session: &mut PostgresSession) -> Error {
+        match self.write_status(session, session.wants).await {
             Ok(()) => Error::store_retryable(
                 "the store rejected the call, because this worker lost the connection that held its liveness lock (which shows other workers that it is alive): try again",
                 "the session was suspended by another worker and has resumed",
@@ -81,23 +91,23 @@ impl Inner {
     }
 
     /// Halts the sessions whose liveness lock is found missing for the first time. Returns whether any lanes were
-    /// freed. After `LONG` it leaves the remaining sessions to the later takeover, so that this session can renew its
-    /// lease in time.
-    pub(crate) async fn halt_silent(
+    /// freed. After `TAKEOVER_TIMEOUT` it leaves the remaining sessions to the later takeover, so that this session can
+    /// renew its lease in time.
+    pub(crate) async fn halt_lockless(
         &self,
         session: &mut PostgresSession,
-        silent: &[i64],
+        missing: &[i64],
     ) -> Result<bool> {
         let (mut freed, began) = (false, instant());
-        for key in session.missed.update(silent) {
-            if passed_since(began) > LONG {
+        for key in session.missing_locks.update(missing) {
+            if elapsed_since(began) > TAKEOVER_TIMEOUT {
                 break;
             }
             match self.halt(session, key).await {
                 Ok(some) => freed |= some,
                 Err(error) => {
                     // Closing the connection rolls back the open transaction.
-                    session.connection.hang_up();
+                    session.connection.disconnect();
                     return Err(store_error(
                         "suspend a session that lost its liveness lock",
                         error,
@@ -118,17 +128,20 @@ impl Inner {
         let connection = &mut session.connection;
         connection.run(BEGIN).await?;
         let rows = connection
-            .rows(&self.sql.lock_silent, Binds::default().bind("life", key))
+            .rows(&self.sql.lock_lockless, Binds::default().bind("life", key))
             .await?;
         let mut freed = false;
         // There may be several rows, because all sessions of a process share one lock key.
         for row in &rows {
-            let dead = Locked::read(row)?;
-            let pairs = connection
-                .rows(&self.sql.lock_pairs, Binds::default().bind("no", dead.no))
+            let dead = LockedSession::read(row)?;
+            let owned = connection
+                .rows(
+                    &self.sql.lock_owned_lanes,
+                    Binds::default().bind("no", dead.no),
+                )
                 .await?;
             let ids: std::result::Result<Vec<i16>, _> =
-                pairs.iter().map(|row| row.try_get_unchecked(0)).collect();
+                owned.iter().map(|row| row.try_get_unchecked(0)).collect();
             let binds = Binds::default()
                 .bind("handlers", ids?)
                 .bind("scan_to", dead.scan_to)
@@ -136,12 +149,12 @@ impl Inner {
             let held = connection.rows(&self.sql.count_held, binds).await?;
             let held: std::result::Result<Vec<HeldRow>, _> =
                 held.iter().map(HeldRow::read).collect();
-            let (ids, lanes) = idle_lanes(&pairs, &held?, dead.no)?;
+            let (ids, lanes) = idle_lanes(&owned, &held?, dead.no)?;
             if !ids.is_empty() {
                 freed = true;
                 connection
                     .rows(
-                        &self.sql.free_pairs,
+                        &self.sql.free_lanes,
                         Binds::default().bind("handlers", ids).bind("owners", lanes),
                     )
                     .await?;
@@ -163,19 +176,19 @@ impl Inner {
 /// Finds the lanes of session `no` that have no delivery in flight. Returns the handlers that have such lanes and, for
 /// each, the new value of `owners` with those lanes freed.
 fn idle_lanes(
-    pairs: &[PgRow],
+    owned: &[PgRow],
     held: &[HeldRow],
     no: i16,
 ) -> std::result::Result<(Vec<i16>, Vec<Vec<u8>>), sqlx::Error> {
     let (mut ids, mut lanes) = (Vec::new(), Vec::new());
-    for row in pairs {
+    for row in owned {
         let id: i16 = row.try_get_unchecked(0)?;
         let owners: &[u8] = row.try_get_unchecked(1)?;
         let in_flight = held.iter().filter(|row| row.handler == id);
-        let busy: Mask = in_flight
+        let busy: LaneSet = in_flight
             .filter_map(|row| u8::try_from(row.lane).ok())
             .collect();
-        let idle = Mask::owned(owners, no).without(busy);
+        let idle = LaneSet::owned(owners, no).without(busy);
         if !idle.is_empty() {
             ids.push(id);
             lanes.push(idle.freed_in(owners));

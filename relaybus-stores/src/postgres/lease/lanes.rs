@@ -25,14 +25,14 @@ use sqlx::postgres::PgRow;
 
 use super::report::{self, Report};
 use super::session::{PostgresSession, busy_lanes};
-use crate::lanes::Mask;
-use crate::lanes::expired_leases::Other;
-use crate::lanes::sharing::{Decision, Load, Seen};
+use crate::lanes::LaneSet;
+use crate::lanes::expired_leases::PeerLease;
+use crate::lanes::sharing::{Decision, LaneOwnership, Load};
 use crate::postgres::encoding::args::{Binds, Time, clock_number};
 use crate::postgres::encoding::decode::first_or_default;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
-use crate::postgres::scan::low_water_marks::{Marks, NO_MARK};
+use crate::postgres::scan::low_water_marks::{LowWaterMarks, NO_MARK};
 
 const SHARING: &str = "distribute lanes among the workers";
 /// How many times a lane change is attempted when other workers change the handler's row concurrently. Any remaining
@@ -40,16 +40,16 @@ const SHARING: &str = "distribute lanes among the workers";
 const ATTEMPTS: usize = 5;
 
 /// A handler's lane owners as read from its row, with one session number per lane.
-struct Table {
-    place: usize,
+struct LaneOwners {
+    index: usize,
     owners: Vec<u8>,
     epoch: i64,
 }
 
-/// A planned change to one handler's lanes: release the lanes in `back`, and acquire up to `take` free ones.
+/// A planned change to one handler's lanes: release the lanes in `release`, and acquire up to `take` free ones.
 struct Move {
-    table: Table,
-    back: Mask,
+    table: LaneOwners,
+    release: LaneSet,
     take: usize,
 }
 
@@ -57,7 +57,10 @@ impl Move {
     /// Returns the lane owners after session `no` has applied this change.
     fn after(&self, no: i16) -> Vec<u8> {
         let before: &[u8] = &self.table.owners;
-        let mut owners: Vec<u8> = self.back.and(Mask::owned(before, no)).freed_in(before);
+        let mut owners: Vec<u8> = self
+            .release
+            .and(LaneSet::owned(before, no))
+            .freed_in(before);
         let free = owners.iter_mut().zip(before).filter(|(_, was)| **was == 0);
         for (owner, _) in free.take(self.take) {
             *owner = u8::try_from(no).unwrap_or(0);
@@ -74,56 +77,59 @@ impl Inner {
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) -> Result<Vec<i64>> {
-        if session.unsure || self.must_sign(session) {
-            self.sign(session, session.wants).await?;
+        if session.lanes_uncertain || self.status_is_stale(session) {
+            self.write_status(session, session.wants).await?;
         }
-        let (tables, reports, silent) =
-            self.see_lanes(session, request.now, request.steady).await?;
-        session.unsure = false;
+        let (tables, reports, missing) = self
+            .read_lanes(session, request.now, request.steady)
+            .await?;
+        session.lanes_uncertain = false;
         let (mut moves, mut full, mut wants) = (Vec::new(), Vec::new(), false);
         for table in tables {
-            let (own, held) = (&mut session.handlers[table.place], &session.held);
+            let (own, held) = (&mut session.handlers[table.index], &session.held);
             let mut counts: [usize; 256] = [0; 256];
             table
                 .owners
                 .iter()
                 .for_each(|&no| counts[usize::from(no)] += 1);
-            let seen: Seen = Seen {
-                mine: Mask::owned(&table.owners, session.no),
+            let ownership: LaneOwnership = LaneOwnership {
+                mine: LaneSet::owned(&table.owners, session.no),
                 free: counts[0],
                 epoch: table.epoch,
-                rivals: reports
+                peers: reports
                     .iter()
-                    .filter_map(|one| one.rival(own.id, &counts))
+                    .filter_map(|one| one.peer(own.id, &counts))
                     .collect(),
                 siblings: session.siblings,
             };
             let (id, load) = (own.id, Load::of(request, &own.name, |lane| lane));
-            let decision: Decision = own.lanes.look(&seen, &load, || busy_lanes(held, id));
+            let decision: Decision = own
+                .lanes
+                .rebalance(&ownership, &load, || busy_lanes(held, id));
             // Release no lanes while the session is dirty: its row may list in-flight deliveries that `held` lacks.
-            let back: Mask = if session.dirty {
-                Mask::default()
+            let release: LaneSet = if session.in_flight_uncertain {
+                LaneSet::default()
             } else {
-                own.lanes.idle_leaving(|| busy_lanes(held, id))
+                own.lanes.releasable(|| busy_lanes(held, id))
             };
             if decision.has_new {
-                session.search.begin_anew(table.place);
+                session.scanner.restart_scans(table.index);
             }
             // Only a sweep scans every handler, so request one as soon as the session gains lanes.
             let is_unscanned: bool =
                 (decision.has_new || decision.take > 0) && session.has_turned && !request.sweep;
             let waits = [
-                session.look_again,
-                decision.looks_in,
+                session.recheck_in,
+                decision.recheck_in,
                 is_unscanned.then_some(Duration::ZERO),
             ];
-            session.look_again = waits.into_iter().flatten().min();
+            session.recheck_in = waits.into_iter().flatten().min();
             wants |= decision.wants;
             full.extend(decision.is_full.then_some(id));
-            if decision.take > 0 || !back.is_empty() {
+            if decision.take > 0 || !release.is_empty() {
                 moves.push(Move {
                     table,
-                    back,
+                    release,
                     take: decision.take,
                 });
             }
@@ -133,71 +139,74 @@ impl Inner {
         // A session asks for lanes only after its first dispatch cycle, because it might never start dispatching.
         if (wants != session.wants || full != session.full) && session.has_turned {
             session.full = full;
-            self.sign(session, wants).await?;
-            if session.unsure {
+            self.write_status(session, wants).await?;
+            if session.lanes_uncertain {
                 // Another worker halted the session after it read its lanes, so they may have new owners.
-                return Err(self.refused(session).await);
+                return Err(self.recover_from_rejection(session).await);
             }
         }
-        Ok(silent)
+        Ok(missing)
     }
 
     /// Runs the statement `shares`. Returns the lane owners of each handler, the other sessions' reports, and the keys
     /// of missing liveness locks. Also updates the session's view of pauses, expired leases, open transactions and
     /// vacuum.
-    async fn see_lanes(
+    async fn read_lanes(
         &self,
         session: &mut PostgresSession,
         now: Timestamp,
         steady: Timestamp,
-    ) -> Result<(Vec<Table>, Vec<Report>, Vec<i64>)> {
+    ) -> Result<(Vec<LaneOwners>, Vec<Report>, Vec<i64>)> {
         let failed = |error| store_error(SHARING, error);
-        let ended: Vec<&str> = session
-            .ended
+        let expired: Vec<&str> = session
+            .expired
             .iter()
             .map(|other| other.owner.as_str())
             .collect();
-        let mark: Timestamp = session.marks.as_ref().map_or(NO_MARK, Marks::sessions);
+        let mark: Timestamp = session
+            .marks
+            .as_ref()
+            .map_or(NO_MARK, LowWaterMarks::sessions);
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
-            .bind("ended", ended)
+            .bind("ended", expired)
             .bind("sessions_mark", Time::from(mark))
             .bind("earlier_xid", session.horizon.due_check());
-        let rows = session.ask(SHARING, &self.sql.shares, binds).await?;
+        let rows = session.query(SHARING, &self.sql.shares, binds).await?;
         let first = rows.first().ok_or(Error::SessionLost)?;
         let horizon: Option<[i64; 2]> = first.try_get("horizon").map_err(failed)?;
         if let Some([next_id, held_back]) = horizon {
-            session.horizon.saw(next_id, held_back == 1);
+            session.horizon.record(next_id, held_back == 1);
         }
-        self.learn_pauses(session, first).await.map_err(failed)?;
+        self.reload_pauses(session, first).await.map_err(failed)?;
         let (mut tables, mut reports, mut others) = (Vec::new(), Vec::new(), Vec::new());
         for row in &rows {
-            session.told = Some(row.try_get_unchecked::<Time, _>(4).map_err(failed)?.into());
+            session.server_time = Some(row.try_get_unchecked::<Time, _>(4).map_err(failed)?.into());
             others.extend(others_of(row, 8).map_err(failed)?);
             reports.extend(report::read(row, 12).map_err(failed)?);
             tables.extend(table_of(row, session).map_err(failed)?);
         }
         if tables.len() < session.handlers.len() {
             // The tables were emptied or restored, so the cached handler numbers are no longer valid.
-            self.forget_handlers();
+            self.invalidate_numbers();
             return Err(Error::SessionLost);
         }
         let hidden: bool = first.try_get("open_hidden").map_err(failed)?;
         let age: Option<f64> = first.try_get("open_age").map_err(failed)?;
         let open_for =
             (!hidden).then(|| Duration::try_from_secs_f64(age.unwrap_or(0.0)).unwrap_or_default());
-        session.ended = self.ended_of(&others, steady);
-        session.search.look_back_to(now, open_for);
+        session.expired = self.expired_of(&others, steady);
+        session.scanner.look_back_to(now, open_for);
         Ok((tables, reports, first.try_get("silent").map_err(failed)?))
     }
 
     /// Returns the sessions among `others` whose lease has expired.
-    pub(crate) fn ended_of(&self, others: &[Other], steady: Timestamp) -> Vec<Other> {
-        let mut sightings = self
-            .sightings
+    pub(crate) fn expired_of(&self, others: &[PeerLease], steady: Timestamp) -> Vec<PeerLease> {
+        let mut lease_observations = self
+            .lease_observations
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        sightings.look(
+        lease_observations.observe(
             others,
             clock_number().into(),
             steady.as_micros(),
@@ -214,36 +223,40 @@ impl Inner {
             }
             let ids: Vec<i16> = moves
                 .iter()
-                .map(|one| session.handlers[one.table.place].id)
+                .map(|one| session.handlers[one.table.index].id)
                 .collect();
             let before: Vec<&[u8]> = moves.iter().map(|one| &one.table.owners[..]).collect();
             let after: Vec<Vec<u8>> = moves.iter().map(|one| one.after(session.no)).collect();
-            let turn: i64 = session.next_turn();
+            let number: i64 = session.next_statement_number();
             let binds = Binds::default()
                 .bind("owner", session.owner.as_str())
-                .bind("turn", turn)
+                .bind("turn", number)
                 .bind("handlers", ids.as_slice())
                 .bind("before", before)
                 .bind("after", after);
-            session.unsure = true;
-            let rows = session.ask(SHARING, &self.sql.move_lanes, binds).await?;
-            session.unsure = false;
-            if !has_number(&rows)? {
-                return Err(self.refused(session).await);
+            session.lanes_uncertain = true;
+            let rows = session.query(SHARING, &self.sql.move_lanes, binds).await?;
+            session.lanes_uncertain = false;
+            if !passed_fencing(&rows)? {
+                return Err(self.recover_from_rejection(session).await);
             }
             for row in &rows {
                 let id: Option<i16> = row.try_get_unchecked(1).map_err(failed)?;
                 let Some(at) = ids.iter().position(|&one| Some(one) == id) else {
                     continue;
                 };
-                let Move { table, back, take } = &mut moves[at];
+                let Move {
+                    table,
+                    release,
+                    take,
+                } = &mut moves[at];
                 table.owners = row.try_get_unchecked(2).map_err(failed)?;
                 if row.try_get_unchecked(3).map_err(failed)? {
-                    let lanes = &mut session.handlers[table.place].lanes;
-                    lanes.handed_back(std::mem::take(back));
+                    let lanes = &mut session.handlers[table.index].lanes;
+                    lanes.record_released(std::mem::take(release));
                     if std::mem::take(take) > 0 {
-                        lanes.took(Mask::owned(&table.owners, session.no));
-                        session.search.begin_anew(table.place);
+                        lanes.record_taken(LaneSet::owned(&table.owners, session.no));
+                        session.scanner.restart_scans(table.index);
                     }
                 }
             }
@@ -254,22 +267,25 @@ impl Inner {
 
 /// Parses the lane owners in a row of `shares`. Returns `None` unless the row's handler has the number and name that
 /// the session knows.
-fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<Table>> {
+fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<LaneOwners>> {
     let id: Option<i16> = row.try_get_unchecked(0)?;
-    let Some(place) = id.and_then(|id| session.place_of_number(id)) else {
+    let Some(index) = id.and_then(|id| session.index_of_number(id)) else {
         return Ok(None);
     };
     let name: &str = row.try_get_unchecked(3)?;
-    let table: Table = Table {
-        place,
+    let table: LaneOwners = LaneOwners {
+        index,
         owners: row.try_get_unchecked(1)?,
         epoch: row.try_get_unchecked(2)?,
     };
-    Ok((session.handlers[place].name.as_str() == name).then_some(table))
+    Ok((session.handlers[index].name.as_str() == name).then_some(table))
 }
 
 /// Parses the other sessions' owners and leases from four parallel array columns, starting at the column `first`.
-pub(crate) fn others_of(row: &PgRow, first: usize) -> std::result::Result<Vec<Other>, sqlx::Error> {
+pub(crate) fn others_of(
+    row: &PgRow,
+    first: usize,
+) -> std::result::Result<Vec<PeerLease>, sqlx::Error> {
     let owners: Option<Vec<String>> = row.try_get_unchecked(first)?;
     let Some(owners) = owners else {
         return Ok(Vec::new());
@@ -282,9 +298,9 @@ pub(crate) fn others_of(row: &PgRow, first: usize) -> std::result::Result<Vec<Ot
         .zip(ends)
         .zip(leases.into_iter().zip(clocks));
     Ok(all
-        .map(|((owner, ends), (lease, clock))| Other {
+        .map(|((owner, ends), (lease, clock))| PeerLease {
             owner,
-            ends,
+            expires_at: ends,
             lease,
             clock,
         })
@@ -292,6 +308,6 @@ pub(crate) fn others_of(row: &PgRow, first: usize) -> std::result::Result<Vec<Ot
 }
 
 /// Whether `move_lanes` passed its fencing check: the session's row existed and had a lower statement number.
-fn has_number(rows: &[PgRow]) -> Result<bool> {
+fn passed_fencing(rows: &[PgRow]) -> Result<bool> {
     Ok(first_or_default::<Option<i16>>(SHARING, rows, 0)?.is_some())
 }

@@ -41,7 +41,7 @@ use relaybus::store::{ALARM_TIME, LeaseAlarm};
 use sqlx::postgres::PgListener;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
-use crate::postgres::background::{instant, passed_since};
+use crate::postgres::background::{elapsed_since, instant};
 use crate::postgres::encoding::args::Time;
 use crate::statements::Statement;
 
@@ -49,22 +49,22 @@ use crate::statements::Statement;
 /// live process to notice that it has lost the connection.
 const GRACE: Duration = ALARM_TIME.saturating_add(Duration::from_millis(500));
 /// The minimum delay between two attempts to take over a session whose grace period has ended.
-const TAKEOVER_PAUSE: Duration = Duration::from_millis(100);
+const TAKEOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a liveness lock: its advisory lock key, and the start time of the server on which it was acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct LockIdentity {
     pub(crate) key: i64,
     pub(crate) start: Time,
 }
 
 /// The state of a store's liveness lock, which all of its sessions in this process share.
 #[derive(Debug, Default)]
-pub(crate) struct Signs(Mutex<State>);
+pub(crate) struct LivenessLock(Mutex<LockState>);
 
 #[derive(Debug, Default)]
-struct State {
-    mark: Option<Mark>,
+struct LockState {
+    identity: Option<LockIdentity>,
     /// The start time of the server on which the lock was last acquired. A different value reveals a restart.
     start: Option<Time>,
     alarms: Vec<LeaseAlarm>,
@@ -72,18 +72,18 @@ struct State {
     sessions: usize,
 }
 
-impl Signs {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl LivenessLock {
+    fn lock(&self) -> MutexGuard<'_, LockState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The lock that this process currently holds, if any. Its sessions write the lock's key to their rows.
-    pub(crate) fn mark(&self) -> Option<Mark> {
-        self.lock().mark
+    pub(crate) fn identity(&self) -> Option<LockIdentity> {
+        self.lock().identity
     }
 
-    /// Registers an alarm to ring when the lock is lost. A session must call this before it reads `mark`, or it could
-    /// miss a loss.
+    /// Registers an alarm to ring when the lock is lost. A session must call this before it reads `identity`, or it
+    /// could miss a loss.
     pub(crate) fn add(&self, alarm: LeaseAlarm) {
         let mut state = self.lock();
         state.alarms.retain(LeaseAlarm::is_heard);
@@ -100,28 +100,28 @@ impl Signs {
     }
 
     /// Whether the lock must be kept, because a session is still open and its handlers may be running.
-    pub(crate) fn are_needed(&self) -> bool {
+    pub(crate) fn is_needed(&self) -> bool {
         self.lock().sessions > 0
     }
 
     /// Records a newly acquired lock. If the server has restarted since the previous one, withdraws the alarms, because
     /// a lock from before a restart cannot cause a takeover.
-    pub(crate) fn begin(&self, mark: Mark) {
+    pub(crate) fn acquired(&self, identity: LockIdentity) {
         let mut state = self.lock();
         let restarted = state
             .start
-            .replace(mark.start)
-            .is_some_and(|start| start != mark.start);
-        state.mark = Some(mark);
+            .replace(identity.start)
+            .is_some_and(|start| start != identity.start);
+        state.identity = Some(identity);
         if restarted {
             state.alarms.iter().for_each(LeaseAlarm::calm);
         }
     }
 
     /// Records that the lock's connection was lost, and rings the alarm of every session.
-    pub(crate) fn lose(&self) {
+    pub(crate) fn lost(&self) {
         let mut state = self.lock();
-        if state.mark.take().is_some() {
+        if state.identity.take().is_some() {
             state.alarms.iter().for_each(LeaseAlarm::ring);
         }
     }
@@ -137,12 +137,12 @@ impl Signs {
 pub(crate) async fn lock_key(
     listener: &mut PgListener,
     statement: &Statement,
-) -> std::result::Result<Mark, sqlx::Error> {
+) -> std::result::Result<LockIdentity, sqlx::Error> {
     let row = listener
         .fetch_one(sqlx::raw_sql(AssertSqlSafe(statement.text().to_owned())))
         .await?;
-    let number = |place: usize| row.try_get::<i64, _>(place);
-    Ok(Mark {
+    let number = |index: usize| row.try_get::<i64, _>(index);
+    Ok(LockIdentity {
         key: number(0)?,
         start: Time::from(relaybus::clock::Timestamp::from_micros(number(1)?)),
     })
@@ -150,9 +150,9 @@ pub(crate) async fn lock_key(
 
 /// The keys of other workers' liveness locks that this session has found missing, and when it first noticed each.
 #[derive(Debug, Default)]
-pub(crate) struct Missed(HashMap<i64, Instant>);
+pub(crate) struct MissingLocks(HashMap<i64, Instant>);
 
-impl Missed {
+impl MissingLocks {
     /// Replaces the set of missing locks with the result of the latest check. Returns the keys that are newly missing.
     pub(crate) fn update(&mut self, keys: &[i64]) -> Vec<i64> {
         self.0.retain(|key, _| keys.contains(key));
@@ -169,23 +169,23 @@ impl Missed {
     }
 
     /// Returns the keys that have been missing for the whole grace period, so that their sessions can be taken over.
-    pub(crate) fn ripe(&self) -> Vec<i64> {
+    pub(crate) fn past_grace(&self) -> Vec<i64> {
         self.0
             .iter()
-            .filter(|(_, since)| passed_since(**since) >= GRACE)
+            .filter(|(_, since)| elapsed_since(**since) >= GRACE)
             .map(|(key, _)| *key)
             .collect()
     }
 
-    /// Returns the time until the next grace period ends. It is at least `TAKEOVER_PAUSE`, which paces the retries of
-    /// an overdue takeover that found a row locked.
-    pub(crate) fn ripens_in(&self) -> Option<Duration> {
+    /// Returns the time until the next grace period ends. It is at least `TAKEOVER_RETRY_DELAY`, which paces the
+    /// retries of an overdue takeover that found a row locked.
+    pub(crate) fn next_grace_end(&self) -> Option<Duration> {
         self.0
             .values()
             .map(|since| {
                 GRACE
-                    .saturating_sub(passed_since(*since))
-                    .max(TAKEOVER_PAUSE)
+                    .saturating_sub(elapsed_since(*since))
+                    .max(TAKEOVER_RETRY_DELAY)
             })
             .min()
     }

@@ -7,7 +7,7 @@ pub(super) mod lanes;
 pub(super) mod liveness_lock;
 pub(super) mod rename;
 mod report;
-mod row_place;
+mod row_location;
 pub(super) mod session;
 pub(super) mod takeover;
 
@@ -20,16 +20,16 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use self::lanes::others_of;
-use self::session::{Own, PostgresSession, columns_of};
-use self::takeover::{BEGIN, Freeing, Locked};
-use crate::lanes::sharing::Owned;
-use crate::postgres::claim::clock::Seen;
+use self::session::{PostgresSession, SessionHandler, columns_of};
+use self::takeover::{BEGIN, LockedSession, ReleaseReason};
+use crate::lanes::sharing::OwnedLanes;
+use crate::postgres::claim::clock::ClockWatch;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, clock_number};
 use crate::postgres::encoding::decode::{each_row, first_or_default};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
-use crate::postgres::wakeups::attend;
+use crate::postgres::wakeups::start_listening;
 
 /// A session's statements time out after a third of its lease, within these bounds.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,27 +50,28 @@ impl Inner {
         self.check_row_security().await?;
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
-        } else if !self.sql.has_looked() {
+        } else if !self.sql.has_detected() {
             // Check for schema additions: only the statements that use them respect keys parked by other workers.
-            self.look_for_additions().await?;
+            self.detect_additions().await?;
         }
         if self.builder.scheduling && !self.sql.has_queues() {
-            self.look_for_additions().await?;
+            self.detect_additions().await?;
             self.require_queues()?;
         }
-        self.forget_handlers();
+        self.invalidate_numbers();
         let numbers = self.handler_numbers(request.handlers.iter()).await?;
-        let mut handlers: Vec<Own> = numbers
+        let mut handlers: Vec<SessionHandler> = numbers
             .iter()
-            .map(|(name, id)| Own {
+            .map(|(name, id)| SessionHandler {
                 id: *id,
                 name: name.clone(),
-                lanes: Owned::default(),
+                lanes: OwnedLanes::default(),
             })
             .collect();
         handlers.sort_by_key(|own| own.id);
         let timeout = (request.lease / 3).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
-        let connection = SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.way));
+        let connection =
+            SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.link));
         let mut session = PostgresSession::new(request.owner.clone(), connection, handlers);
         session.listener = self.wakeups.listeners.add(request);
         session.after_crash = request.after_crash.clone();
@@ -78,27 +79,27 @@ impl Inner {
         let parking = request.parking.iter().filter_map(|id| numbers.get(id));
         session.parking = parking.copied().collect();
         for handler in &request.scheduled {
-            if let Some(place) = session.place_of(handler) {
-                session.search.leave_to_queues(place);
+            if let Some(index) = session.index_of(handler) {
+                session.scanner.leave_to_queues(index);
             }
         }
         // Acquire the liveness lock before the session's row refers to it.
-        attend(&self.wakeups).await;
-        self.wakeups.signs.add(request.alarm.clone());
+        start_listening(&self.wakeups).await;
+        self.wakeups.liveness_lock.add(request.alarm.clone());
         self.insert_session(&mut session, request).await?;
-        self.wakeups.signs.opened();
+        self.wakeups.liveness_lock.opened();
         self.record_session_revision(&mut session).await;
         // Acquire free lanes immediately. If this fails, the first dispatch cycle tries again.
-        let mut look: TurnRequest<'_> = TurnRequest::new(request.now);
-        look.steady = request.steady;
-        session.unsure = self.share_lanes(&mut session, &look).await.is_err();
+        let mut first_turn: TurnRequest<'_> = TurnRequest::new(request.now);
+        first_turn.steady = request.steady;
+        session.lanes_uncertain = self.share_lanes(&mut session, &first_turn).await.is_err();
         // Ignore an error here: returning it would drop the session, which would keep its lanes until its lease
         // expires.
         let newest = self
             .stored_later(&mut session, request.now)
             .await
             .unwrap_or_default();
-        session.clock = Seen::new(request.now, newest);
+        session.clock = ClockWatch::new(request.now, newest);
         Ok(session)
     }
 
@@ -111,12 +112,12 @@ impl Inner {
         let ids: Vec<i16> = report::list(session);
         // Leases are measured in monotonic time. This offset keeps the stored expiry close to the server's wall-clock
         // time, for operators and for workers of older releases, which compare the expiry with that clock.
-        session.ahead = request
+        session.clock_offset = request
             .now
             .as_micros()
             .saturating_sub(request.steady.as_micros());
         for _ in 0..NUMBER_ATTEMPTS {
-            session.mark = self.wakeups.signs.mark();
+            session.lock = self.wakeups.liveness_lock.identity();
             let binds = Binds::default()
                 .bind("owner", session.owner.as_str())
                 .bind(
@@ -124,15 +125,15 @@ impl Inner {
                     session.expiry(request.steady.after(request.lease)),
                 )
                 .bind("handlers", ids.as_slice())
-                .bind("life", session.mark.map(|mark| mark.key))
+                .bind("life", session.lock.map(|lock| lock.key))
                 .bind("clock", clock_number())
-                .bind("ahead", session.ahead)
+                .bind("ahead", session.clock_offset)
                 .bind(
                     "lease",
                     i32::try_from(request.lease.as_millis()).unwrap_or(i32::MAX),
                 );
             let rows = session
-                .ask(OPENING, &self.sql.insert_session, binds)
+                .query(OPENING, &self.sql.insert_session, binds)
                 .await?;
             if let Some(row) = rows.first() {
                 session.no = row.try_get_unchecked(0).map_err(failed)?;
@@ -140,19 +141,19 @@ impl Inner {
                 return Ok(());
             }
             let rows = session
-                .ask(OPENING, &self.sql.free_numbers, Binds::default())
+                .query(OPENING, &self.sql.free_numbers, Binds::default())
                 .await?;
             let free: i64 = first_or_default(OPENING, &rows, 0)?;
             if free == 0 {
                 let others = Binds::default().bind("owner", session.owner.as_str());
-                let rows = session.ask(OPENING, &self.sql.others, others).await?;
+                let rows = session.query(OPENING, &self.sql.others, others).await?;
                 let others = rows
                     .first()
                     .map_or(Ok(Vec::new()), |row| others_of(row, 0))
                     .map_err(failed)?;
-                session.ended = self.ended_of(&others, request.steady);
+                session.expired = self.expired_of(&others, request.steady);
             }
-            if free == 0 && self.take_over_ended(session, request.now).await == 0 {
+            if free == 0 && self.take_over_dead(session, request.now).await == 0 {
                 return Err(Error::store_retryable(
                     "could not open a session, because the maximum of 255 sessions are open: wait until one closes, or run fewer dispatchers",
                     "all session numbers are in use",
@@ -180,37 +181,37 @@ impl Inner {
         now: Timestamp,
     ) -> Result<()> {
         let failed = |error| store_error(CLOSING, error);
-        if self.must_sign(session) {
+        if self.status_is_stale(session) {
             // Another worker may have halted the session. Catch up with the row's statement number first.
-            match self.sign(session, false).await {
+            match self.write_status(session, false).await {
                 Err(Error::SessionLost) => {
-                    self.wakeups.signs.closed();
+                    self.wakeups.liveness_lock.closed();
                     return Ok(());
                 }
-                signed => signed?,
+                written => written?,
             }
         }
-        let turn = session.next_turn();
+        let number = session.next_statement_number();
         session.connection.run(BEGIN).await.map_err(failed)?;
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
-            .bind("turn", turn);
-        let rows = session.ask(CLOSING, &self.sql.lock_own, binds).await?;
+            .bind("turn", number);
+        let rows = session.query(CLOSING, &self.sql.lock_own, binds).await?;
         if let Some(row) = rows.first() {
-            let mut own = Locked::read(row).map_err(failed)?;
-            if !session.dirty {
+            let mut own = LockedSession::read(row).map_err(failed)?;
+            if !session.in_flight_uncertain {
                 // The row may still list deliveries that have finished since it was written. On a table without the
                 // primary key, searching for them would scan all due deliveries.
                 own.in_flight.retain(|id| session.held.contains_key(id));
             }
-            self.free(&mut session.connection, &own, &Freeing::closed(now))
+            self.free(&mut session.connection, &own, &ReleaseReason::closed(now))
                 .await
                 .map_err(failed)?;
         }
         session.connection.run("COMMIT").await.map_err(failed)?;
-        self.wakeups.signs.closed();
+        self.wakeups.liveness_lock.closed();
         // Wake the other dispatchers, which can now claim the released deliveries.
-        self.wakeups.published();
+        self.wakeups.wake_all();
         Ok(())
     }
 
@@ -229,8 +230,8 @@ impl Inner {
                 LeaseState::Lost
             });
         }
-        let there = self.locate(&[lease.position], &[handler]).await?;
-        Ok(if there.is_empty() {
+        let existing = self.locate(&[lease.position], &[handler]).await?;
+        Ok(if existing.is_empty() {
             LeaseState::Gone
         } else {
             LeaseState::Lost
@@ -254,13 +255,13 @@ impl Inner {
             .bind("handler", handler)
             .bind("due_at", Time::from(lease.due_at))
             .bind("id", lease.position);
-        self.ask(what, text, binds).await
+        self.fetch(what, text, binds).await
     }
 
     /// Returns those of `ids` whose delivery still exists, with any due time or as a dead letter.
     pub(crate) async fn locate(&self, ids: &[i64], handlers: &[i16]) -> Result<Vec<i64>> {
         let binds = Binds::default().bind("ids", ids).bind("handlers", handlers);
-        let rows = self.ask(LOOKING, &self.sql.locate, binds).await?;
+        let rows = self.fetch(LOOKING, &self.sql.locate, binds).await?;
         each_row(LOOKING, &rows, |row| row.try_get_unchecked(0))
     }
 }

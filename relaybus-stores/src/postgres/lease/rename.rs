@@ -6,8 +6,8 @@
 //! **Invariant:** the session number changes in the session's row and in its lanes in one statement, which takes the
 //! usual locks and is fenced by its statement number.
 //!
-//! - *The response is lost, or the statement arrives late.* The session learns the outcome only from the `sign` that
-//!   follows. That statement finds the row under either owner, and its statement number fences a late rename.
+//! - *The response is lost, or the statement arrives late.* The session learns the outcome only from the `write_status`
+//!   that follows. That statement finds the row under either owner, and its statement number fences a late rename.
 //! - *A takeover runs at the same time.* It reads the number from the row that it has locked.
 //! - *Another session takes the same number.* The rename fails as a whole.
 
@@ -41,18 +41,22 @@ pub(crate) fn session_name(owner: &str) -> &str {
 impl Inner {
     pub(crate) async fn rename_if_due(&self, session: &mut PostgresSession) -> Result<()> {
         if session.marks.is_none()
-            || session.place.pages < PAGES + PAGES_PER_HANDLER * session.handlers.len()
+            || session.location.pages < PAGES + PAGES_PER_HANDLER * session.handlers.len()
         {
             return Ok(());
         }
-        let turn: i64 = session.next_turn();
+        let turn: i64 = session.next_statement_number();
         let renamed: String = format!("{}{SUFFIX}{turn})", session_name(&session.owner));
         let binds: Binds = Binds::default()
             .bind("owner", session.owner.as_str())
             .bind("turn", turn)
             .bind("no", session.no)
             .bind("renamed", renamed.as_str());
-        (session.renamed, session.unsigned, session.place.pages) = (Some(renamed), true, 0);
+        (
+            session.renamed,
+            session.status_uncertain,
+            session.location.pages,
+        ) = (Some(renamed), true, 0);
         if let Err(error) = session
             .connection
             .rows(&self.sql.rename_session, binds)
@@ -60,10 +64,10 @@ impl Inner {
         {
             tracing::debug!(error = %Escaped(&error), "could not rename the session's row");
         }
-        self.sign(session, session.wants).await?;
-        if session.unsure {
+        self.write_status(session, session.wants).await?;
+        if session.lanes_uncertain {
             // Another worker halted the session in the meantime, so its lanes may have new owners.
-            return Err(self.refused(session).await);
+            return Err(self.recover_from_rejection(session).await);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::session::PostgresSession;
-use crate::lanes::sharing::{Rival, Slots};
+use crate::lanes::sharing::{Peer, Slots};
 
 /// Separates the two lists in the column `handlers`. No handler has this number.
 const SEPARATOR: i16 = -1;
@@ -28,9 +28,9 @@ pub(super) struct Report {
 impl Report {
     /// Describes this session as a competitor for the lanes of `handler`, or returns `None` if it does not run that
     /// handler. `lanes` counts the handler's lanes by the number of the owning session.
-    pub(super) fn rival(&self, handler: i16, lanes: &[usize; 256]) -> Option<Rival> {
+    pub(super) fn peer(&self, handler: i16, lanes: &[usize; 256]) -> Option<Peer> {
         let is_in = |list: &Vec<i16>| list.binary_search(&handler).is_ok();
-        is_in(&self.handlers).then(|| Rival {
+        is_in(&self.handlers).then(|| Peer {
             lanes: lanes[usize::from(self.no)],
             wants: self.wants,
             slots: Slots::reported(self.full.as_ref().map(is_in), self.holds_deliveries),

@@ -1,7 +1,7 @@
 //! The in-process state of a session: its statement number, its lanes, its claimed deliveries, and its scan
-//! positions (`claim/search`).
+//! positions (`scan/scanner`).
 //!
-//! Only `ask` does I/O here. Other workers rely on the session's row in the database, while this process
+//! Only `query` does I/O here. Other workers rely on the session's row in the database, while this process
 //! relies on this state, which is conservative. A lane counts as owned only once the statement that acquired it has
 //! returned, and no longer counts as owned as soon as the statement that releases it is sent.
 
@@ -13,29 +13,29 @@ use relaybus::store::{AfterCrash, Lease, PauseSet};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::postgres::PgRow;
 
-use super::liveness_lock::{Mark, Missed};
-use super::row_place::RowPlace;
-use crate::lanes::Mask;
-use crate::lanes::expired_leases::Other;
-use crate::lanes::sharing::Owned;
-use crate::postgres::background::passed_since;
-use crate::postgres::claim::clock::Seen;
+use super::liveness_lock::{LockIdentity, MissingLocks};
+use super::row_location::RowLocation;
+use crate::lanes::LaneSet;
+use crate::lanes::expired_leases::PeerLease;
+use crate::lanes::sharing::OwnedLanes;
+use crate::postgres::background::elapsed_since;
+use crate::postgres::claim::clock::ClockWatch;
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Tid, Time, claims_column, key_number};
+use crate::postgres::encoding::args::{Binds, Tid, Time, claims_column, key_hash};
 use crate::postgres::error::store_error;
 use crate::postgres::scan::horizon::Horizon;
 use crate::postgres::scan::key_marks::KeyMarks;
-use crate::postgres::scan::low_water_marks::Marks;
-use crate::postgres::scan::scanner::Search;
+use crate::postgres::scan::low_water_marks::LowWaterMarks;
+use crate::postgres::scan::scanner::Scanner;
 use crate::statements::Statement;
 use crate::waking::Listener;
 
 /// One of the session's handlers, with the lanes that the session owns for it.
 #[derive(Debug)]
-pub(crate) struct Own {
+pub(crate) struct SessionHandler {
     pub(crate) id: i16,
     pub(crate) name: HandlerId,
-    pub(crate) lanes: Owned,
+    pub(crate) lanes: OwnedLanes,
 }
 
 /// A delivery that this session has claimed and not yet completed, settled or released.
@@ -60,15 +60,15 @@ pub struct PostgresSession {
     pub(crate) renamed: Option<String>,
     pub(crate) no: i16,
     pub(crate) epoch: i64,
-    turn: i64,
-    pub(crate) place: RowPlace,
+    statement_number: i64,
+    pub(crate) location: RowLocation,
     pub(crate) connection: SessionConnection,
     /// The attempt counting and retry delays for deliveries that this session takes over from a crashed worker.
     pub(crate) after_crash: AfterCrash,
     /// The number of other sessions in this process. Lane balancing leaves them a share even before they are open.
     pub(crate) siblings: usize,
-    /// The session's handlers, sorted by number. A handler's "place" is its index in this list.
-    pub(crate) handlers: Vec<Own>,
+    /// The session's handlers, sorted by number.
+    pub(crate) handlers: Vec<SessionHandler>,
     by_name: HashMap<HandlerId, usize>,
     /// The numbers of the handlers whose dead letters block their keys.
     pub(crate) parking: Vec<i16>,
@@ -79,70 +79,74 @@ pub struct PostgresSession {
     /// beginning.
     pub(crate) unswept: HashSet<(i16, i64)>,
     /// The scan positions from which the session looks for due deliveries.
-    pub(crate) search: Search,
+    pub(crate) scanner: Scanner,
     /// The indexes in `handlers` of the scheduled handlers whose last search found the queue index missing or invalid.
     pub(crate) unindexed: HashSet<usize>,
     pub(crate) listener: Option<Arc<Listener>>,
     pub(crate) horizon: Horizon,
     /// The low-water marks at which scans start. Present only while vacuum is held back.
-    pub(crate) marks: Option<Marks>,
+    pub(crate) marks: Option<LowWaterMarks>,
     pub(crate) key_marks: KeyMarks,
     /// Whether the in-flight list in the session's row may differ from `held`, so that the next cycle must rewrite it.
-    pub(crate) dirty: bool,
+    pub(crate) in_flight_uncertain: bool,
     /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was halted.
-    pub(crate) unsure: bool,
+    pub(crate) lanes_uncertain: bool,
     /// Whether the session's row asks other workers to give up the lanes that they own beyond their share.
     pub(crate) wants: bool,
     /// The sorted numbers of the handlers for which the session reports that it has no spare slot.
     pub(crate) full: Vec<i16>,
     /// The delay after which lane balancing needs another sweep. The next `Turn` passes it to the dispatcher.
-    pub(crate) look_again: Option<Duration>,
+    pub(crate) recheck_in: Option<Duration>,
     /// The liveness lock that the session's row refers to.
-    pub(crate) mark: Option<Mark>,
+    pub(crate) lock: Option<LockIdentity>,
     /// Whether the last write of the liveness lock or the owner to the session's row has an unknown outcome.
-    pub(crate) unsigned: bool,
+    pub(crate) status_uncertain: bool,
     /// The liveness locks of other workers that this session has found missing.
-    pub(crate) missed: Missed,
+    pub(crate) missing_locks: MissingLocks,
     /// Whether the session has started at least one dispatch cycle, even if it owned no lanes.
     pub(crate) has_turned: bool,
     pub(crate) taken_over: usize,
     /// The session's observations of the server's clock, from which it detects backward jumps.
-    pub(crate) clock: Seen,
+    pub(crate) clock: ClockWatch,
     /// The offset, in microseconds, that is added to a monotonic time to get the lease expiry stored in the session's
     /// row.
-    pub(crate) ahead: i64,
+    pub(crate) clock_offset: i64,
     /// Other sessions whose lease has expired and that have not been taken over yet.
-    pub(crate) ended: Vec<Other>,
+    pub(crate) expired: Vec<PeerLease>,
     /// When the last takeover failed, and how long to wait before trying another.
-    pub(crate) no_takeover: Option<(Instant, Duration)>,
+    pub(crate) takeover_backoff: Option<(Instant, Duration)>,
     /// The position in the list of dead sessions at which the next round of takeovers starts.
     pub(crate) next_dead: usize,
     /// The server's time when the lanes were last read, until a `Turn` passes it to the dispatcher.
-    pub(crate) told: Option<Timestamp>,
+    pub(crate) server_time: Option<Timestamp>,
     /// The paused handlers and keys, which the session does not claim.
     pub(crate) paused: PauseSet,
     /// Whether `paused` has been reloaded and not yet passed to the dispatcher in a `Turn`.
-    pub(crate) has_untold_pauses: bool,
+    pub(crate) pauses_changed: bool,
 }
 
 impl PostgresSession {
-    pub(crate) fn new(owner: String, connection: SessionConnection, handlers: Vec<Own>) -> Self {
+    pub(crate) fn new(
+        owner: String,
+        connection: SessionConnection,
+        handlers: Vec<SessionHandler>,
+    ) -> Self {
         let by_name = handlers
             .iter()
             .enumerate()
-            .map(|(place, own)| (own.name.clone(), place))
+            .map(|(index, own)| (own.name.clone(), index))
             .collect();
         Self {
             owner,
             renamed: None,
             no: 0,
             epoch: 0,
-            turn: 0,
-            place: RowPlace::default(),
+            statement_number: 0,
+            location: RowLocation::default(),
             connection,
             after_crash: AfterCrash::default(),
             siblings: 0,
-            search: Search::new(handlers.len()),
+            scanner: Scanner::new(handlers.len()),
             unindexed: HashSet::new(),
             listener: None,
             horizon: Horizon::default(),
@@ -154,29 +158,29 @@ impl PostgresSession {
             held: HashMap::new(),
             runs: HashMap::new(),
             unswept: HashSet::new(),
-            dirty: false,
-            unsure: false,
+            in_flight_uncertain: false,
+            lanes_uncertain: false,
             wants: false,
             full: Vec::new(),
-            look_again: None,
-            mark: None,
-            unsigned: false,
-            missed: Missed::default(),
+            recheck_in: None,
+            lock: None,
+            status_uncertain: false,
+            missing_locks: MissingLocks::default(),
             has_turned: false,
             taken_over: 0,
-            clock: Seen::default(),
-            ahead: 0,
-            ended: Vec::new(),
-            no_takeover: None,
+            clock: ClockWatch::default(),
+            clock_offset: 0,
+            expired: Vec::new(),
+            takeover_backoff: None,
             next_dead: 0,
-            told: None,
+            server_time: None,
             paused: PauseSet::default(),
-            has_untold_pauses: false,
+            pauses_changed: false,
         }
     }
 
     /// Runs a statement on the session's connection. `what` names the operation in the error's message.
-    pub(crate) async fn ask(
+    pub(crate) async fn query(
         &mut self,
         what: &str,
         statement: &Statement,
@@ -188,46 +192,46 @@ impl PostgresSession {
 
     /// Whether another session is dead, and takeovers are not backing off after a failure.
     pub(crate) fn may_take_over(&self) -> bool {
-        let has_ended = !self.ended.is_empty() || !self.missed.ripe().is_empty();
-        has_ended && !self.pauses_takeovers()
+        let has_dead = !self.expired.is_empty() || !self.missing_locks.past_grace().is_empty();
+        has_dead && !self.is_backing_off()
     }
 
     /// Whether takeovers are backing off because the last one failed.
-    pub(crate) fn pauses_takeovers(&self) -> bool {
-        let is_pause = |(since, pause): (Instant, Duration)| passed_since(since) < pause;
-        self.no_takeover.is_some_and(is_pause)
+    pub(crate) fn is_backing_off(&self) -> bool {
+        let is_waiting = |(since, delay): (Instant, Duration)| elapsed_since(since) < delay;
+        self.takeover_backoff.is_some_and(is_waiting)
     }
 
     /// Converts a lease expiry in monotonic time to the value of the column `lease_expires_at`.
     pub(crate) fn expiry(&self, at: Timestamp) -> Time {
         Time::from(Timestamp::from_micros(
-            at.as_micros().saturating_add(self.ahead),
+            at.as_micros().saturating_add(self.clock_offset),
         ))
     }
 
     /// Allocates the next statement number. The session's row rejects statements whose number is not above its own.
-    pub(crate) fn next_turn(&mut self) -> i64 {
-        self.turn += 1;
-        self.turn
+    pub(crate) fn next_statement_number(&mut self) -> i64 {
+        self.statement_number += 1;
+        self.statement_number
     }
 
     /// Records that another worker halted this session because its liveness lock was missing. The session adopts the
     /// statement number from its row, and must then reread its lanes and rewrite its in-flight list.
     pub(crate) fn halted(&mut self, number: i64) {
-        self.turn = self.turn.max(number);
-        (self.unsure, self.dirty) = (true, true);
+        self.statement_number = self.statement_number.max(number);
+        (self.lanes_uncertain, self.in_flight_uncertain) = (true, true);
     }
 
-    pub(crate) fn place_of(&self, name: &HandlerId) -> Option<usize> {
+    pub(crate) fn index_of(&self, name: &HandlerId) -> Option<usize> {
         self.by_name.get(name).copied()
     }
 
-    pub(crate) fn place_of_number(&self, id: i16) -> Option<usize> {
+    pub(crate) fn index_of_number(&self, id: i16) -> Option<usize> {
         self.handlers.binary_search_by_key(&id, |own| own.id).ok()
     }
 
-    pub(crate) fn handler(&self, id: i16) -> Option<&Own> {
-        self.place_of_number(id).map(|place| &self.handlers[place])
+    pub(crate) fn handler(&self, id: i16) -> Option<&SessionHandler> {
+        self.index_of_number(id).map(|index| &self.handlers[index])
     }
 
     /// Chooses between the two variants of a statement that dead-letters, and completes its binds. Only a session with
@@ -248,7 +252,7 @@ impl PostgresSession {
     pub(crate) fn paused_keys(&self) -> impl Iterator<Item = (i16, i64)> {
         self.handlers.iter().flat_map(|own| {
             let keys = self.paused.keys_of(&own.name);
-            keys.map(|key| (own.id, key_number(key.as_str())))
+            keys.map(|key| (own.id, key_hash(key.as_str())))
         })
     }
 
@@ -259,10 +263,10 @@ impl PostgresSession {
             .filter(|held| held.claims == lease.token.claims)
     }
 
-    pub(crate) fn take_in(&mut self, id: i64, held: Held) {
+    pub(crate) fn hold(&mut self, id: i64, held: Held) {
         if let Some(key) = held.key {
-            if let Some(place) = self.place_of_number(held.handler) {
-                self.search.key_claimed(place, key);
+            if let Some(index) = self.index_of_number(held.handler) {
+                self.scanner.key_claimed(index, key);
             }
             let run: &mut VecDeque<i64> = self.runs.entry((held.handler, key)).or_default();
             if run.is_empty() && self.marks.is_some() {
@@ -284,15 +288,15 @@ impl PostgresSession {
             if run.is_empty() {
                 self.runs.remove(&(held.handler, key));
                 self.unswept.remove(&(held.handler, key));
-                if let Some(place) = self.place_of_number(held.handler) {
-                    self.search.key_freed(place, key, held.lane);
+                if let Some(index) = self.index_of_number(held.handler) {
+                    self.scanner.key_freed(index, key, held.lane);
                 }
             }
         }
     }
 
     /// Returns the ids of the other in-flight deliveries in the run of the delivery `id`.
-    pub(crate) fn rest_of(&self, held: &Held, id: i64) -> impl Iterator<Item = i64> {
+    pub(crate) fn others_in_run(&self, held: &Held, id: i64) -> impl Iterator<Item = i64> {
         let run = held.key.and_then(|key| self.runs.get(&(held.handler, key)));
         run.into_iter()
             .flatten()
@@ -323,7 +327,7 @@ impl PostgresSession {
 }
 
 /// Returns the lanes in which a handler has deliveries in flight.
-pub(crate) fn busy_lanes(held: &HashMap<i64, Held>, handler: i16) -> Mask {
+pub(crate) fn busy_lanes(held: &HashMap<i64, Held>, handler: i16) -> LaneSet {
     let of_it = held.values().filter(|held| held.handler == handler);
     of_it.map(|held| held.lane).collect()
 }
@@ -331,7 +335,7 @@ pub(crate) fn busy_lanes(held: &HashMap<i64, Held>, handler: i16) -> Mask {
 /// Returns a lease's values for the columns `key` (the hash of its ordering key) and `claims` (its fencing counter).
 pub(crate) fn columns_of(lease: &Lease) -> (Option<i64>, i32) {
     (
-        lease.key.as_ref().map(|key| key_number(key.as_str())),
+        lease.key.as_ref().map(|key| key_hash(key.as_str())),
         claims_column(lease.token.claims),
     )
 }

@@ -1,6 +1,6 @@
 //! Takeover: releases the lanes and deliveries of a dead session to all other workers.
 //!
-//! `lanes/ended_sessions` decides which leases have expired, and `liveness_lock` detects dead processes.
+//! `lanes/expired_leases` decides which leases have expired, and `liveness_lock` detects dead processes.
 //!
 //! A takeover is one short READ COMMITTED transaction. It uses separate statements, so that each one sees
 //! everything committed before it:
@@ -31,9 +31,9 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::session::PostgresSession;
-use crate::lanes::Mask;
+use crate::lanes::LaneSet;
 use crate::lanes::takeover::may_have_started;
-use crate::postgres::background::{instant, passed_since};
+use crate::postgres::background::{elapsed_since, instant};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Tid, Time};
 use crate::postgres::error::store_error;
@@ -42,13 +42,13 @@ use crate::statements::Statement;
 
 const TAKING_OVER: &str = "take over a session";
 /// The most dead sessions that one sweep takes over.
-const TAKEOVERS: usize = 32;
+const MAX_TAKEOVERS_PER_SWEEP: usize = 32;
 /// A sweep starts no further takeover or halt once it has spent this long on them. Each may scan all due deliveries,
 /// and the session's own lease must not expire meanwhile.
-pub(super) const LONG: Duration = Duration::from_millis(500);
+pub(super) const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a failure, takeovers pause for this many times the duration of the failed round, to leave time for
 /// dispatching.
-const PAUSE: u32 = 10;
+const BACKOFF_FACTOR: u32 = 10;
 
 /// Begins a transaction that changes lanes. Every worker that acquires lanes waits for the rows that it locks, so a
 /// frozen process must not keep those locks: the server ends the transaction after it has been idle for 500 ms.
@@ -56,14 +56,14 @@ pub(crate) const BEGIN: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '500ms'";
 
 /// A row of `sessions` that the current transaction has locked.
-pub(crate) struct Locked {
+pub(crate) struct LockedSession {
     pub(crate) owner: String,
     pub(crate) no: i16,
     pub(crate) in_flight: Vec<i64>,
     pub(crate) scan_to: Time,
 }
 
-impl Locked {
+impl LockedSession {
     pub(crate) fn read(row: &PgRow) -> std::result::Result<Self, sqlx::Error> {
         Ok(Self {
             owner: row.try_get_unchecked(0)?,
@@ -110,14 +110,14 @@ impl HeldRow {
 
 /// Whether a session's deliveries are released because it crashed or because it closed, and at what time.
 #[derive(Clone, Copy)]
-pub(crate) struct Freeing<'a> {
+pub(crate) struct ReleaseReason<'a> {
     /// After a crash, the rules for counting an attempt and delaying the deliveries that may have started. `None` if
     /// the session is closing and releases its own deliveries.
     crash: Option<&'a AfterCrash>,
     now: Timestamp,
 }
 
-impl<'a> Freeing<'a> {
+impl<'a> ReleaseReason<'a> {
     pub(crate) fn closed(now: Timestamp) -> Self {
         Self { crash: None, now }
     }
@@ -150,19 +150,19 @@ impl<'a> Freeing<'a> {
 }
 
 /// The locked row of a handler in which the session being ended owns lanes.
-struct Pairs {
+struct HandlerLanes {
     handler: i16,
     name: HandlerId,
     /// The lanes that the session owns.
-    lanes: Mask,
+    lanes: LaneSet,
     /// The new value of the column `owners`, with the session's lanes freed.
     others: Vec<u8>,
 }
 
-impl Pairs {
+impl HandlerLanes {
     fn read(row: &PgRow, no: i16) -> std::result::Result<Self, sqlx::Error> {
         let owners: &[u8] = row.try_get_unchecked(1)?;
-        let lanes = Mask::owned(owners, no);
+        let lanes = LaneSet::owned(owners, no);
         Ok(Self {
             handler: row.try_get_unchecked(0)?,
             name: HandlerId::stored(row.try_get_unchecked(2)?),
@@ -176,44 +176,44 @@ impl Inner {
     /// Takes over the sessions whose lease has expired or whose liveness lock has been missing for the grace period,
     /// and returns how many. A session with a locked delivery, which its handler may be completing, is skipped until
     /// the next sweep. An error is logged and postpones further takeovers, but does not fail the dispatch cycle.
-    pub(crate) async fn take_over_ended(
+    pub(crate) async fn take_over_dead(
         &self,
         session: &mut PostgresSession,
         now: Timestamp,
     ) -> usize {
         let began = instant();
-        let silent = session.missed.ripe();
-        let silent = silent
+        let missing = session.missing_locks.past_grace();
+        let missing = missing
             .iter()
-            .map(|key| (&self.sql.lock_silent, Binds::default().bind("life", *key)));
-        let ended = session.ended.iter().map(|dead| {
+            .map(|key| (&self.sql.lock_lockless, Binds::default().bind("life", *key)));
+        let expired = session.expired.iter().map(|dead| {
             let binds = Binds::default()
                 .bind("owner", dead.owner.as_str())
-                .bind("ends", dead.ends);
-            (&self.sql.lock_ended, binds)
+                .bind("ends", dead.expires_at);
+            (&self.sql.lock_expired, binds)
         });
         let mut taken = 0;
-        let freeing = Freeing::crashed(&session.after_crash, now);
-        let mut dead: Vec<_> = silent.chain(ended).collect();
+        let reason = ReleaseReason::crashed(&session.after_crash, now);
+        let mut dead: Vec<_> = missing.chain(expired).collect();
         // Each round starts where the previous one stopped, so that a takeover that is slow or never succeeds cannot
         // starve the others.
         let first = session.next_dead % dead.len().max(1);
         dead.rotate_left(first);
-        for (lock, binds) in dead.into_iter().take(TAKEOVERS) {
-            if passed_since(began) > LONG {
+        for (lock, binds) in dead.into_iter().take(MAX_TAKEOVERS_PER_SWEEP) {
+            if elapsed_since(began) > TAKEOVER_TIMEOUT {
                 break;
             }
             session.next_dead = session.next_dead.wrapping_add(1);
             match self
-                .take_over_one(&mut session.connection, lock, binds, &freeing)
+                .take_over_one(&mut session.connection, lock, binds, &reason)
                 .await
             {
                 Ok(freed) => taken += usize::from(freed),
                 Err(error) => {
                     // Closing the connection rolls back the open transaction.
-                    session.connection.hang_up();
-                    let pause = passed_since(began) * PAUSE;
-                    session.no_takeover = Some((instant(), pause));
+                    session.connection.disconnect();
+                    let pause = elapsed_since(began) * BACKOFF_FACTOR;
+                    session.takeover_backoff = Some((instant(), pause));
                     let error = store_error(TAKING_OVER, error);
                     tracing::warn!(error = %Escaped(&error), ?pause, "could not take over the deliveries of a dead worker: will try again");
                     break;
@@ -230,15 +230,18 @@ impl Inner {
         connection: &mut SessionConnection,
         lock: &Statement,
         binds: Binds,
-        freeing: &Freeing<'_>,
+        reason: &ReleaseReason<'_>,
     ) -> std::result::Result<bool, sqlx::Error> {
         connection.run(BEGIN).await?;
         let rows = connection.rows(lock, binds).await?;
         // All sessions of a process share one liveness lock, so there may be several rows. Pick one pseudo-randomly by
         // the time, so that a session with a locked delivery cannot block the takeover of the others.
-        let any = usize::from(freeing.now.as_micros().to_le_bytes()[0]) % rows.len().max(1);
+        let any = usize::from(reason.now.as_micros().to_le_bytes()[0]) % rows.len().max(1);
         let freed = match rows.get(any) {
-            Some(row) => self.free(connection, &Locked::read(row)?, freeing).await?,
+            Some(row) => {
+                self.free(connection, &LockedSession::read(row)?, reason)
+                    .await?
+            }
             None => false,
         };
         connection
@@ -252,30 +255,33 @@ impl Inner {
     pub(crate) async fn free(
         &self,
         connection: &mut SessionConnection,
-        dead: &Locked,
-        freeing: &Freeing<'_>,
+        dead: &LockedSession,
+        reason: &ReleaseReason<'_>,
     ) -> std::result::Result<bool, sqlx::Error> {
         let rows = connection
-            .rows(&self.sql.lock_pairs, Binds::default().bind("no", dead.no))
+            .rows(
+                &self.sql.lock_owned_lanes,
+                Binds::default().bind("no", dead.no),
+            )
             .await?;
-        let pairs = rows.iter().map(|row| Pairs::read(row, dead.no));
-        let pairs = pairs.collect::<std::result::Result<Vec<_>, _>>()?;
-        if !pairs.is_empty() {
+        let owned = rows.iter().map(|row| HandlerLanes::read(row, dead.no));
+        let owned = owned.collect::<std::result::Result<Vec<_>, _>>()?;
+        if !owned.is_empty() {
             if !dead.in_flight.is_empty()
                 && !self
-                    .free_deliveries(connection, dead, &pairs, freeing)
+                    .free_deliveries(connection, dead, &owned, reason)
                     .await?
             {
                 return Ok(false);
             }
-            let (ids, owners): (Vec<i16>, Vec<Vec<u8>>) = pairs
+            let (ids, owners): (Vec<i16>, Vec<Vec<u8>>) = owned
                 .into_iter()
-                .map(|pairs| (pairs.handler, pairs.others))
+                .map(|owned| (owned.handler, owned.others))
                 .unzip();
             let binds = Binds::default()
                 .bind("handlers", ids)
                 .bind("owners", owners);
-            connection.rows(&self.sql.free_pairs, binds).await?;
+            connection.rows(&self.sql.free_lanes, binds).await?;
         }
         let binds = Binds::default().bind("owner", dead.owner.as_str());
         connection.rows(&self.sql.delete_session, binds).await?;
@@ -287,34 +293,34 @@ impl Inner {
     async fn free_deliveries(
         &self,
         connection: &mut SessionConnection,
-        dead: &Locked,
-        pairs: &[Pairs],
-        freeing: &Freeing<'_>,
+        dead: &LockedSession,
+        owned: &[HandlerLanes],
+        reason: &ReleaseReason<'_>,
     ) -> std::result::Result<bool, sqlx::Error> {
-        let ids: Vec<i16> = pairs.iter().map(|pairs| pairs.handler).collect();
+        let ids: Vec<i16> = owned.iter().map(|owned| owned.handler).collect();
         let binds = || {
             Binds::default()
                 .bind("handlers", ids.as_slice())
                 .bind("scan_to", dead.scan_to)
                 .bind("in_flight", dead.in_flight.as_slice())
         };
-        let held = if freeing.crash.is_some() {
-            let held = read_held(&connection.rows(&self.sql.lock_held, binds()).await?, pairs)?;
-            let there = connection.rows(&self.sql.count_held, binds()).await?;
-            if read_held(&there, pairs)?.len() != held.len() {
+        let held = if reason.crash.is_some() {
+            let held = read_held(&connection.rows(&self.sql.lock_held, binds()).await?, owned)?;
+            let existing = connection.rows(&self.sql.count_held, binds()).await?;
+            if read_held(&existing, owned)?.len() != held.len() {
                 return Ok(false);
             }
             held
         } else {
             let rows = connection.rows(&self.sql.lock_held_waiting, binds());
-            read_held(&rows.await?, pairs)?
+            read_held(&rows.await?, owned)?
         };
         let started = may_have_started(&held.iter().map(HeldRow::in_its_key).collect::<Vec<_>>());
         let charge = |(row, started): (&HeldRow, bool)| {
-            let pairs = pairs
+            let owned = owned
                 .iter()
-                .find(|pairs| started && pairs.handler == row.handler)?;
-            freeing.charge(&pairs.name, row, held.len())
+                .find(|owned| started && owned.handler == row.handler)?;
+            reason.charge(&owned.name, row, held.len())
         };
         let (charges, dues): (Vec<i32>, Vec<Option<Time>>) = held
             .iter()
@@ -327,7 +333,7 @@ impl Inner {
             .bind("ids", held.iter().map(|row| row.id).collect::<Vec<i64>>())
             .bind("charges", charges)
             .bind("due", dues)
-            .bind("now", Time::from(freeing.now));
+            .bind("now", Time::from(reason.now));
         connection.rows(&self.sql.free_held, binds).await?;
         Ok(true)
     }
@@ -335,11 +341,14 @@ impl Inner {
 
 /// Parses the rows of `held_rows`, and keeps the deliveries in lanes that the session still owns. Any others in its
 /// in-flight list may already belong to another session.
-fn read_held(rows: &[PgRow], pairs: &[Pairs]) -> std::result::Result<Vec<HeldRow>, sqlx::Error> {
+fn read_held(
+    rows: &[PgRow],
+    owned: &[HandlerLanes],
+) -> std::result::Result<Vec<HeldRow>, sqlx::Error> {
     let all: std::result::Result<Vec<HeldRow>, _> = rows.iter().map(HeldRow::read).collect();
     let is_owned = |row: &HeldRow| {
-        let pairs = pairs.iter().find(|pairs| pairs.handler == row.handler);
-        pairs.is_some_and(|pairs| u8::try_from(row.lane).is_ok_and(|lane| pairs.lanes.has(lane)))
+        let owned = owned.iter().find(|owned| owned.handler == row.handler);
+        owned.is_some_and(|owned| u8::try_from(row.lane).is_ok_and(|lane| owned.lanes.has(lane)))
     };
     Ok(all?.into_iter().filter(is_owned).collect())
 }

@@ -12,7 +12,7 @@ use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgRow;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::postgres::background::{SERVER_TIMEOUT, timed_out, to_its_end, within};
+use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, timed_out, timeout};
 use crate::postgres::encoding::args::{Binds, query};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::inner::Inner;
@@ -21,9 +21,9 @@ use crate::postgres::sql::BY_INDEXES;
 use crate::statements::Statement;
 
 /// The timeout of a query that reads one page or a bounded number of rows.
-pub(super) const SHORT: Duration = Duration::from_secs(10);
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a query that may read a whole table.
-pub(super) const LONG: Duration = Duration::from_secs(300);
+pub(super) const FULL_SCAN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A statement of the admin API, with its bind parameters and its timeout.
 pub(super) struct AdminQuery<'a> {
@@ -42,7 +42,7 @@ impl<'a> AdminQuery<'a> {
             what,
             statement,
             binds,
-            limit: SHORT,
+            limit: PAGE_TIMEOUT,
             settings: "",
         }
     }
@@ -54,16 +54,16 @@ impl<'a> AdminQuery<'a> {
     }
 
     /// Chooses the timeout for `counting`: an exact count may read a whole table, so it gets the long one.
-    pub(super) fn reading(self, counting: Counting) -> Self {
+    pub(super) fn timeout_for(self, counting: Counting) -> Self {
         let limit = match counting {
-            Counting::Bounded | Counting::Any => SHORT,
-            Counting::Exact => LONG,
+            Counting::Bounded | Counting::Any => PAGE_TIMEOUT,
+            Counting::Exact => FULL_SCAN_TIMEOUT,
         };
         Self { limit, ..self }
     }
 
     /// Runs the query, and decodes each row of the result with `read`.
-    pub(super) async fn ask<T>(
+    pub(super) async fn fetch<T>(
         self,
         store: &Inner,
         read: impl Fn(&PgRow) -> sqlx::Result<T>,
@@ -73,20 +73,20 @@ impl<'a> AdminQuery<'a> {
     }
 
     async fn rows(self, store: &Inner) -> Result<Vec<PgRow>> {
-        let pool = store.work().await?.clone();
-        let seat = seat(&store.questions, self.what).await?;
+        let pool = store.internal_pool().await?.clone();
+        let permit = acquire_permit(&store.admin_query_permits, self.what).await?;
         let (millis, settings) = (self.limit.as_millis(), self.settings);
         let begin = format!(
             "{BEGIN}; SET LOCAL statement_timeout = {millis}; \
              SET LOCAL idle_in_transaction_session_timeout = {millis}; {BY_INDEXES}{settings}"
         );
         let query = query(self.statement, self.binds).persistent(false);
-        let patience = self.limit + SERVER_TIMEOUT;
-        let ended = to_its_end(async move {
+        let client_timeout = self.limit + SERVER_TIMEOUT;
+        let ended = run_to_completion(async move {
             // The task holds the permit for as long as the query runs, even if the caller has been cancelled.
-            let _seat = seat;
+            let _permit = permit;
             let mut connection = pool.acquire().await?;
-            let asked = async {
+            let running = async {
                 sqlx::raw_sql(AssertSqlSafe(begin))
                     .execute(&mut *connection)
                     .await?;
@@ -94,23 +94,28 @@ impl<'a> AdminQuery<'a> {
                 sqlx::raw_sql("COMMIT").execute(&mut *connection).await?;
                 Ok(rows)
             };
-            let answer = within(patience, asked).await.unwrap_or_else(timed_out);
-            if answer.is_err() {
+            let result = timeout(client_timeout, running)
+                .await
+                .unwrap_or_else(timed_out);
+            if result.is_err() {
                 // Close the connection instead of returning it to the pool, which also ends its open transaction.
                 drop(connection.detach());
             }
-            answer
+            result
         });
-        let answer = ended.await.ok_or_else(|| store.failed(self.what, None))?;
-        answer.map_err(|error| store.failed(self.what, Some(error)))
+        let result = ended.await.ok_or_else(|| store.failed(self.what, None))?;
+        result.map_err(|error| store.failed(self.what, Some(error)))
     }
 }
 
-/// Acquires a permit from `seats`, the semaphore that limits concurrent admin calls. Fails with a retryable error if
-/// none becomes available within [`SHORT`].
-pub(super) async fn seat(seats: &Arc<Semaphore>, what: &str) -> Result<OwnedSemaphorePermit> {
-    match within(SHORT, Arc::clone(seats).acquire_owned()).await {
-        Some(Ok(seat)) => Ok(seat),
+/// Acquires a permit from `permits`, the semaphore that limits concurrent admin calls. Fails with a retryable error if
+/// none becomes available within [`PAGE_TIMEOUT`].
+pub(super) async fn acquire_permit(
+    permits: &Arc<Semaphore>,
+    what: &str,
+) -> Result<OwnedSemaphorePermit> {
+    match timeout(PAGE_TIMEOUT, Arc::clone(permits).acquire_owned()).await {
+        Some(Ok(permit)) => Ok(permit),
         _ => Err(Error::store_retryable(
             format!("could not {what}, because earlier admin calls are still running: try again"),
             "all connections for admin calls are in use",

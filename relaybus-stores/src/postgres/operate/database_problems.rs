@@ -39,7 +39,7 @@ pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<DatabasePr
         Binds::default(),
     );
     let mut found = vec![index_problem(&store.missing_index_names().await?)];
-    match query.ask(store, |row| problem(row, now)).await {
+    match query.fetch(store, |row| problem(row, now)).await {
         Ok(holders) => found.extend(holders),
         // A server can deny access to its statistics.
         Err(error) => {

@@ -24,7 +24,7 @@ pub(super) async fn groups(
         // Read at least one dead letter per error group, because the oldest one provides the group's `first_at`.
         .bind("counted", rows::bigint(counted.max(1)))
         .bind("limit", rows::bigint(limit));
-    let groups = AdminQuery::new(COUNTING, &store.sql.dead_groups, binds).ask(store, |row| {
+    let groups = AdminQuery::new(COUNTING, &store.sql.dead_groups, binds).fetch(store, |row| {
         Ok(DeadGroup {
             handler: rows::handler(row, "name")?,
             error_id: ErrorId(row.try_get("kind")?),
@@ -39,17 +39,20 @@ pub(super) async fn groups(
 pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
     let counted = counting.limit();
     let binds = range_binds(range, i32::MIN).bind("counted", rows::bigint(counted));
-    let question = AdminQuery::new(COUNTING, &store.sql.count_dead, binds).reading(counting);
-    let counts = question.ask(store, |row| rows::count(row, "letters", counted));
+    let query = AdminQuery::new(COUNTING, &store.sql.count_dead, binds).timeout_for(counting);
+    let counts = query.fetch(store, |row| rows::count(row, "letters", counted));
     Ok(counts.await?.pop().unwrap_or_default())
 }
 
 /// The bind parameters that select the dead letters in `range`. If the range is not limited to one error group, it
-/// covers all error fingerprints from `first_kind` upwards.
-pub(super) fn range_binds(range: &DeadRange, first_kind: i32) -> Binds {
+/// covers all error fingerprints from `first_error_id` upwards.
+pub(super) fn range_binds(range: &DeadRange, first_error_id: i32) -> Binds {
     Binds::default()
         .bind("handler", range.handler.as_str())
-        .bind("first_kind", range.error_id.map_or(first_kind, |id| id.0))
+        .bind(
+            "first_kind",
+            range.error_id.map_or(first_error_id, |id| id.0),
+        )
         .bind("last_kind", range.error_id.map_or(i32::MAX, |id| id.0))
         .bind("from", Time::from(*range.died.start()))
         .bind("to", Time::from(*range.died.end()))

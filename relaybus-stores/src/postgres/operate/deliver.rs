@@ -6,7 +6,7 @@ use relaybus::{clock::Timestamp, event::EventId};
 use sqlx::Row;
 
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_number};
+use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_hash};
 use crate::postgres::sql::Sql;
 
 /// Adds a delivery for `handler` to each of `events`, except those whose payloads are erased. Returns the number of
@@ -35,7 +35,7 @@ pub(super) async fn deliver(
         let delayed_until: Option<Time> = row.try_get_unchecked("due_at")?;
         let text = decode_id(&id).unwrap_or_default();
         lanes.push(i16::from(lane_of(key.unwrap_or(&text))));
-        keys.push(key.map(key_number));
+        keys.push(key.map(key_hash));
         due_times.push(delayed_until.map_or(now.into(), |due_at| due_at.max(now.into())));
         sequences.push(sequence);
         ids.push(id);

@@ -20,18 +20,20 @@ const ROWS: i64 = 1_000;
 impl Inner {
     /// Computes and stores the missing error fingerprints in batches. Stops when none is missing, or when a batch
     /// updates no row because another process has changed those rows first.
-    pub(crate) async fn name_errors(&self) -> Result<()> {
+    pub(crate) async fn backfill_error_ids(&self) -> Result<()> {
         loop {
             // Usually no fingerprint is missing. This check bypasses `AdminQuery`, so that a purge does not have to
             // wait for running admin queries.
             let binds = Binds::default().bind("limit", ROWS);
-            let found = self.ask(NAMING, &self.sql.unnamed_errors, binds).await?;
+            let found = self
+                .fetch(NAMING, &self.sql.missing_error_ids, binds)
+                .await?;
             if found.is_empty() {
                 return Ok(());
             }
             let binds = named(&found).map_err(|error| store_error(NAMING, error))?;
-            let question = AdminQuery::new(NAMING, &self.sql.name_errors, binds);
-            if question.ask(self, |_| Ok(())).await?.is_empty() {
+            let query = AdminQuery::new(NAMING, &self.sql.backfill_error_ids, binds);
+            if query.fetch(self, |_| Ok(())).await?.is_empty() {
                 return Ok(());
             }
         }
@@ -39,14 +41,14 @@ impl Inner {
 }
 
 fn named(found: &[sqlx::postgres::PgRow]) -> sqlx::Result<Binds> {
-    let (mut ids, mut claims, mut kinds) = (vec![], vec![], vec![]);
+    let (mut ids, mut claims, mut error_ids) = (vec![], vec![], vec![]);
     for row in found {
         ids.push(row.try_get::<i64, _>("id")?);
         claims.push(row.try_get::<i32, _>("claims")?);
-        kinds.push(ErrorId::of(&rows::handler(row, "name")?, row.try_get("error")?).0);
+        error_ids.push(ErrorId::of(&rows::handler(row, "name")?, row.try_get("error")?).0);
     }
     Ok(Binds::default()
         .bind("ids", ids)
         .bind("claims", claims)
-        .bind("error_ids", kinds))
+        .bind("error_ids", error_ids))
 }

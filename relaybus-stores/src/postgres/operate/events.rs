@@ -28,7 +28,7 @@ pub(super) async fn search(
         EventSearch::Prefix(prefix) => (&store.sql.events_between, ranges_of(prefix)),
         EventSearch::Newest(after) => {
             let before = match after {
-                Some(text) => id_at(text).ok_or_else(|| invalid_cursor(text))?,
+                Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
                 None => END.to_vec(),
             };
             (
@@ -40,12 +40,12 @@ pub(super) async fn search(
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
     let found = AdminQuery::new("read events", statement, binds)
-        .ask(store, read)
+        .fetch(store, read)
         .await?;
-    let goes_on = matches!(search, EventSearch::Newest(_)) && found.len() > limit;
-    let last = found.get(limit - 1).filter(|_| goes_on);
+    let has_more = matches!(search, EventSearch::Newest(_)) && found.len() > limit;
+    let last = found.get(limit - 1).filter(|_| has_more);
     Ok(Page {
-        next: last.map(|(id, _)| place_of(id)),
+        next: last.map(|(id, _)| encode_cursor(id)),
         items: found
             .into_iter()
             .take(limit)
@@ -91,13 +91,13 @@ fn ranges_of(prefix: &str) -> Binds {
         .bind("counted", rows::bigint(COUNTED))
 }
 
-pub(super) fn place_of(id: &[u8]) -> String {
+pub(super) fn encode_cursor(id: &[u8]) -> String {
     let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("e_{digits}")
 }
 
-pub(super) fn id_at(place: &str) -> Option<Vec<u8>> {
-    let digits = place.strip_prefix("e_")?;
+pub(super) fn decode_cursor(cursor: &str) -> Option<Vec<u8>> {
+    let digits = cursor.strip_prefix("e_")?;
     let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
     (0..digits.len()).step_by(2).map(byte).collect()
 }

@@ -26,14 +26,14 @@ pub(super) async fn hand_over(
     let of_from = || Binds::default().bind("from", from);
     connection.rows(&sql.lock_lanes, of_from()).await?;
     if !connection
-        .rows(&sql.sessions_with, of_from())
+        .rows(&sql.sessions_of_handler, of_from())
         .await?
         .is_empty()
     {
         return Ok(None);
     }
     let binds = of_from().bind("limit", rows::bigint(limit));
-    let found = connection.rows(&sql.lock_handed, binds).await?;
+    let found = connection.rows(&sql.lock_for_hand_over, binds).await?;
     let (mut at, mut events) = (Vec::new(), Vec::new());
     for row in &found {
         at.push(row.try_get_unchecked::<Tid, _>("tid")?);

@@ -17,7 +17,7 @@ pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<(Waiters, 
         &store.sql.lock_holders,
         Binds::default(),
     );
-    query.ask(store, |row| lock_holder(row, now)).await
+    query.fetch(store, |row| lock_holder(row, now)).await
 }
 
 fn lock_holder(row: &PgRow, now: Timestamp) -> sqlx::Result<(Waiters, DatabaseProblem)> {

@@ -16,7 +16,7 @@ use relaybus::{
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_number};
+use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_hash};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::encoding::event_columns::envelope;
 use crate::postgres::error::store_error;
@@ -55,7 +55,7 @@ impl Inner {
             .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
             .bind("handler", handler)
             .bind("type", query.event_type.as_ref().map(|name| name.as_str()))
-            .bind("key_number", key.map(key_number))
+            .bind("key_number", key.map(key_hash))
             .bind("key", key);
         if !dead_only {
             let statuses = [
@@ -68,7 +68,7 @@ impl Inner {
                 binds = binds.bind(name, wants(status));
             }
         }
-        let rows = self.ask(LISTING, text, binds).await?;
+        let rows = self.fetch(LISTING, text, binds).await?;
         let mut page = DeliveryPage::default();
         let mut last = None;
         for row in rows.iter().take(limit) {
@@ -96,7 +96,7 @@ impl Inner {
             .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
             .bind("type", query.event_type.as_ref().map(|name| name.as_str()));
         let rows = self
-            .ask(LISTING_EVENTS, &self.sql.events_listed, binds)
+            .fetch(LISTING_EVENTS, &self.sql.events_listed, binds)
             .await?;
         let events = each_row(LISTING_EVENTS, &rows, |row| Ok(envelope(row, 0)?.0))?;
         Ok(EventPage::of(events, limit))

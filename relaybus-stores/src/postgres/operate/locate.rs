@@ -19,7 +19,7 @@ use sqlx::Row;
 
 use super::admin_query::AdminQuery;
 use super::{events, rows};
-use crate::postgres::encoding::args::{Binds, encode_id, key_number};
+use crate::postgres::encoding::args::{Binds, encode_id, key_hash};
 use crate::postgres::inner::Inner;
 
 const LOOKING: &str = "look up deliveries";
@@ -33,10 +33,10 @@ pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>
         .envelope
         .key
         .as_ref()
-        .map(|key| key_number(key.as_str()));
+        .map(|key| key_hash(key.as_str()));
     let binds = event_binds(vec![(encode_id(id.as_str()), key)]);
     let query = AdminQuery::new(LOOKING, &store.sql.deliveries_of, binds);
-    let deliveries = query.ask(store, rows::delivery).await?;
+    let deliveries = query.fetch(store, rows::delivery).await?;
     Ok(Some(Located { event, deliveries }))
 }
 
@@ -47,15 +47,15 @@ pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<
         .map(|id| encode_id(id.event_id().as_str()))
         .collect();
     let binds = Binds::default().bind("ids", events);
-    let events = AdminQuery::new(LOOKING, &store.sql.event_keys, binds).ask(store, |row| {
+    let events = AdminQuery::new(LOOKING, &store.sql.event_keys, binds).fetch(store, |row| {
         let key: Option<&str> = row.try_get("key")?;
-        Ok((row.try_get("id")?, key.map(key_number)))
+        Ok((row.try_get("id")?, key.map(key_hash)))
     });
     let handlers: BTreeSet<&str> = ids.iter().map(|id| id.handler().as_str()).collect();
     let handlers: Vec<String> = handlers.into_iter().map(str::to_owned).collect();
     let binds = event_binds(events.await?).bind("handlers", handlers);
     let query = AdminQuery::new(LOOKING, &store.sql.deliveries_of_handlers, binds);
-    query.ask(store, rows::delivery).await
+    query.fetch(store, rows::delivery).await
 }
 
 /// Binds the stored id of each event and the number of its key.
@@ -70,10 +70,10 @@ pub(super) async fn chain(store: &Inner, delivery: &Delivery) -> Result<Option<C
     };
     let binds = Binds::default()
         .bind("handler", delivery.id.handler().as_str())
-        .bind("key", key_number(key.as_str()))
+        .bind("key", key_hash(key.as_str()))
         .bind("event", encode_id(delivery.id.event_id().as_str()))
         .bind("counted", rows::bigint(COUNTED));
-    let chains = AdminQuery::new(LOOKING, &store.sql.chain, binds).ask(store, |row| {
+    let chains = AdminQuery::new(LOOKING, &store.sql.chain, binds).fetch(store, |row| {
         Ok(Chain {
             first: rows::delivery(row)?,
             ahead: rows::count(row, "ahead", COUNTED)?,

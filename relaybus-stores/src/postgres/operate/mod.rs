@@ -55,7 +55,7 @@ use futures_util::TryFutureExt;
 use relaybus::Result;
 use relaybus::store::operate::Answer;
 
-use super::error::located;
+use super::error::with_address;
 use super::inner::Inner;
 use crate::admin_store::admin_store;
 
@@ -95,6 +95,6 @@ impl Inner {
     }
 
     fn answer<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
-        Box::pin(call.map_err(|error| located(error, &self.address)))
+        Box::pin(call.map_err(|error| with_address(error, &self.address)))
     }
 }

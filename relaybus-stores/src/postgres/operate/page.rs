@@ -7,7 +7,7 @@ use sqlx::Row;
 use super::admin_query::AdminQuery;
 use super::dead::range_binds;
 use super::rows;
-use crate::postgres::encoding::args::{Binds, Time, key_number};
+use crate::postgres::encoding::args::{Binds, Time, key_hash};
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::Sql;
 use crate::statements::Statement;
@@ -18,46 +18,53 @@ pub(super) async fn read(
     after: Option<&str>,
     limit: usize,
 ) -> Result<Page<Delivery>> {
-    let after = after.map(|text| Place::parse(text).ok_or_else(|| invalid_cursor(text)));
+    let after = after.map(|text| PageCursor::parse(text).ok_or_else(|| invalid_cursor(text)));
     let (statement, binds) = statement(&store.sql, listing, after.transpose()?);
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
-    let mut question = AdminQuery::new("list deliveries", statement, binds);
+    let mut query = AdminQuery::new("list deliveries", statement, binds);
     if matches!(listing, Listing::DeadInOrder(_)) {
-        question = question.reading(Counting::Exact);
+        query = query.timeout_for(Counting::Exact);
     }
-    let found = question.ask(store, |row| {
+    let found = query.fetch(store, |row| {
         Ok((rows::delivery(row)?, row.try_get("sequence")?))
     });
     let found: Vec<(Delivery, i64)> = found.await?;
     let last = found.get(limit - 1).filter(|_| found.len() > limit);
     Ok(Page {
-        next: last.map(|(delivery, sequence)| Place::text(delivery, *sequence)),
+        next: last.map(|(delivery, sequence)| PageCursor::text(delivery, *sequence)),
         items: found.into_iter().take(limit).map(|row| row.0).collect(),
     })
 }
 
-fn statement<'s>(sql: &'s Sql, listing: &Listing, after: Option<Place>) -> (&'s Statement, Binds) {
-    let place = after.unwrap_or(Place::START);
+fn statement<'s>(
+    sql: &'s Sql,
+    listing: &Listing,
+    after: Option<PageCursor>,
+) -> (&'s Statement, Binds) {
+    let cursor = after.unwrap_or(PageCursor::START);
     let of = |handler: &HandlerId| Binds::default().bind("handler", handler.as_str());
-    let behind =
+    let bind_after =
         |binds: Binds, (at, id): (Timestamp, i64)| binds.bind("at", Time::from(at)).bind("id", id);
-    let last = (place.at, place.id);
+    let last = (cursor.at, cursor.id);
     match listing {
-        Listing::Unfinished(handler) => (&sql.page_unfinished, behind(of(handler), last)),
-        Listing::Failing(handler) => (&sql.page_failing, behind(of(handler), last)),
+        Listing::Unfinished(handler) => (&sql.page_unfinished, bind_after(of(handler), last)),
+        Listing::Failing(handler) => (&sql.page_failing, bind_after(of(handler), last)),
         Listing::Key(handler, key) => {
-            let binds = of(handler).bind("key", key_number(key.as_str()));
-            (&sql.page_key, binds.bind("sequence", place.sequence))
+            let binds = of(handler).bind("key", key_hash(key.as_str()));
+            (&sql.page_key, binds.bind("sequence", cursor.sequence))
         }
         Listing::Dead(range) => {
             let end = (*range.died.end(), i64::MAX);
             let last = after.map_or(end, |_| last.min(end));
-            (&sql.page_dead, behind(range_binds(range, place.kind), last))
+            (
+                &sql.page_dead,
+                bind_after(range_binds(range, cursor.error_id), last),
+            )
         }
         Listing::DeadInOrder(range) => {
-            let binds = range_binds(range, i32::MIN).bind("sequence", place.sequence);
-            (&sql.page_dead_in_order, binds.bind("id", place.id))
+            let binds = range_binds(range, i32::MIN).bind("sequence", cursor.sequence);
+            (&sql.page_dead_in_order, binds.bind("id", cursor.id))
         }
     }
 }
@@ -65,17 +72,17 @@ fn statement<'s>(sql: &'s Sql, listing: &Listing, after: Option<Place>) -> (&'s 
 /// A pagination cursor: the last delivery's values for the sort columns of all listings. `kind` is its error
 /// fingerprint.
 #[derive(Clone, Copy)]
-struct Place {
-    kind: i32,
+struct PageCursor {
+    error_id: i32,
     /// When the delivery was dead-lettered, or its due time if it is not a dead letter.
     at: Timestamp,
     sequence: i64,
     id: i64,
 }
 
-impl Place {
+impl PageCursor {
     const START: Self = Self {
-        kind: i32::MIN,
+        error_id: i32::MIN,
         at: Timestamp::from_micros(i64::MIN),
         sequence: i64::MIN,
         id: i64::MIN,
@@ -91,7 +98,7 @@ impl Place {
         let mut parts = text.splitn(4, '_');
         let mut next = || parts.next()?.parse::<i64>().ok();
         Some(Self {
-            kind: next()?.try_into().ok()?,
+            error_id: next()?.try_into().ok()?,
             at: Timestamp::from_micros(next()?),
             sequence: next()?,
             id: next()?,

@@ -21,7 +21,7 @@ pub(super) async fn page(
         None => (i64::MIN, i64::MIN),
     };
     if !store.sql.has_additions() {
-        store.look_for_additions().await?;
+        store.detect_additions().await?;
     }
     let limit = limit.max(1);
     let binds = Binds::default()
@@ -30,7 +30,7 @@ pub(super) async fn page(
         .bind("sequence", sequence)
         .bind("limit", rows::bigint(limit.saturating_add(1)));
     let query = AdminQuery::new("list deliveries", &store.sql.page_parked, binds);
-    let found = query.ask(store, |row| {
+    let found = query.fetch(store, |row| {
         Ok((
             rows::delivery(row)?,
             row.try_get("key_number")?,

@@ -9,14 +9,14 @@ use sqlx::postgres::PgRow;
 
 use super::admin_query::AdminQuery;
 use super::rows;
-use crate::postgres::encoding::args::{Binds, Time, key_number};
+use crate::postgres::encoding::args::{Binds, Time, key_hash};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::settle::rate_limits::rate_limit;
 
 pub(super) async fn list(store: &Inner) -> Result<Vec<Pause>> {
-    let question = AdminQuery::new("list pauses", &store.sql.all_pauses, Binds::default());
-    let pauses = question.ask(store, |row| {
+    let query = AdminQuery::new("list pauses", &store.sql.all_pauses, Binds::default());
+    let pauses = query.fetch(store, |row| {
         Ok(Pause {
             target: target(row)?,
             since: rows::time(row, "since")?,
@@ -28,15 +28,15 @@ pub(super) async fn list(store: &Inner) -> Result<Vec<Pause>> {
 }
 
 pub(super) async fn rate_limits(store: &Inner) -> Result<Vec<RateLimit>> {
-    if !store.look_for_queues().await? {
+    if !store.detect_queues().await? {
         return Ok(Vec::new());
     }
-    let question = AdminQuery::new(
+    let query = AdminQuery::new(
         "list rate limits",
         &store.sql.all_rate_limits,
         Binds::default(),
     );
-    question.ask(store, rate_limit).await
+    query.fetch(store, rate_limit).await
 }
 
 fn target(row: &PgRow) -> sqlx::Result<PauseTarget> {
@@ -49,22 +49,22 @@ fn target(row: &PgRow) -> sqlx::Result<PauseTarget> {
 pub(super) fn pause_binds(pause: &Pause) -> Binds {
     target_binds(&pause.target)
         .bind("since", Time::from(pause.since))
-        .bind("actor", rows::storable(&pause.actor))
-        .bind("reason", rows::storable(&pause.reason))
+        .bind("actor", rows::replace_nul(&pause.actor))
+        .bind("reason", rows::replace_nul(&pause.reason))
 }
 
 pub(super) fn target_binds(target: &PauseTarget) -> Binds {
     let key = target.key.as_ref().map(|key| key.as_str());
     Binds::default()
         .bind("handler", target.handler.as_str())
-        .bind("key", key.map_or(0, key_number))
+        .bind("key", key.map_or(0, key_hash))
         .bind("name", key)
 }
 
 impl Inner {
     /// Reloads the session's set of paused handlers and keys. `shares` is a result row of the statement `shares`, which
     /// says whether any pauses exist.
-    pub(crate) async fn learn_pauses(
+    pub(crate) async fn reload_pauses(
         &self,
         session: &mut PostgresSession,
         shares: &PgRow,
@@ -83,11 +83,11 @@ impl Inner {
         let earlier = std::mem::take(&mut session.paused);
         for resumed in paused.resumed_since(&earlier) {
             // The session's scans have moved past the deliveries that were paused, so restart them from the beginning.
-            if let Some(place) = session.place_of(resumed) {
-                session.search.begin_anew(place);
+            if let Some(index) = session.index_of(resumed) {
+                session.scanner.restart_scans(index);
             }
         }
-        (session.paused, session.has_untold_pauses) = (paused, true);
+        (session.paused, session.pauses_changed) = (paused, true);
         Ok(())
     }
 }

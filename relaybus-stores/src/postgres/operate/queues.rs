@@ -8,7 +8,7 @@ use super::admin_query::AdminQuery;
 use super::rows;
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::inner::Inner;
-use crate::postgres::scan::low_water_marks::Marks;
+use crate::postgres::scan::low_water_marks::LowWaterMarks;
 
 pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> Result<Vec<Queue>> {
     let counted = counting.limit();
@@ -17,8 +17,8 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
         .bind("counted", rows::bigint(counted))
         .bind("exact", counting == Counting::Exact);
     let binds: Binds = current_marks(store, now).await?.bind(binds);
-    let question = AdminQuery::new("count deliveries", &store.sql.queues, binds);
-    let queues = question.reading(counting).ask(store, |row| {
+    let query = AdminQuery::new("count deliveries", &store.sql.queues, binds);
+    let queues = query.timeout_for(counting).fetch(store, |row| {
         let mut queue = Queue::new(rows::handler(row, "name")?);
         queue.waiting = rows::count(row, "waiting", counted)?;
         queue.later = rows::count(row, "later", counted)?;
@@ -33,17 +33,17 @@ pub(super) async fn count(store: &Inner, counting: Counting, now: Timestamp) -> 
 
 /// Advances and returns the low-water marks of all handlers: the due times from which a count can start, to skip dead
 /// index entries. There are marks only if a session of this process has found that vacuum is held back.
-async fn current_marks(store: &Inner, now: Timestamp) -> Result<Marks> {
+async fn current_marks(store: &Inner, now: Timestamp) -> Result<LowWaterMarks> {
     let Some(mut marks) = store.count_marks().clone() else {
-        return Ok(Marks::default());
+        return Ok(LowWaterMarks::default());
     };
     let query = AdminQuery::new(
         "count deliveries",
         &store.sql.survey,
         marks.survey(None, now),
     );
-    let mut found: Vec<Marks> = query.ask(store, |row| marks.after(row, now)).await?;
-    let marks: Marks = found.pop().unwrap_or_default();
+    let mut found: Vec<LowWaterMarks> = query.fetch(store, |row| marks.after(row, now)).await?;
+    let marks: LowWaterMarks = found.pop().unwrap_or_default();
     if let Some(kept) = store.count_marks().as_mut() {
         kept.clone_from(&marks);
     }
@@ -62,7 +62,7 @@ pub(super) async fn retries(
         .bind("after", Time::from(after))
         .bind("counted", rows::bigint(counted));
     let query = AdminQuery::new("count deliveries", &store.sql.count_retries, binds);
-    let counts = query.reading(counting).ask(store, |row| {
+    let counts = query.timeout_for(counting).fetch(store, |row| {
         let unkeyed: u64 = rows::number(row, "unkeyed")?;
         let is_all: bool = rows::number(row, "read")? < counted;
         Ok(rows::count(row, "keyed", counted)?
@@ -78,7 +78,7 @@ pub(super) async fn retries(
 pub(super) async fn completed(store: &Inner) -> Result<u64> {
     let statement = &store.sql.count_completed;
     let query = AdminQuery::new("count deliveries", statement, Binds::default());
-    let query = query.reading(Counting::Exact);
-    let counts = query.ask(store, |row| rows::number(row, "completed"));
+    let query = query.timeout_for(Counting::Exact);
+    let counts = query.fetch(store, |row| rows::number(row, "completed"));
     Ok(counts.await?.pop().unwrap_or(0))
 }

@@ -26,7 +26,10 @@ pub(super) async fn put(store: &Inner, reports: &[Report], existing: Existing) -
         Existing::Replace => &store.sql.replace_reports,
         Existing::Keep => &store.sql.put_reports,
     };
-    store.ask("write reports", statement, binds).await.map(drop)
+    store
+        .fetch("write reports", statement, binds)
+        .await
+        .map(drop)
 }
 
 pub(super) async fn read(
@@ -37,7 +40,7 @@ pub(super) async fn read(
 ) -> Result<Vec<Report>> {
     let binds = range_binds(kind, range).bind("limit", rows::bigint(limit));
     let reports =
-        AdminQuery::new("read reports", &store.sql.read_reports, binds).ask(store, |row| {
+        AdminQuery::new("read reports", &store.sql.read_reports, binds).fetch(store, |row| {
             Ok(Report {
                 kind,
                 at: rows::time(row, "at")?,
@@ -55,8 +58,8 @@ pub(super) async fn delete(
     name: Option<&str>,
 ) -> Result<()> {
     let binds = range_binds(kind, range).bind("name", name);
-    let question = AdminQuery::new("delete reports", &store.sql.delete_reports, binds);
-    question.ask(store, |_| Ok(())).await.map(drop)
+    let query = AdminQuery::new("delete reports", &store.sql.delete_reports, binds);
+    query.fetch(store, |_| Ok(())).await.map(drop)
 }
 
 fn range_binds(kind: ReportKind, range: Range<Timestamp>) -> Binds {

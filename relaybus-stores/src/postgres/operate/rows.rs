@@ -10,7 +10,7 @@ use sqlx::postgres::PgRow;
 use crate::postgres::encoding::args::{Time, decode_id};
 use crate::postgres::lease::rename::session_name;
 
-/// Decodes a delivery from a row with the columns of the SQL fragment `shown` in `queries.sql`.
+/// Decodes a delivery from a row with the columns of the SQL fragment `delivery_columns` in `queries.sql`.
 pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
     let event: &[u8] = row.try_get("event_id")?;
     // An id that another program wrote may not be decodable. Show its raw bytes in that case.
@@ -76,6 +76,6 @@ pub(super) fn bigint(number: impl TryInto<i64>) -> i64 {
 }
 
 /// Replaces NUL characters in user input, because PostgreSQL rejects them in `text` values.
-pub(super) fn storable(text: &str) -> String {
+pub(super) fn replace_nul(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
 }

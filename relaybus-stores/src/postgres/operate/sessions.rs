@@ -11,12 +11,12 @@ use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, clock_number};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::rename::session_name;
-use crate::postgres::lease::takeover::{Freeing, Locked};
+use crate::postgres::lease::takeover::{LockedSession, ReleaseReason};
 
 pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Result<Vec<Session>> {
     let ahead = now.as_micros().saturating_sub(steady.as_micros());
-    let question = AdminQuery::new("list sessions", &store.sql.open_sessions, Binds::default());
-    let sessions = question.ask(store, |row| {
+    let query = AdminQuery::new("list sessions", &store.sql.open_sessions, Binds::default());
+    let sessions = query.fetch(store, |row| {
         let mut ends = rows::time(row, "lease_expires_at")?.as_micros();
         // The stored expiry is a monotonic time plus `ahead`, the offset of the wall clock when the session opened.
         // Correct it for any jump of the wall clock since then, which is possible only if the session shares this
@@ -45,12 +45,12 @@ pub(super) async fn end(
 ) -> sqlx::Result<Option<usize>> {
     // A takeover matches many claimed ids against all due deliveries, which needs a hash join to be fast.
     connection.set("SET LOCAL enable_hashjoin = on").await?;
-    let binds = Binds::default().bind("owner", rows::storable(owner));
+    let binds = Binds::default().bind("owner", rows::replace_nul(owner));
     let Some(row) = connection.rows(&store.sql.lock_session, binds).await?.pop() else {
         return Ok(Some(0));
     };
-    let (session, waits) = (Locked::read(&row)?, AfterCrash::default());
-    let freeing = Freeing::crashed(&waits, now);
-    let is_free = store.free(connection, &session, &freeing).await?;
+    let (session, waits) = (LockedSession::read(&row)?, AfterCrash::default());
+    let reason = ReleaseReason::crashed(&waits, now);
+    let is_free = store.free(connection, &session, &reason).await?;
     Ok(is_free.then_some(1))
 }

@@ -12,12 +12,12 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::admin_query::{AdminQuery, LONG, SHORT, seat};
+use super::admin_query::{AdminQuery, FULL_SCAN_TIMEOUT, PAGE_TIMEOUT, acquire_permit};
 use super::deliver::deliver;
 use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
 use super::{rows, sessions};
-use crate::postgres::background::{instant, passed_since, pause};
+use crate::postgres::background::{elapsed_since, instant, sleep};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, claims_column};
 use crate::postgres::error::{sqlstate, store_error};
@@ -33,7 +33,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous
 const PURGING: &str = "SET LOCAL statement_timeout = '300s'; SET LOCAL plan_cache_mode = auto; \
     SET LOCAL enable_seqscan = on; SET LOCAL enable_bitmapscan = on";
 /// How long a step waits before it tries again after a lock timeout.
-const GIVE_WAY: Duration = Duration::from_millis(100);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn records(
     store: &Inner,
@@ -43,8 +43,8 @@ pub(super) async fn records(
     let binds = Binds::default()
         .bind("before", before.map_or(i64::MAX, rows::bigint))
         .bind("limit", rows::bigint(limit));
-    let question = AdminQuery::new("list actions", &store.sql.records, binds);
-    question.ask(store, record).await
+    let query = AdminQuery::new("list actions", &store.sql.records, binds);
+    query.fetch(store, record).await
 }
 
 fn record(row: &PgRow) -> sqlx::Result<Record> {
@@ -59,16 +59,16 @@ fn record(row: &PgRow) -> sqlx::Result<Record> {
 
 pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     let failed = |error| store_error(ACTING, error);
-    if store.work().await?.is_closed() {
+    if store.internal_pool().await?.is_closed() {
         return Err(failed(sqlx::Error::PoolClosed));
     }
-    let _seat = seat(&store.steps, ACTING).await?;
+    let _permit = acquire_permit(&store.admin_step_permits, ACTING).await?;
     let mut prepared = PreparedStep::new(store, edits).await?;
     let began = instant();
-    while passed_since(began) < SHORT {
+    while elapsed_since(began) < PAGE_TIMEOUT {
         match prepared.attempt().await {
             Ok(Some(record)) => {
-                store.wakeups.published();
+                store.wakeups.wake_all();
                 match prepared.slack {
                     Some(_) => prepared.connection.close().await,
                     None => store.spare.put(prepared.connection),
@@ -80,7 +80,7 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
             Err(error) => return Err(failed(error)),
         }
         prepared.connection.run("ROLLBACK").await.map_err(failed)?;
-        pause(GIVE_WAY).await;
+        sleep(LOCK_RETRY_DELAY).await;
     }
     Err(Error::store_retryable(
         format!(
@@ -123,17 +123,17 @@ impl<'a> PreparedStep<'a> {
         }
         if !named.is_empty() || resumes {
             // Another process may have added the scheduling tables and columns since this one started.
-            store.look_for_queues().await?;
+            store.detect_queues().await?;
         }
         if !named.is_empty() {
             // Clear the cache of handler numbers. A long-running dashboard may have cached them before the tables were
             // restored from a backup.
-            store.forget_handlers();
+            store.invalidate_numbers();
         }
-        let limit: Duration = slack.map_or(SHORT, |_| LONG);
+        let limit: Duration = slack.map_or(PAGE_TIMEOUT, |_| FULL_SCAN_TIMEOUT);
         // A purge cannot reuse the spare connection, because it needs one with a longer timeout.
         let spare: Option<SessionConnection> = slack.map_or_else(|| store.spare.take(), |_| None);
-        let open = || SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.way));
+        let open = || SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.link));
         Ok(Self {
             store,
             edits,
@@ -157,12 +157,12 @@ impl<'a> PreparedStep<'a> {
             self.connection.run("ROLLBACK").await?;
             return Ok(Some(before));
         }
-        let Some((hits, has_more)) = self.apply().await? else {
+        let Some((affected, has_more)) = self.apply().await? else {
             return Ok(None);
         };
         let binds = plan()
             .bind("body", step.body.as_str())
-            .bind("hits", rows::bigint(hits))
+            .bind("hits", rows::bigint(affected))
             .bind("finished", step.is_last && !has_more);
         let after = only(self.connection.rows(&sql.write_record, binds).await?)?;
         self.connection.run("COMMIT").await?;
@@ -174,9 +174,9 @@ impl<'a> PreparedStep<'a> {
         let (store, sql, connection) = (self.store, &self.store.sql, &mut self.connection);
         // An unknown handler maps to 0, which no stored handler has as its number.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
-        let (mut hits, mut has_more): (usize, bool) = (0, false);
+        let (mut affected, mut has_more): (usize, bool) = (0, false);
         for &(edit, now) in &self.edits.list {
-            hits += match edit {
+            affected += match edit {
                 Edit::Requeue(letters) => {
                     let due: Vec<Time> = letters.iter().map(|(_, at)| Time::from(*at)).collect();
                     let binds = dead_binds(letters.iter().map(|(one, _)| one)).bind("due", due);
@@ -230,7 +230,7 @@ impl<'a> PreparedStep<'a> {
                 }
             };
         }
-        Ok(Some((hits, has_more)))
+        Ok(Some((affected, has_more)))
     }
 }
 

@@ -13,7 +13,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::admin_query::AdminQuery;
-use super::events::{id_at, place_of};
+use super::events::{decode_cursor, encode_cursor};
 use super::{rows, step};
 use crate::postgres::encoding::args::{Binds, Time, decode_id};
 use crate::postgres::encoding::decode::each_row;
@@ -73,7 +73,7 @@ impl SubscriptionStore for Inner {
     fn advance_version(&self) -> Answer<'_, ()> {
         self.answer(async {
             if self.has_subscriptions_table().await? {
-                self.ask(CHANGING, &self.sql.advance_version, Binds::default())
+                self.fetch(CHANGING, &self.sql.advance_version, Binds::default())
                     .await?;
             }
             Ok(())
@@ -107,18 +107,18 @@ impl SubscriptionStore for Inner {
     ) -> Answer<'a, Page<EventSummary>> {
         self.answer(async move {
             let after: Vec<u8> = match after {
-                Some(text) => id_at(text).ok_or_else(|| invalid_cursor(text))?,
+                Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
                 None => Vec::new(),
             };
             let binds = Binds::default()
                 .bind("after", after)
                 .bind("limit", rows::bigint(limit.max(1)));
             let found = AdminQuery::new(SCANNING, &self.sql.scan_events, binds)
-                .ask(self, summary)
+                .fetch(self, summary)
                 .await?;
             let last = found.last().filter(|_| found.len() >= limit);
             Ok(Page {
-                next: last.map(|(id, _)| place_of(id)),
+                next: last.map(|(id, _)| encode_cursor(id)),
                 items: found.into_iter().filter_map(|(_, event)| event).collect(),
             })
         })
@@ -131,7 +131,7 @@ impl SubscriptionStore for Inner {
                 .bind("limit", rows::bigint(limit));
             let query =
                 AdminQuery::new(SCANNING, &self.sql.recent_events, binds).with_bitmap_scan();
-            let found = query.ask(self, summary).await?;
+            let found = query.fetch(self, summary).await?;
             Ok(found.into_iter().filter_map(|(_, event)| event).collect())
         })
     }
@@ -149,7 +149,7 @@ impl Inner {
     /// Whether the subscriptions table exists. A negative result is not cached, because another process may upgrade the
     /// schema at any time.
     async fn has_subscriptions_table(&self) -> Result<bool> {
-        Ok(self.sql.has_additions() || self.look_for_additions().await?)
+        Ok(self.sql.has_additions() || self.detect_additions().await?)
     }
 
     async fn read_all<T>(
@@ -157,7 +157,11 @@ impl Inner {
         statement: &Statement,
         read: impl Fn(&PgRow) -> sqlx::Result<T>,
     ) -> Result<Vec<T>> {
-        each_row(READING, &self.read(READING, statement).await?, read)
+        each_row(
+            READING,
+            &self.fetch_with_retry(READING, statement).await?,
+            read,
+        )
     }
 
     async fn change_all(
@@ -187,7 +191,7 @@ impl Inner {
             .bind("types", types)
             .bind("handlers", handlers)
             .bind("seen", seen);
-        self.ask(operation, statement, binds).await.map(drop)
+        self.fetch(operation, statement, binds).await.map(drop)
     }
 }
 

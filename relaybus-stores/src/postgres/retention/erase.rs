@@ -21,8 +21,8 @@ use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 use relaybus::{Error, Result};
 use sqlx::Row;
 
-use crate::postgres::background::to_its_end;
-use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_number, query};
+use crate::postgres::background::run_to_completion;
+use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash, query};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::sql::{BEGIN, BY_INDEXES};
@@ -39,7 +39,7 @@ impl Inner {
             .iter()
             .map(|id| encode_id(id.as_str()))
             .collect();
-        let (pool, prepared) = (self.work().await?.clone(), self.prepared());
+        let (pool, prepared) = (self.internal_pool().await?.clone(), self.prepared());
         let by_lookup: bool = self.erases_by_lookup().await?;
         let lock: Statement = self.sql.lock_unerased.clone();
         let erase: Statement = match by_lookup {
@@ -47,7 +47,7 @@ impl Inner {
             false => self.sql.erase.clone(),
         };
         let keeps_dead = request.keeps_dead;
-        let ended = to_its_end(async move {
+        let ended = run_to_completion(async move {
             let mut tx = pool.begin_with(BEGIN).await?;
             if by_lookup {
                 sqlx::Executor::execute(&mut *tx, BY_INDEXES).await?;
@@ -62,7 +62,7 @@ impl Inner {
             let (mut ids, mut keys): (Vec<Vec<u8>>, Vec<Option<i64>>) = (Vec::new(), Vec::new());
             for row in &locked {
                 ids.push(row.try_get(0)?);
-                keys.push(row.try_get::<Option<&str>, _>(1)?.map(key_number));
+                keys.push(row.try_get::<Option<&str>, _>(1)?.map(key_hash));
             }
             let mut binds = Binds::default()
                 .bind("ids", ids)
@@ -102,7 +102,7 @@ impl Inner {
     }
 
     async fn is_true(&self, statement: &Statement) -> Result<bool> {
-        let rows = self.read(ERASING, statement).await?;
+        let rows = self.fetch_with_retry(ERASING, statement).await?;
         let answer: sqlx::Result<bool> = rows.first().map_or(Ok(false), |row| row.try_get(0));
         answer.map_err(|error| store_error(ERASING, error))
     }
@@ -121,7 +121,9 @@ impl Inner {
             .bind("after", after.map(encode_id).unwrap_or_default())
             .bind("headers", ERASED_HEADERS)
             .bind("limit", PAGE as i64);
-        let rows = self.ask(ERASING, &self.sql.unerased_events, binds).await?;
+        let rows = self
+            .fetch(ERASING, &self.sql.unerased_events, binds)
+            .await?;
         let mut page = Page {
             items: Vec::new(),
             next: None,

@@ -24,7 +24,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{Executor, PgPool};
 
 use super::candidates::{Candidates, MAX_CANDIDATES};
-use crate::postgres::background::to_its_end;
+use crate::postgres::background::run_to_completion;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, query};
 use crate::postgres::error::store_error;
@@ -50,7 +50,7 @@ impl Inner {
         if let Some(before) = request.completed_before {
             self.purge_events(before, limit, &mut purged).await?;
         }
-        self.name_errors().await?;
+        self.backfill_error_ids().await?;
         Ok(purged)
     }
 
@@ -94,7 +94,7 @@ impl Inner {
         let rows = self.builder.purge_batch;
         let binds = || Binds::default().bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
         while self
-            .ask(PURGING, &self.sql.purge_keys, binds())
+            .fetch(PURGING, &self.sql.purge_keys, binds())
             .await?
             .len()
             == rows
@@ -109,7 +109,10 @@ impl Inner {
             let binds = Binds::default()
                 .bind("before", Time::from(before))
                 .bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
-            let deleted = self.ask(PURGING, &self.sql.purge_dead, binds).await?.len();
+            let deleted = self
+                .fetch(PURGING, &self.sql.purge_dead, binds)
+                .await?
+                .len();
             purged.dead += deleted as u64;
             if deleted < rows {
                 return Ok(());
@@ -133,7 +136,7 @@ impl Inner {
         let mut left: usize = limit;
         while left > 0 && !found.is_empty() {
             let batch: Binds = found.next_batch(left.min(self.builder.purge_batch));
-            let deleted: Vec<PgRow> = self.ask(PURGING, &self.sql.purge_delete, batch).await?;
+            let deleted: Vec<PgRow> = self.fetch(PURGING, &self.sql.purge_delete, batch).await?;
             let (events, records) = found
                 .deleted(&deleted)
                 .map_err(|error| store_error(PURGING, error))?;
@@ -147,9 +150,9 @@ impl Inner {
 
     async fn search_expired(&self, before: Timestamp) -> Result<Candidates> {
         let binds: Binds = search_binds(before, self.slack_seconds().await?);
-        let pool: PgPool = self.work().await?.clone();
+        let pool: PgPool = self.internal_pool().await?.clone();
         let search = query(&self.sql.purge_candidates, binds).persistent(self.prepared());
-        let ended = to_its_end(async move {
+        let ended = run_to_completion(async move {
             let mut tx = pool.begin_with(crate::postgres::sql::BEGIN).await?;
             tx.execute(SEARCHING).await?;
             let rows: Vec<PgRow> = search.fetch_all(&mut *tx).await?;
@@ -184,7 +187,7 @@ impl Inner {
     }
 
     pub(crate) async fn slack_seconds(&self) -> Result<f64> {
-        if let Some(value) = setting(&self.settings_to(PURGING).await?, "slack_seconds") {
+        if let Some(value) = setting(&self.settings_for(PURGING).await?, "slack_seconds") {
             return Ok(f64::from(i32::try_from(value).unwrap_or(i32::MAX)));
         }
         Err(Error::store(

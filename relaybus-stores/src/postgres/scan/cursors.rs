@@ -1,16 +1,19 @@
-//! The scan positions in one handler's deliveries. This is pure state without I/O; `search` documents the rules.
+//! The scan positions in one handler's deliveries. This is pure state without I/O; `scanner` documents the rules.
 
 use relaybus::clock::Timestamp;
 use relaybus::store::LANES;
 
-use super::low_water_marks::{Mark, NO_MARK};
-use super::plan::{Ask, Cursor, Found, Free, KEYED_ROWS, KeyLook, Look, MAX_KEYS, NextKeys, Pass};
+use super::low_water_marks::{LowWaterMark, NO_MARK};
+use super::plan::{
+    Capacity, Cursor, HandlerResult, HandlerScan, KEYED_ROWS, KeyLookup, MAX_KEYS, NextKeys, Pass,
+    ScanRange,
+};
 
 /// The number of rows that the keyed scan reads while keys are looked up one by one instead.
 const ROWS_BESIDE_KEYS: usize = 1;
 /// A key lookup also visits every key in other sessions' lanes. It therefore replaces the scan only if the scan read
 /// more than this many rows for each such key.
-const FOLLOWERS_OF_OTHERS: usize = 8;
+const ROWS_PER_FOREIGN_KEY: usize = 8;
 /// How many more keys than free slots a key lookup reads, because some keys are in flight or not yet due.
 const SPARE_KEYS: usize = 2;
 
@@ -34,7 +37,7 @@ pub(crate) struct Cursors {
     swept_unkeyed: Option<Cursor>,
     pub(crate) swept_keyed: Option<Cursor>,
     /// Whether the handler has an unkeyed backlog: its last scan claimed deliveries and hit a limit. Initially true.
-    pub(crate) is_at_work: bool,
+    pub(crate) has_backlog: bool,
     /// Whether the last scan may have left due deliveries unclaimed.
     pub(crate) has_more: bool,
     /// The size of the next keyed scan, before it is scaled up for other sessions' lanes. It doubles while full scans
@@ -42,7 +45,7 @@ pub(crate) struct Cursors {
     keyed_rows: usize,
     pub(crate) find_keys: FindKeys,
     pub(crate) next_keys: NextKeys,
-    pub(crate) mark: Option<Mark>,
+    pub(crate) mark: Option<LowWaterMark>,
     /// Keyed scans skip everything up to this position, because a sweep found each delivery there claimed or blocked.
     /// It stays at the start while the handler has no low-water mark.
     passed: Cursor,
@@ -57,12 +60,12 @@ impl Cursors {
         keyed: Cursor::START,
         swept_unkeyed: None,
         swept_keyed: None,
-        is_at_work: true,
+        has_backlog: true,
         has_more: false,
         keyed_rows: 0,
         find_keys: FindKeys::ByDueTime,
         next_keys: NextKeys {
-            behind: None,
+            after: None,
             keys: 0,
         },
         mark: None,
@@ -70,7 +73,7 @@ impl Cursors {
         may_pass: Cursor::START,
     };
 
-    pub(crate) fn set_mark(&mut self, mark: Option<Mark>) {
+    pub(crate) fn set_mark(&mut self, mark: Option<LowWaterMark>) {
         self.mark = mark;
         self.rewind(mark.map_or(NO_MARK, |mark| mark.changed));
     }
@@ -92,20 +95,25 @@ impl Cursors {
         self.find_keys = FindKeys::ByDueTime;
     }
 
-    pub(crate) fn ask(&mut self, free: Free, pass: Pass, (share, limit): (usize, usize)) -> Ask {
-        let least = limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1 / 2);
-        self.keyed_rows = self.keyed_rows.max(least);
+    pub(crate) fn plan(
+        &mut self,
+        free: Capacity,
+        pass: Pass,
+        (share, limit): (usize, usize),
+    ) -> HandlerScan {
+        let min_rows = limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1 / 2);
+        self.keyed_rows = self.keyed_rows.max(min_rows);
         // A keyed scan also reads rows in other sessions' lanes, so it grows as this session's share shrinks.
         let others = LANES.div_ceil(free.lanes.max(1));
-        let (keyed_rows, behind) = match self.find_keys {
+        let (keyed_rows, after) = match self.find_keys {
             FindKeys::ByDueTime => (
                 (self.keyed_rows * others).min(KEYED_ROWS.1),
-                self.next_keys.behind,
+                self.next_keys.after,
             ),
             // After the last key, the lookup starts again from the first.
             FindKeys::OneByOne => (
                 ROWS_BESIDE_KEYS,
-                Some(self.next_keys.behind.unwrap_or(i64::MIN)),
+                Some(self.next_keys.after.unwrap_or(i64::MIN)),
             ),
         };
         let (unkeyed, keyed) = match pass {
@@ -115,19 +123,20 @@ impl Cursors {
             ),
             Pass::Sweep => (self.swept_unkeyed, self.swept_keyed),
         };
-        let mark = |of: fn(Mark) -> Timestamp| Cursor::before(self.mark.map_or(NO_MARK, of));
+        let mark =
+            |of: fn(LowWaterMark) -> Timestamp| Cursor::before(self.mark.map_or(NO_MARK, of));
         let unkeyed: Option<Cursor> = unkeyed.map(|from| from.max(mark(|mark| mark.unkeyed)));
         let keyed: Option<Cursor> =
             keyed.map(|from| from.max(mark(|mark| mark.keyed)).max(self.passed));
-        let look = |rows: usize| move |from: Cursor| Look { rows, from };
+        let range = |rows: usize| move |from: Cursor| ScanRange { rows, from };
         let keys = (free.slots + SPARE_KEYS).max(self.next_keys.keys);
-        Ask {
+        HandlerScan {
             handler: free.handler,
             slots: free.slots,
-            unkeyed: unkeyed.map(look(free.slots.min(share))),
-            keyed: keyed.map(look(keyed_rows)),
-            keys: behind.map(|behind| KeyLook {
-                behind,
+            unkeyed: unkeyed.map(range(free.slots.min(share))),
+            keyed: keyed.map(range(keyed_rows)),
+            keys: after.map(|after| KeyLookup {
+                after,
                 keys: keys.min(MAX_KEYS),
                 next: None,
             }),
@@ -135,70 +144,85 @@ impl Cursors {
     }
 
     /// Advances the cursors according to the handler's result. Returns whether more deliveries may be due.
-    pub(crate) fn learn(&mut self, ask: &Ask, found: &Found, turn: &Learned) -> bool {
-        if let Some(next) = ask.keys.and_then(|look| look.next) {
+    pub(crate) fn record(
+        &mut self,
+        scan: &HandlerScan,
+        found: &HandlerResult,
+        cycle: &CycleResult,
+    ) -> bool {
+        if let Some(next) = scan.keys.and_then(|lookup| lookup.next) {
             self.next_keys = next;
         }
-        let unkeyed = ask
+        let unkeyed = scan
             .unkeyed
-            .is_some_and(|look| self.learn_unkeyed(look, found, turn));
-        let keyed = ask
+            .is_some_and(|range| self.record_unkeyed(range, found, cycle));
+        let keyed = scan
             .keyed
-            .is_some_and(|look| self.learn_keyed(look, found, turn));
-        let is_sweep = turn.pass == Pass::Sweep;
+            .is_some_and(|range| self.record_keyed(range, found, cycle));
+        let is_sweep = cycle.pass == Pass::Sweep;
         self.has_more = unkeyed || keyed || (is_sweep && self.has_more);
         self.has_more
     }
 
-    fn learn_unkeyed(&mut self, look: Look, found: &Found, turn: &Learned) -> bool {
-        let is_full = found.unkeyed >= look.rows || turn.is_unkeyed_cut;
-        self.is_at_work = found.unkeyed > 0 && is_full;
-        let next = is_full.then_some(found.last.unwrap_or(look.from));
-        match turn.pass {
-            Pass::Normal => self.unkeyed = next.unwrap_or(turn.recent),
+    fn record_unkeyed(
+        &mut self,
+        range: ScanRange,
+        found: &HandlerResult,
+        cycle: &CycleResult,
+    ) -> bool {
+        let is_full = found.unkeyed >= range.rows || cycle.is_unkeyed_cut;
+        self.has_backlog = found.unkeyed > 0 && is_full;
+        let next = is_full.then_some(found.last.unwrap_or(range.from));
+        match cycle.pass {
+            Pass::Normal => self.unkeyed = next.unwrap_or(cycle.caught_up_cursor),
             Pass::Sweep => self.swept_unkeyed = next,
         }
-        self.is_at_work
+        self.has_backlog
     }
 
-    fn learn_keyed(&mut self, look: Look, found: &Found, turn: &Learned) -> bool {
-        if look.rows == 0 || turn.passed_keyed {
+    fn record_keyed(
+        &mut self,
+        range: ScanRange,
+        found: &HandlerResult,
+        cycle: &CycleResult,
+    ) -> bool {
+        if range.rows == 0 || cycle.skipped_keyed {
             // The keyed deliveries were not scanned, so report that more may be due and leave them to a later cycle.
             return true;
         }
         let (rows, heads) = found.scan.map_or((0, 0), |scan| (scan.rows, scan.heads));
-        let is_full = rows >= look.rows || turn.is_keyed_cut;
+        let is_full = rows >= range.rows || cycle.is_keyed_cut;
         // If a claimable key got no slot, the cursor stays in place so that the next scan finds the key again.
         let is_cut = heads > found.keys;
         if self.find_keys == FindKeys::OneByOne {
             // The key lookup reports whether more is due, and the scan's cursor does not move.
             return is_cut;
         }
-        if rows >= look.rows && heads == 0 {
+        if rows >= range.rows && heads == 0 {
             self.keyed_rows = (self.keyed_rows * 2).min(KEYED_ROWS.1);
-            let strangers = found.scan.map_or(0, |scan| scan.strangers);
+            let foreign_keys = found.scan.map_or(0, |scan| scan.foreign_keys);
             // No key lookups while vacuum is held back: visiting every key would read all dead index entries.
             if self.mark.is_none()
-                && look.rows >= KEYED_ROWS.1
-                && strangers * FOLLOWERS_OF_OTHERS < look.rows
+                && range.rows >= KEYED_ROWS.1
+                && foreign_keys * ROWS_PER_FOREIGN_KEY < range.rows
             {
                 self.find_keys = FindKeys::OneByOne;
                 // Resume after the last key that was looked up. Restarting could starve the keys that sort last.
-                self.next_keys.behind.get_or_insert(i64::MIN);
+                self.next_keys.after.get_or_insert(i64::MIN);
                 self.swept_keyed = None;
                 return true;
             }
         } else if found.keys > 0 {
             self.keyed_rows = 0;
         }
-        let end = found.scan.map_or(look.from, |scan| scan.last);
+        let end = found.scan.map_or(range.from, |scan| scan.last);
         let next = if is_cut {
-            Some(look.from)
+            Some(range.from)
         } else {
             is_full.then_some(end)
         };
-        match turn.pass {
-            Pass::Normal => self.keyed = next.unwrap_or(turn.recent),
+        match cycle.pass {
+            Pass::Normal => self.keyed = next.unwrap_or(cycle.caught_up_cursor),
             Pass::Sweep => {
                 self.swept_keyed = next;
                 self.passed = next.unwrap_or(Cursor::END).min(self.may_pass);
@@ -209,13 +233,13 @@ impl Cursors {
 }
 
 /// The parts of a dispatch cycle's result that apply to all of its handlers.
-pub(crate) struct Learned {
+pub(crate) struct CycleResult {
     pub(crate) pass: Pass,
-    /// The cursor from which a handler is scanned once it has caught up. See `Search::recent`.
-    pub(crate) recent: Cursor,
+    /// The cursor from which a handler is scanned once it has caught up. See `Scanner::caught_up_cursor`.
+    pub(crate) caught_up_cursor: Cursor,
     /// Whether a limit of the claim cut the unkeyed scan short. `is_keyed_cut` is the same for the keyed scan.
     pub(crate) is_unkeyed_cut: bool,
     pub(crate) is_keyed_cut: bool,
     /// Whether the cycle detected that keyed deliveries may be due, but did not scan them.
-    pub(crate) passed_keyed: bool,
+    pub(crate) skipped_keyed: bool,
 }

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::postgres::background::{instant, passed_since};
+use crate::postgres::background::{elapsed_since, instant};
 
 /// The interval between two checks. Vacuum counts as held back if the xmin horizon is still older than the previous
 /// check.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// After the query that computes the low-water marks has failed, the session works without them for this long.
-const PAUSE: Duration = Duration::from_secs(60);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// A session's latest check of the xmin horizon, the oldest transaction id that vacuum must respect.
 #[derive(Debug, Default)]
@@ -25,16 +25,16 @@ impl Horizon {
     /// The transaction id to compare the horizon with, if it is time for a check.
     pub(crate) fn due_check(&self) -> Option<i64> {
         self.checked
-            .is_none_or(|(at, wait)| passed_since(at) >= wait)
+            .is_none_or(|(at, wait)| elapsed_since(at) >= wait)
             .then_some(self.next_id)
     }
 
-    pub(crate) fn saw(&mut self, next_id: i64, is_held_back: bool) {
+    pub(crate) fn record(&mut self, next_id: i64, is_held_back: bool) {
         self.is_held_back = is_held_back;
         (self.checked, self.next_id) = (Some((instant(), CHECK_EVERY)), next_id);
     }
 
-    pub(crate) fn pause(&mut self) {
-        (self.checked, self.is_held_back) = (Some((instant(), PAUSE)), false);
+    pub(crate) fn back_off(&mut self) {
+        (self.checked, self.is_held_back) = (Some((instant(), FAILURE_BACKOFF)), false);
     }
 }

@@ -37,7 +37,7 @@ const FIRST_OVERLAP: i64 = 1_000;
 
 /// One handler's low-water marks: none of its pending unkeyed or keyed deliveries is due before the respective time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct LowWaterMark {
     pub(crate) unkeyed: Timestamp,
     pub(crate) keyed: Timestamp,
     /// No publisher or operator has changed the keyed deliveries due before this time since the marks were last
@@ -47,8 +47,8 @@ pub(crate) struct Mark {
 
 /// The low-water marks of the handlers and the sessions, with the state that the next survey needs to update them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Marks {
-    handlers: HashMap<i16, Mark>,
+pub(crate) struct LowWaterMarks {
+    handlers: HashMap<i16, LowWaterMark>,
     sessions: Option<Timestamp>,
     /// The lowest number of an admin action that can still make changes.
     first_action: Option<i64>,
@@ -67,8 +67,8 @@ pub(crate) struct Marks {
     full_at: Timestamp,
 }
 
-impl Marks {
-    pub(crate) fn of(&self, handler: i16) -> Option<Mark> {
+impl LowWaterMarks {
+    pub(crate) fn of(&self, handler: i16) -> Option<LowWaterMark> {
         self.handlers.get(&handler).copied()
     }
 
@@ -108,7 +108,7 @@ impl Marks {
 
     /// Adds the marks to a statement's binds.
     pub(crate) fn bind(&self, binds: Binds) -> Binds {
-        let column = |of: fn(&Mark) -> Timestamp| -> Vec<Time> {
+        let column = |of: fn(&LowWaterMark) -> Timestamp| -> Vec<Time> {
             self.handlers.values().map(|mark| of(mark).into()).collect()
         };
         binds
@@ -127,7 +127,7 @@ impl Marks {
         let columns = times("unkeyed")?.into_iter().zip(times("keyed")?);
         let marks = columns
             .zip(times("changed")?)
-            .map(|((unkeyed, keyed), changed)| Mark {
+            .map(|((unkeyed, keyed), changed)| LowWaterMark {
                 unkeyed: unkeyed.into(),
                 keyed: keyed.into(),
                 changed: changed.into(),

@@ -1,11 +1,11 @@
-//! The types that `search` uses to describe which deliveries a dispatch cycle should scan, and what the scan found.
+//! The types that `scanner` uses to describe which deliveries a dispatch cycle should scan, and what the scan found.
 
 use relaybus::clock::Timestamp;
 
 /// The lower and upper bound on the rows that one scan of a handler's keyed deliveries reads. Scans grow toward the
 /// upper bound while they find no claimable key.
 pub(crate) const KEYED_ROWS: (usize, usize) = (32, 1_024);
-/// The most keys that one key lookup (`KeyLook`) reads.
+/// The most keys that one key lookup (`KeyLookup`) reads.
 pub(crate) const MAX_KEYS: usize = 256;
 
 /// A position in the due order of deliveries (due time, then id). A scan reads the rows after this position.
@@ -44,7 +44,7 @@ pub(crate) enum Pass {
 
 /// The capacity that one handler has for a claim.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Free {
+pub(crate) struct Capacity {
     /// The handler's index in the session's list of handlers.
     pub(crate) handler: usize,
     pub(crate) slots: usize,
@@ -54,7 +54,7 @@ pub(crate) struct Free {
 
 /// The time, the limit and the options of one claim.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Claim {
+pub(crate) struct ClaimOptions {
     pub(crate) limit: usize,
     pub(crate) now: Timestamp,
     /// Starts a sweep, unless one is running or sweeps are backing off after a failure.
@@ -65,15 +65,15 @@ pub(crate) struct Claim {
 
 /// The range of one scan: up to `rows` rows after the cursor `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct ScanRange {
     pub(crate) rows: usize,
     pub(crate) from: Cursor,
 }
 
-/// A key lookup: reads the first delivery of up to `keys` ordering keys, in key order after the key `behind`.
+/// A key lookup: reads the first delivery of up to `keys` ordering keys, in key order after the key `after`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeyLook {
-    pub(crate) behind: i64,
+pub(crate) struct KeyLookup {
+    pub(crate) after: i64,
     pub(crate) keys: usize,
     /// Where the next lookup continues. Set once this lookup has returned.
     pub(crate) next: Option<NextKeys>,
@@ -83,39 +83,39 @@ pub(crate) struct KeyLook {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NextKeys {
     /// The lookup starts after this key. `None` if the previous lookup reached the last key.
-    pub(crate) behind: Option<i64>,
+    pub(crate) after: Option<i64>,
     /// The minimum number of keys to read: twice as many as last time if no key was due, and otherwise 0.
     pub(crate) keys: usize,
 }
 
 /// The part of a scan plan for one handler: the ranges of unkeyed and keyed deliveries to read, and a key lookup.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct HandlerScan {
     pub(crate) handler: usize,
     pub(crate) slots: usize,
-    pub(crate) unkeyed: Option<Look>,
-    pub(crate) keyed: Option<Look>,
-    pub(crate) keys: Option<KeyLook>,
+    pub(crate) unkeyed: Option<ScanRange>,
+    pub(crate) keyed: Option<ScanRange>,
+    pub(crate) keys: Option<KeyLookup>,
 }
 
-impl Ask {
-    pub(crate) fn looks_at_keyed(&self) -> bool {
-        self.keyed.is_some_and(|look| look.rows > 0)
+impl HandlerScan {
+    pub(crate) fn scans_keyed(&self) -> bool {
+        self.keyed.is_some_and(|range| range.rows > 0)
     }
 
     /// Skips the scan of keyed deliveries in this cycle, which leaves their cursor unchanged.
-    pub(crate) fn pass_keyed(&mut self) {
-        if let Some(look) = &mut self.keyed {
-            look.rows = 0;
+    pub(crate) fn skip_keyed(&mut self) {
+        if let Some(range) = &mut self.keyed {
+            range.rows = 0;
         }
     }
 
     /// Records the result of the key lookup: it read `keys` keys, ending with `last`, and `due` of them can be claimed.
-    pub(crate) fn answer_keys(&mut self, keys: usize, last: Option<i64>, due: usize) {
-        if let Some(look) = &mut self.keys {
-            look.next = Some(NextKeys {
-                behind: last.filter(|_| keys == look.keys),
-                keys: if due > 0 { 0 } else { look.keys * 2 },
+    pub(crate) fn record_lookup(&mut self, keys: usize, last: Option<i64>, due: usize) {
+        if let Some(lookup) = &mut self.keys {
+            lookup.next = Some(NextKeys {
+                after: last.filter(|_| keys == lookup.keys),
+                keys: if due > 0 { 0 } else { lookup.keys * 2 },
             });
         }
     }
@@ -124,7 +124,7 @@ impl Ask {
 /// A continued key: an ordering key that the claim takes directly, without finding it in a scan. Its run starts after
 /// the sequence number `after`, which is -1 to start at the key's first delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct GoesOn {
+pub(crate) struct ContinuedKey {
     pub(crate) handler: usize,
     pub(crate) key: i64,
     pub(crate) after: i64,
@@ -132,10 +132,10 @@ pub(crate) struct GoesOn {
 
 /// The scan plan of one dispatch cycle: which handlers it scans, from where, and which keys it claims directly.
 #[derive(Debug, Default)]
-pub(crate) struct Asks {
-    pub(crate) handlers: Vec<Ask>,
+pub(crate) struct ScanPlan {
+    pub(crate) handlers: Vec<HandlerScan>,
     pub(crate) pass: Pass,
-    pub(crate) goes_on: Vec<GoesOn>,
+    pub(crate) continued: Vec<ContinuedKey>,
     pub(crate) limit: usize,
     pub(crate) now: Timestamp,
     /// Whether recent cycles found no keyed deliveries, so that the cheaper unkeyed statement may be enough.
@@ -150,80 +150,83 @@ pub(crate) struct Asks {
     pub(crate) unseen: usize,
 }
 
-impl Asks {
+impl ScanPlan {
     pub(crate) fn is_empty(&self) -> bool {
         self.handlers.is_empty()
     }
 
     /// The most keyed rows that the cycle scans, across all handlers.
     pub(crate) fn keyed_limit(&self) -> usize {
-        let looks = self.handlers.iter().filter_map(|ask| ask.keyed);
-        let longest = looks.map(|look| look.rows).max().unwrap_or(0);
+        let ranges = self.handlers.iter().filter_map(|scan| scan.keyed);
+        let longest = ranges.map(|range| range.rows).max().unwrap_or(0);
         self.limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1).max(longest)
     }
 
     /// Adds keys that the claim takes directly. If they are likely to fill a handler's slots or the whole claim, the
     /// scan for further keys is skipped.
-    pub(crate) fn go_on_with(&mut self, keys: Vec<GoesOn>) {
+    pub(crate) fn continue_keys(&mut self, keys: Vec<ContinuedKey>) {
         let may_fill = self.keys_run_deep && !keys.is_empty();
-        for ask in self.handlers.iter_mut().filter(|_| may_fill) {
-            let taken = keys.iter().filter(|key| key.handler == ask.handler).count();
-            if keys.len() >= self.limit || taken >= ask.slots {
-                ask.pass_keyed();
+        for scan in self.handlers.iter_mut().filter(|_| may_fill) {
+            let taken = keys
+                .iter()
+                .filter(|key| key.handler == scan.handler)
+                .count();
+            if keys.len() >= self.limit || taken >= scan.slots {
+                scan.skip_keyed();
             }
         }
-        self.goes_on = keys;
+        self.continued = keys;
     }
 
     /// Whether the cycle can claim only unkeyed deliveries, and merely check whether a keyed delivery is due.
     pub(crate) fn want_only_unkeyed(&self) -> bool {
-        self.only_unkeyed && self.goes_on.is_empty()
+        self.only_unkeyed && self.continued.is_empty()
     }
 
-    /// Returns the continued keys (`goes_on`) from which the claim took everything it could. Keys that may have been
+    /// Returns the continued keys from which the claim took everything it could. Keys that may have been
     /// left out for lack of a slot are excluded. Continued keys rank before a handler's other keys, so if one of the
     /// others got a slot, all continued keys were served.
-    pub(crate) fn exhausted(&self, read: &Read) -> Vec<(usize, i64)> {
-        let is_cut = read.is_heavy || read.runs() >= self.limit;
-        let had_its_turn = |key: &&GoesOn| {
-            let mut all = self.handlers.iter().zip(&read.found);
-            all.any(|(ask, found)| {
-                let has_room = !is_cut && found.runs() < ask.slots;
-                ask.handler == key.handler && (found.has_new_key || has_room)
+    pub(crate) fn exhausted(&self, result: &ScanResult) -> Vec<(usize, i64)> {
+        let is_cut = result.hit_byte_limit || result.runs() >= self.limit;
+        let had_its_turn = |key: &&ContinuedKey| {
+            let mut all = self.handlers.iter().zip(&result.found);
+            all.any(|(scan, found)| {
+                let has_room = !is_cut && found.runs() < scan.slots;
+                scan.handler == key.handler && (found.has_new_key || has_room)
             })
         };
-        let keys = self.goes_on.iter().filter(had_its_turn);
+        let keys = self.continued.iter().filter(had_its_turn);
         keys.map(|key| (key.handler, key.key)).collect()
     }
 }
 
 /// The result of scanning one handler's keyed deliveries.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scan {
+pub(crate) struct KeyedResult {
     pub(crate) rows: usize,
     /// How many of the rows are in this session's lanes.
-    pub(crate) ours: usize,
+    pub(crate) owned: usize,
     pub(crate) last: Cursor,
     /// The number of keys whose head could be claimed, whether or not it got a slot.
     pub(crate) heads: usize,
     /// The number of distinct keys in other sessions' lanes. Counted only for a scan of the maximum size.
-    pub(crate) strangers: usize,
+    pub(crate) foreign_keys: usize,
 }
 
 /// What a dispatch cycle found and claimed for one handler.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct HandlerResult {
     /// The number of unkeyed deliveries that were claimed. `last` is the position of the last one.
     pub(crate) unkeyed: usize,
     pub(crate) last: Option<Cursor>,
     /// The number of keys of which a run was claimed.
     pub(crate) keys: usize,
-    /// Whether one of those keys came from the scan, rather than from the continued keys (`Asks::goes_on`).
+    /// Whether one of those keys came from the scan, rather than from the continued keys (`ScanPlan::continued`).
     pub(crate) has_new_key: bool,
-    pub(crate) scan: Option<Scan>,
+    pub(crate) scan: Option<KeyedResult>,
 }
 
-impl Found {
+impl HandlerResult {
     pub(crate) fn runs(&self) -> usize {
         self.unkeyed + self.keys
     }
@@ -231,31 +234,31 @@ impl Found {
 
 /// Whether a dispatch cycle scanned the keyed deliveries or only checked for them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Keyed {
+pub(crate) enum KeyedScan {
     #[default]
     Scanned,
     /// The cycle claimed only unkeyed deliveries, and checked whether a keyed one may be due.
-    Asked { is_due: bool },
+    Probed { is_due: bool },
 }
 
 /// The result of a dispatch cycle's scan plan, across all handlers.
 #[derive(Debug, Default)]
-pub(crate) struct Read {
-    /// One entry for each handler in `Asks::handlers`, in the same order.
-    pub(crate) found: Vec<Found>,
+pub(crate) struct ScanResult {
+    /// One entry for each handler in `ScanPlan::handlers`, in the same order.
+    pub(crate) found: Vec<HandlerResult>,
     /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
     pub(crate) unkeyed: usize,
-    pub(crate) keyed: Keyed,
+    pub(crate) keyed: KeyedScan,
     /// Whether deliveries were left unclaimed because the claim reached its byte limit.
-    pub(crate) is_heavy: bool,
+    pub(crate) hit_byte_limit: bool,
 }
 
-impl Read {
+impl ScanResult {
     pub(crate) fn runs(&self) -> usize {
-        self.found.iter().map(Found::runs).sum()
+        self.found.iter().map(HandlerResult::runs).sum()
     }
 
-    pub(crate) fn scans(&self) -> impl Iterator<Item = &Scan> {
+    pub(crate) fn scans(&self) -> impl Iterator<Item = &KeyedResult> {
         self.found.iter().filter_map(|found| found.scan.as_ref())
     }
 }

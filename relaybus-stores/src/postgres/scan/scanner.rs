@@ -1,7 +1,7 @@
 //! Plans the scan of the next dispatch cycle (turn): which handlers, from which position, and how many rows.
 //!
-//! This is pure state without I/O. A turn gets its plan from [`Search::ask`], the server runs the scan, and
-//! [`Search::learn`] records the result. If a turn fails, the same scan is planned again.
+//! This is pure state without I/O. A turn gets its plan from [`Scanner::plan`], the server runs the scan, and
+//! [`Scanner::record`] records the result. If a turn fails, the same scan is planned again.
 //!
 //! # Rules
 //!
@@ -28,7 +28,7 @@
 //!    claimed between two sweeps.
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
-//! randomized tests in `histories` check this.
+//! randomized tests in `starvation_tests` check this.
 //!
 //! A scan of deliveries with a key also reads other workers' lanes, and its cursor advances past every row that was
 //! *read*. Otherwise a worker could read a million deliveries of another worker's key and find nothing.
@@ -38,16 +38,17 @@ use std::time::Duration;
 
 use relaybus::clock::Timestamp;
 
-use super::cursors::{Cursors, FindKeys, Learned};
-use super::low_water_marks::{Mark, NO_MARK};
+use super::cursors::{Cursors, CycleResult, FindKeys};
+use super::low_water_marks::{LowWaterMark, NO_MARK};
 use super::plan::{
-    Ask, Asks, Claim, Cursor, Free, GoesOn, KEYED_ROWS, Keyed, MAX_KEYS, Pass, Read, Scan,
+    Capacity, ClaimOptions, ContinuedKey, Cursor, HandlerScan, KEYED_ROWS, KeyedResult, KeyedScan,
+    MAX_KEYS, Pass, ScanPlan, ScanResult,
 };
 
 /// The longest time between the starts of two sweeps, unless a sweep has failed.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The upper limit of the interval between sweeps, which doubles after each failed sweep.
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// How far back a scan starts after the previous one has caught up, if the age of the oldest open transaction is
 /// unknown.
 const LOOK_BACK: Duration = Duration::from_secs(30);
@@ -62,13 +63,13 @@ const SPARE_HANDLERS: usize = 4;
 /// published together are then read together, and no handler waits for the whole backlog of another.
 const FAIR_ROWS: usize = 20;
 /// While claims are filled by unkeyed deliveries alone, only one claim in this many checks for due keyed deliveries.
-const KEYED_LOOK_EVERY: u8 = 8;
+const KEYED_CHECK_EVERY: u8 = 8;
 /// The most freed keys (keys whose run has ended) that a session remembers in order to claim them directly.
 const MAX_FREED: usize = 1_024;
 
 /// A session's scan state: how far each handler's deliveries have been scanned, and what to scan next.
 #[derive(Debug)]
-pub(crate) struct Search {
+pub(crate) struct Scanner {
     handlers: Vec<Cursors>,
     /// The position in the handler rotation at which the next cycle starts: one for normal cycles, one for sweeps.
     first: [usize; 2],
@@ -79,7 +80,7 @@ pub(crate) struct Search {
     swept_at: Option<Timestamp>,
     all_swept_at: Option<Timestamp>,
     /// The current interval between the starts of two sweeps.
-    pause: Duration,
+    interval: Duration,
     is_sweeping: bool,
     /// The kind of the last cycle.
     last: Pass,
@@ -87,15 +88,15 @@ pub(crate) struct Search {
     was_full: bool,
     /// Whether the last cycle was part of a sweep and has not returned a result. The next cycle treats that as a
     /// failure.
-    is_unanswered: bool,
+    awaits_result: bool,
     /// Whether the last claim was full: it claimed as many runs as its limit allowed.
-    is_deep: bool,
+    last_claim_was_full: bool,
     /// Whether the last claim found no keyed deliveries.
     only_unkeyed: bool,
-    /// See `Asks::keys_run_deep`.
+    /// See `ScanPlan::keys_run_deep`.
     keys_run_deep: bool,
     /// The number of claims that have skipped the check for keyed deliveries since the last one that made it.
-    passed: u8,
+    keyed_checks_skipped: u8,
     /// The start of the oldest transaction that was open at the last sweep, minus a safety margin. `None` if unknown.
     open_since: Option<Timestamp>,
     /// The keys, by handler index and key, whose run has ended and that no claim has continued since. Their next
@@ -104,7 +105,7 @@ pub(crate) struct Search {
     freed: HashMap<(usize, i64), (u8, bool)>,
 }
 
-impl Search {
+impl Scanner {
     pub(crate) fn new(handlers: usize) -> Self {
         Self {
             handlers: (0..handlers).map(|_| Cursors::NEW).collect(),
@@ -112,41 +113,41 @@ impl Search {
             unseen: 0,
             swept_at: None,
             all_swept_at: None,
-            pause: SWEEP_EVERY,
+            interval: SWEEP_INTERVAL,
             is_sweeping: false,
             last: Pass::Normal,
             was_full: false,
-            is_unanswered: false,
-            is_deep: false,
+            awaits_result: false,
+            last_claim_was_full: false,
             only_unkeyed: false,
             keys_run_deep: true,
-            passed: 0,
+            keyed_checks_skipped: 0,
             open_since: None,
             freed: HashMap::new(),
         }
     }
 
     /// Plans the scan of the next dispatch cycle: which handlers it reads, from which cursors, and how many rows.
-    pub(crate) fn ask(&mut self, mut free: Vec<Free>, claim: Claim) -> Asks {
+    pub(crate) fn plan(&mut self, mut free: Vec<Capacity>, claim: ClaimOptions) -> ScanPlan {
         free.retain(|one| one.slots > 0 && one.lanes > 0);
         if free.is_empty() {
             (self.unseen, self.last) = (0, Pass::Normal);
-            return Asks::default();
+            return ScanPlan::default();
         }
         let pass = self.choose_pass(&mut free, claim);
         // Normal cycles and sweep cycles each have their own position in the rotation. With a shared one, each kind
         // would get the same handlers every time while the two alternate.
         let first = self.first[pass as usize] % free.len();
         free.rotate_left(first);
-        let is_at_work = |one: &&Free| self.handlers[one.handler].is_at_work;
-        let at_work = free.iter().filter(is_at_work).count();
-        let share = FAIR_ROWS.max(claim.limit / at_work.max(1));
-        let window = if self.is_deep {
+        let has_backlog = |one: &&Capacity| self.handlers[one.handler].has_backlog;
+        let backlogged = free.iter().filter(has_backlog).count();
+        let share = FAIR_ROWS.max(claim.limit / backlogged.max(1));
+        let window = if self.last_claim_was_full {
             SPARE_HANDLERS + claim.limit.div_ceil(share)
         } else {
             WINDOW
         };
-        let has_more = |one: &Free| pass == Pass::Sweep || self.handlers[one.handler].has_more;
+        let has_more = |one: &Capacity| pass == Pass::Sweep || self.handlers[one.handler].has_more;
         let leaves_more = free.iter().skip(window).any(has_more);
         let step = if free.len() > window { window } else { 1 };
         let unseen = match (pass, self.unseen) {
@@ -155,24 +156,25 @@ impl Search {
             (Pass::Normal, unseen) => unseen.saturating_sub(window),
         };
         free.truncate(window);
-        let asks = free.into_iter().map(|one| {
+        let scans = free.into_iter().map(|one| {
             let handler = &mut self.handlers[one.handler];
-            handler.ask(one, pass, (share, claim.limit))
+            handler.plan(one, pass, (share, claim.limit))
         });
-        let mut asks: Vec<Ask> = asks.collect();
-        if pass == Pass::Normal && self.only_unkeyed && self.is_deep {
-            self.passed = (self.passed + 1) % KEYED_LOOK_EVERY;
-            if self.passed != 0 {
-                asks.iter_mut().for_each(Ask::pass_keyed);
+        let mut scans: Vec<HandlerScan> = scans.collect();
+        if pass == Pass::Normal && self.only_unkeyed && self.last_claim_was_full {
+            self.keyed_checks_skipped = (self.keyed_checks_skipped + 1) % KEYED_CHECK_EVERY;
+            if self.keyed_checks_skipped != 0 {
+                scans.iter_mut().for_each(HandlerScan::skip_keyed);
             }
         }
-        let one_by_one = |ask: &Ask| self.handlers[ask.handler].find_keys == FindKeys::OneByOne;
-        Asks {
-            only_unkeyed: self.only_unkeyed && !asks.iter().any(one_by_one),
-            handlers: asks,
+        let one_by_one =
+            |scan: &HandlerScan| self.handlers[scan.handler].find_keys == FindKeys::OneByOne;
+        ScanPlan {
+            only_unkeyed: self.only_unkeyed && !scans.iter().any(one_by_one),
+            handlers: scans,
             keys_run_deep: self.keys_run_deep,
             pass,
-            goes_on: Vec::new(),
+            continued: Vec::new(),
             limit: claim.limit,
             now: claim.now,
             step,
@@ -183,19 +185,19 @@ impl Search {
 
     /// Decides whether the next cycle is normal or part of a sweep, and starts a sweep if one is due. For a sweep
     /// cycle, removes from `free` the handlers that the sweep has finished.
-    fn choose_pass(&mut self, free: &mut Vec<Free>, claim: Claim) -> Pass {
-        if std::mem::take(&mut self.is_unanswered) {
+    fn choose_pass(&mut self, free: &mut Vec<Capacity>, claim: ClaimOptions) -> Pass {
+        if std::mem::take(&mut self.awaits_result) {
             (self.is_sweeping, self.swept_at) = (false, Some(claim.now));
             self.all_swept_at = self.swept_at;
-            self.pause = (self.pause * 2).min(MAX_PAUSE);
+            self.interval = (self.interval * 2).min(MAX_SWEEP_INTERVAL);
         }
-        let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= self.pause;
+        let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= self.interval;
         let is_time = match claim.is_partial {
             // No partial sweep during a backoff: its success would end a backoff that another handler caused.
-            true => self.pause == SWEEP_EVERY && self.swept_at.is_none_or(is_over),
+            true => self.interval == SWEEP_INTERVAL && self.swept_at.is_none_or(is_over),
             false => self.all_swept_at.is_none_or(is_over),
         };
-        let is_wanted = claim.sweep && self.pause == SWEEP_EVERY;
+        let is_wanted = claim.sweep && self.interval == SWEEP_INTERVAL;
         if !self.is_sweeping && (is_wanted || is_time) {
             self.is_sweeping = true;
             self.swept_at = Some(claim.now);
@@ -217,99 +219,108 @@ impl Search {
         if !self.is_sweeping || is_normals_turn {
             return Pass::Normal;
         }
-        let is_open = |one: &Free| self.handlers[one.handler].is_being_swept();
+        let is_open = |one: &Capacity| self.handlers[one.handler].is_being_swept();
         if !free.iter().any(is_open) {
             self.is_sweeping = false;
             return Pass::Normal;
         }
         free.retain(is_open);
-        self.is_unanswered = true;
+        self.awaits_result = true;
         Pass::Sweep
     }
 
     /// Advances the cursors according to a cycle's result. Returns whether more deliveries may be due.
-    pub(crate) fn learn(&mut self, asks: &Asks, read: &Read) -> bool {
-        if asks.is_empty() {
+    pub(crate) fn record(&mut self, plan: &ScanPlan, result: &ScanResult) -> bool {
+        if plan.is_empty() {
             return false;
         }
-        self.is_unanswered = false;
-        self.only_unkeyed = self.is_only_unkeyed(asks, read);
-        if !asks.goes_on.is_empty() {
-            let has_new_key = read.found.iter().any(|found| found.has_new_key);
-            self.keys_run_deep = !has_new_key && read.runs() >= asks.goes_on.len().min(asks.limit);
+        self.awaits_result = false;
+        self.only_unkeyed = self.is_only_unkeyed(plan, result);
+        if !plan.continued.is_empty() {
+            let has_new_key = result.found.iter().any(|found| found.has_new_key);
+            self.keys_run_deep =
+                !has_new_key && result.runs() >= plan.continued.len().min(plan.limit);
         }
-        let handed_out: usize = read.found.iter().map(|found| found.unkeyed).sum();
-        let scanned: usize = read.scans().map(|scan| scan.rows).sum();
-        let turn = Learned {
-            pass: asks.pass,
-            recent: self.recent(asks.now),
-            is_unkeyed_cut: read.unkeyed >= asks.limit || read.unkeyed > handed_out,
-            is_keyed_cut: scanned >= asks.keyed_limit(),
-            passed_keyed: read.keyed == Keyed::Asked { is_due: true },
+        let claimed: usize = result.found.iter().map(|found| found.unkeyed).sum();
+        let scanned: usize = result.scans().map(|scan| scan.rows).sum();
+        let cycle = CycleResult {
+            pass: plan.pass,
+            caught_up_cursor: self.caught_up_cursor(plan.now),
+            is_unkeyed_cut: result.unkeyed >= plan.limit || result.unkeyed > claimed,
+            is_keyed_cut: scanned >= plan.keyed_limit(),
+            skipped_keyed: result.keyed == KeyedScan::Probed { is_due: true },
         };
         let mut is_full = false;
-        for (ask, found) in asks.handlers.iter().zip(&read.found) {
-            is_full |= self.handlers[ask.handler].learn(ask, found, &turn);
+        for (scan, found) in plan.handlers.iter().zip(&result.found) {
+            is_full |= self.handlers[scan.handler].record(scan, found, &cycle);
         }
-        let looked = self.move_on(asks, read, &turn);
-        self.is_deep = read.runs() >= asks.limit;
-        self.last = asks.pass;
-        let mut all = asks.handlers.iter().map(|ask| &self.handlers[ask.handler]);
-        match asks.pass {
+        let advanced = self.advance_rotation(plan, result, &cycle);
+        self.last_claim_was_full = result.runs() >= plan.limit;
+        self.last = plan.pass;
+        let mut all = plan
+            .handlers
+            .iter()
+            .map(|scan| &self.handlers[scan.handler]);
+        match plan.pass {
             Pass::Normal => {
-                self.unseen = asks.unseen + asks.handlers.len() - looked;
+                self.unseen = plan.unseen + plan.handlers.len() - advanced;
                 self.was_full = is_full;
             }
             Pass::Sweep => {
-                self.is_sweeping = asks.leaves_more || all.clone().any(Cursors::is_being_swept);
+                self.is_sweeping = plan.leaves_more || all.clone().any(Cursors::is_being_swept);
                 if !self.is_sweeping {
-                    self.pause = SWEEP_EVERY;
+                    self.interval = SWEEP_INTERVAL;
                 }
                 self.was_full |= is_full;
             }
         }
         is_full
-            || read.is_heavy
-            || asks.leaves_more
-            || self.is_deep
+            || result.hit_byte_limit
+            || plan.leaves_more
+            || self.last_claim_was_full
             || self.unseen > 0
             || self.is_sweeping
-            || all.any(|handler| handler.next_keys.behind.is_some())
+            || all.any(|handler| handler.next_keys.after.is_some())
     }
 
     /// Advances the handler rotation past the handlers that this cycle served, and returns their number. The rotation
     /// stays in place if the cycle detected due keyed deliveries without scanning them.
-    fn move_on(&mut self, asks: &Asks, read: &Read, turn: &Learned) -> usize {
-        let served = read.found.iter().rposition(|found| found.unkeyed > 0);
-        let (step, looked) = match served {
-            _ if turn.passed_keyed => (0, 0),
-            Some(last) if turn.is_unkeyed_cut => (last + 1, last + 1),
-            _ => (asks.step, asks.handlers.len()),
+    fn advance_rotation(
+        &mut self,
+        plan: &ScanPlan,
+        result: &ScanResult,
+        cycle: &CycleResult,
+    ) -> usize {
+        let served = result.found.iter().rposition(|found| found.unkeyed > 0);
+        let (step, advanced) = match served {
+            _ if cycle.skipped_keyed => (0, 0),
+            Some(last) if cycle.is_unkeyed_cut => (last + 1, last + 1),
+            _ => (plan.step, plan.handlers.len()),
         };
-        let first = &mut self.first[asks.pass as usize];
+        let first = &mut self.first[plan.pass as usize];
         *first = first.wrapping_add(step);
-        looked
+        advanced
     }
 
-    fn is_only_unkeyed(&self, asks: &Asks, read: &Read) -> bool {
-        let looked = match read.keyed {
-            Keyed::Asked { is_due } => !is_due,
-            Keyed::Scanned => asks.handlers.iter().all(Ask::looks_at_keyed),
+    fn is_only_unkeyed(&self, plan: &ScanPlan, result: &ScanResult) -> bool {
+        let checked = match result.keyed {
+            KeyedScan::Probed { is_due } => !is_due,
+            KeyedScan::Scanned => plan.handlers.iter().all(HandlerScan::scans_keyed),
         };
         // A scan that is full of other sessions' rows may hide rows in this session's lanes.
-        let may_be_ours = |scan: &Scan| scan.ours > 0 || scan.rows >= KEYED_ROWS.0;
+        let may_be_owned = |scan: &KeyedResult| scan.owned > 0 || scan.rows >= KEYED_ROWS.0;
         // If the next cycle continues a sweep of keyed deliveries, it needs the statement that can claim them.
-        let awaits_sweep = |ask: &Ask| self.handlers[ask.handler].swept_keyed.is_some();
-        let is_swept_next = self.is_sweeping && asks.pass == Pass::Normal;
-        looked
-            && asks.goes_on.is_empty()
-            && !read.scans().any(may_be_ours)
-            && !(is_swept_next && asks.handlers.iter().any(awaits_sweep))
+        let awaits_sweep = |scan: &HandlerScan| self.handlers[scan.handler].swept_keyed.is_some();
+        let is_swept_next = self.is_sweeping && plan.pass == Pass::Normal;
+        checked
+            && plan.continued.is_empty()
+            && !result.scans().any(may_be_owned)
+            && !(is_swept_next && plan.handlers.iter().any(awaits_sweep))
     }
 
     /// Returns the cursor from which a handler is scanned once it has caught up: just before the start of the oldest
     /// open transaction. A delivery that commits later either lies after this cursor or is found by the next sweep.
-    fn recent(&self, now: Timestamp) -> Cursor {
+    fn caught_up_cursor(&self, now: Timestamp) -> Cursor {
         let from = self.open_since.unwrap_or_else(|| now.before(LOOK_BACK));
         Cursor {
             at: from.min(now),
@@ -326,17 +337,17 @@ impl Search {
     /// Stops scanning a handler's unkeyed deliveries, because they are claimed through scheduling queues instead.
     pub(crate) fn leave_to_queues(&mut self, handler: usize) {
         let handler = &mut self.handlers[handler];
-        (handler.is_scheduled, handler.is_at_work) = (true, false);
+        (handler.is_scheduled, handler.has_backlog) = (true, false);
     }
 
     /// Restarts a handler's scans from the beginning, because the session has acquired lanes that it has not scanned.
-    pub(crate) fn begin_anew(&mut self, handler: usize) {
+    pub(crate) fn restart_scans(&mut self, handler: usize) {
         let handler = &mut self.handlers[handler];
         (handler.unkeyed, handler.keyed) = (Cursor::START, Cursor::START);
         handler.rewind(NO_MARK);
     }
 
-    pub(crate) fn set_mark(&mut self, handler: usize, mark: Option<Mark>) {
+    pub(crate) fn set_mark(&mut self, handler: usize, mark: Option<LowWaterMark>) {
         self.handlers[handler].set_mark(mark);
     }
 
@@ -349,7 +360,7 @@ impl Search {
 
     /// Moves the cursor back before an unkeyed delivery that was released with its due time unchanged, so that the next
     /// scan finds it again.
-    pub(crate) fn given_back(&mut self, handler: usize, at: Timestamp, id: i64) {
+    pub(crate) fn released(&mut self, handler: usize, at: Timestamp, id: i64) {
         let before = Cursor { at, id: id - 1 };
         let handler = &mut self.handlers[handler];
         handler.unkeyed = handler.unkeyed.min(before);
@@ -373,23 +384,26 @@ impl Search {
         self.freed.remove(&(handler, key));
     }
 
-    /// Returns up to `most` freed keys for this cycle to claim directly, and forgets those in lanes that the session
+    /// Returns up to `limit` freed keys for this cycle to claim directly, and forgets those in lanes that the session
     /// has lost. Returns none for a sweep cycle, which finds keys by scanning.
     pub(crate) fn freed_keys(
         &mut self,
-        asks: &Asks,
-        most: usize,
+        plan: &ScanPlan,
+        limit: usize,
         is_owned: impl Fn(usize, u8) -> bool,
-    ) -> Vec<GoesOn> {
-        if most == 0 || self.freed.is_empty() || asks.pass == Pass::Sweep {
+    ) -> Vec<ContinuedKey> {
+        if limit == 0 || self.freed.is_empty() || plan.pass == Pass::Sweep {
             return Vec::new();
         }
         self.freed
             .retain(|&(handler, _), (lane, _)| is_owned(handler, *lane));
-        let is_asked = |wanted: usize| asks.handlers.iter().any(|ask| ask.handler == wanted);
-        let keys = self.freed.keys().filter(|(handler, _)| is_asked(*handler));
-        keys.take(most.min(MAX_KEYS))
-            .map(|&(handler, key)| GoesOn {
+        let is_planned = |wanted: usize| plan.handlers.iter().any(|scan| scan.handler == wanted);
+        let keys = self
+            .freed
+            .keys()
+            .filter(|(handler, _)| is_planned(*handler));
+        keys.take(limit.min(MAX_KEYS))
+            .map(|&(handler, key)| ContinuedKey {
                 handler,
                 key,
                 after: -1,
@@ -401,7 +415,7 @@ impl Search {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::postgres::scan::plan::{Found, Look};
+    use crate::postgres::scan::plan::{HandlerResult, ScanRange};
     use relaybus::store::LANES;
 
     const LIMIT: usize = 100;
@@ -418,72 +432,76 @@ mod tests {
     }
 
     /// A result in which `count` unkeyed deliveries were claimed, the last of them due at `last`.
-    fn unkeyed(count: usize, last: i64) -> Found {
-        Found {
+    fn unkeyed(count: usize, last: i64) -> HandlerResult {
+        HandlerResult {
             unkeyed: count,
             last: Some(cursor(last)),
-            ..Found::default()
+            ..HandlerResult::default()
         }
     }
 
     /// A result in which the keyed scan read only followers of a blocked key.
-    fn followers(ask: &Ask) -> Found {
-        let rows = ask.keyed.map_or(0, |look| look.rows);
-        let scan = Scan {
+    fn followers(scan: &HandlerScan) -> HandlerResult {
+        let rows = scan.keyed.map_or(0, |range| range.rows);
+        let scan = KeyedResult {
             rows,
-            ours: rows,
+            owned: rows,
             last: cursor(0),
             heads: 0,
-            strangers: 0,
+            foreign_keys: 0,
         };
-        Found {
+        HandlerResult {
             scan: Some(scan),
-            ..Found::default()
+            ..HandlerResult::default()
         }
     }
 
-    struct Turns(Search);
+    struct Turns(Scanner);
 
     impl Turns {
         /// A search whose first sweep has finished without finding anything.
         fn begun(handlers: usize) -> Self {
-            let mut turns = Self(Search::new(handlers));
-            while turns.take(0, |_| Found::default()).1 {}
+            let mut turns = Self(Scanner::new(handlers));
+            while turns.take(0, |_| HandlerResult::default()).1 {}
             turns
         }
 
-        fn ask(&mut self, now: i64) -> Asks {
-            let free = (0..self.0.handlers.len()).map(|handler| Free {
+        fn plan(&mut self, now: i64) -> ScanPlan {
+            let free = (0..self.0.handlers.len()).map(|handler| Capacity {
                 handler,
                 slots: LIMIT,
                 lanes: LANES,
             });
-            let claim = Claim {
+            let claim = ClaimOptions {
                 limit: LIMIT,
                 now: at(now),
                 sweep: false,
                 is_partial: false,
             };
-            self.0.ask(free.collect(), claim)
+            self.0.plan(free.collect(), claim)
         }
 
         /// Runs one cycle in which `found` gives each handler's result. Returns the plan, and whether more may be due.
-        fn take(&mut self, now: i64, found: impl Fn(&Ask) -> Found) -> (Asks, bool) {
-            let asks = self.ask(now);
-            let found: Vec<Found> = asks.handlers.iter().map(found).collect();
-            let read = Read {
+        fn take(
+            &mut self,
+            now: i64,
+            found: impl Fn(&HandlerScan) -> HandlerResult,
+        ) -> (ScanPlan, bool) {
+            let plan = self.plan(now);
+            let found: Vec<HandlerResult> = plan.handlers.iter().map(found).collect();
+            let result = ScanResult {
                 unkeyed: found.iter().map(|found| found.unkeyed).sum(),
                 found,
-                ..Read::default()
+                ..ScanResult::default()
             };
-            let more = self.0.learn(&asks, &read);
-            (asks, more)
+            let more = self.0.record(&plan, &result);
+            (plan, more)
         }
 
         /// Plans the next cycle, and returns its kind and the first handler's range of unkeyed deliveries.
-        fn next(&mut self, now: i64) -> (Pass, Option<Look>) {
-            let asks = self.ask(now);
-            (asks.pass, asks.handlers[0].unkeyed)
+        fn next(&mut self, now: i64) -> (Pass, Option<ScanRange>) {
+            let plan = self.plan(now);
+            (plan.pass, plan.handlers[0].unkeyed)
         }
     }
 
@@ -491,11 +509,11 @@ mod tests {
     fn a_full_look_is_followed_by_one_behind_its_last_row() {
         let mut turns = Turns::begun(1);
         assert!(turns.take(1, |_| unkeyed(LIMIT, -50)).1, "more may be due");
-        let (pass, look) = turns.next(2);
+        let (pass, range) = turns.next(2);
         let from = cursor(-50);
         assert_eq!(
-            (pass, look),
-            (Pass::Normal, Some(Look { rows: LIMIT, from }))
+            (pass, range),
+            (Pass::Normal, Some(ScanRange { rows: LIMIT, from }))
         );
     }
 
@@ -506,7 +524,7 @@ mod tests {
             .0
             .look_back_to(at(1), Some(Duration::from_millis(500)));
         assert!(!turns.take(1, |_| unkeyed(3, -50)).1, "that was all");
-        let from = turns.next(2).1.map(|look| look.from.at);
+        let from = turns.next(2).1.map(|range| range.from.at);
         assert_eq!(from, Some(at(1 - 1_500)));
     }
 
@@ -522,12 +540,12 @@ mod tests {
         let mut turns = Turns::begun(1);
         let mut passes = String::new();
         for turn in 1..=8 {
-            let asks = turns.take(turn * 250, |_| unkeyed(LIMIT, turn)).0;
-            passes.push(if asks.pass == Pass::Sweep { 's' } else { 'n' });
+            let plan = turns.take(turn * 250, |_| unkeyed(LIMIT, turn)).0;
+            passes.push(if plan.pass == Pass::Sweep { 's' } else { 'n' });
         }
         assert_eq!(passes, "nnnsnsns");
         // The sweep continues from its own cursor, not from that of the normal cycles.
-        assert_eq!(turns.next(2_001).1.map(|look| look.from), Some(cursor(7)));
+        assert_eq!(turns.next(2_001).1.map(|range| range.from), Some(cursor(7)));
     }
 
     #[test]
@@ -540,7 +558,7 @@ mod tests {
             [sweep, normal, normal, sweep, normal, normal, sweep]
         );
         for now in [20_000, 30_000] {
-            while turns.take(now, |_| Found::default()).1 {}
+            while turns.take(now, |_| HandlerResult::default()).1 {}
         }
         assert_eq!(turns.next(31_001).0, sweep, "one has come to its end");
     }
@@ -548,35 +566,35 @@ mod tests {
     #[test]
     fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
         let mut turns = Turns::begun(2);
-        let free = Free {
+        let free = Capacity {
             handler: 0,
             slots: LIMIT,
             lanes: LANES,
         };
-        let claim = Claim {
+        let claim = ClaimOptions {
             limit: LIMIT,
             now: at(1_001),
             sweep: false,
             is_partial: true,
         };
-        let asks = turns.0.ask(vec![free], claim);
-        let read = Read {
-            found: vec![Found::default()],
-            ..Read::default()
+        let plan = turns.0.plan(vec![free], claim);
+        let result = ScanResult {
+            found: vec![HandlerResult::default()],
+            ..ScanResult::default()
         };
         assert_eq!(
-            (asks.pass, turns.0.learn(&asks, &read)),
+            (plan.pass, turns.0.record(&plan, &result)),
             (Pass::Sweep, false)
         );
-        let asks = turns.ask(1_002);
-        assert_eq!((asks.pass, asks.handlers.len()), (Pass::Sweep, 2));
+        let plan = turns.plan(1_002);
+        assert_eq!((plan.pass, plan.handlers.len()), (Pass::Sweep, 2));
     }
 
     #[test]
     fn handlers_take_turns() {
         let mut turns = Turns::begun(100);
-        let first = turns.take(1, |_| Found::default()).0.handlers;
-        let second = turns.take(2, |_| Found::default()).0.handlers;
+        let first = turns.take(1, |_| HandlerResult::default()).0.handlers;
+        let second = turns.take(2, |_| HandlerResult::default()).0.handlers;
         assert_eq!((first.len(), second.len()), (WINDOW, WINDOW));
         assert_eq!(second[0].handler, (first[0].handler + WINDOW) % 100);
     }
@@ -585,14 +603,14 @@ mod tests {
     fn a_full_claim_is_followed_by_one_of_few_handlers() {
         let mut turns = Turns::begun(100);
         let serves_five = |first: usize| {
-            move |ask: &Ask| match (ask.handler + 100 - first) % 100 {
+            move |scan: &HandlerScan| match (scan.handler + 100 - first) % 100 {
                 0..5 => unkeyed(20, 0),
-                _ => Found::default(),
+                _ => HandlerResult::default(),
             }
         };
-        let first = turns.ask(1).handlers[0].handler;
+        let first = turns.plan(1).handlers[0].handler;
         turns.take(1, serves_five(first));
-        let next = turns.ask(2).handlers;
+        let next = turns.plan(2).handlers;
         assert_eq!(next[0].handler, (first + 5) % 100, "behind those it served");
         assert!(next.len() < 10, "{}", next.len());
     }
@@ -601,16 +619,20 @@ mod tests {
     fn every_eighth_full_claim_looks_for_something_keyed() {
         let mut turns = Turns::begun(1);
         turns.take(1, |_| unkeyed(LIMIT, 0));
-        let looks =
-            |turns: &mut Turns| turns.take(2, |_| unkeyed(LIMIT, 0)).0.handlers[0].looks_at_keyed();
+        let checks =
+            |turns: &mut Turns| turns.take(2, |_| unkeyed(LIMIT, 0)).0.handlers[0].scans_keyed();
         // Force the state in which cycles only check whether a keyed delivery is due.
         turns.0.only_unkeyed = true;
         let mut seen = Vec::new();
         for _ in 0..16 {
-            seen.push(looks(&mut turns));
+            seen.push(checks(&mut turns));
             turns.0.only_unkeyed = true;
         }
-        assert_eq!(seen.iter().filter(|&&looks| looks).count(), 2, "{seen:?}");
+        assert_eq!(
+            seen.iter().filter(|&&checked| checked).count(),
+            2,
+            "{seen:?}"
+        );
     }
 
     #[test]
@@ -618,50 +640,50 @@ mod tests {
         let mut turns = Turns::begun(1);
         let mut rows = Vec::new();
         while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
-            let asks = turns.take(1, followers).0;
-            rows.push(asks.handlers[0].keyed.map_or(0, |look| look.rows));
+            let plan = turns.take(1, followers).0;
+            rows.push(plan.handlers[0].keyed.map_or(0, |range| range.rows));
         }
         assert_eq!(
             rows,
             [100, 200, 400, 800, KEYED_ROWS.1],
             "twice as many each time"
         );
-        let asks = turns.ask(2);
+        let plan = turns.plan(2);
         assert_eq!(
-            asks.handlers[0].keys.map(|look| look.behind),
+            plan.handlers[0].keys.map(|lookup| lookup.after),
             Some(i64::MIN)
         );
-        let asks = turns.ask(1_001);
-        assert_eq!(asks.pass, Pass::Sweep);
-        let rows = asks.handlers[0].keyed.map_or(0, |look| look.rows);
+        let plan = turns.plan(1_001);
+        assert_eq!(plan.pass, Pass::Sweep);
+        let rows = plan.handlers[0].keyed.map_or(0, |range| range.rows);
         assert!(rows > 1, "the scan is tried again");
         // After a sweep, the key lookup resumes where it stopped instead of returning to the first key.
         let cursors = &mut turns.0.handlers[0];
-        cursors.next_keys.behind = Some(5);
+        cursors.next_keys.after = Some(5);
         while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
             turns.take(1_001, followers);
         }
-        let look = turns.ask(1_002).handlers[0].keys;
-        assert_eq!(look.map(|look| look.behind), Some(5));
+        let lookup = turns.plan(1_002).handlers[0].keys;
+        assert_eq!(lookup.map(|lookup| lookup.after), Some(5));
     }
 
     #[test]
     fn a_key_that_became_free_is_claimed_wherever_the_cursor_is() {
         let mut turns = Turns::begun(1);
         turns.0.key_freed(0, 5, 9);
-        let asks = turns.ask(1);
-        let keys = turns.0.freed_keys(&asks, 10, |_, _| true);
+        let plan = turns.plan(1);
+        let keys = turns.0.freed_keys(&plan, 10, |_, _| true);
         assert_eq!(keys.iter().map(|key| key.key).collect::<Vec<_>>(), [5]);
         assert!(
             turns
                 .0
-                .freed_keys(&asks, 10, |_, lane| lane != 9)
+                .freed_keys(&plan, 10, |_, lane| lane != 9)
                 .is_empty()
         );
         for key in 0..=1_024 {
             turns.0.key_freed(0, key, 1);
         }
-        let from = turns.ask(2).handlers[0].keyed.map(|look| look.from);
+        let from = turns.plan(2).handlers[0].keyed.map(|range| range.from);
         assert_eq!(
             from,
             Some(Cursor::START),

@@ -1,12 +1,15 @@
-//! Randomized tests of [`Search`] against a model of the tables. They check that no claimable delivery is starved,
+//! Randomized tests of [`Scanner`] against a model of the tables. They check that no claimable delivery is starved,
 //! whether it commits late, is released, is hidden behind blocked deliveries, or arrives with newly acquired lanes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use relaybus::clock::Timestamp;
 
-use super::plan::{Ask, Asks, Claim, Cursor, Found, Free, GoesOn, Keyed, Look, Pass, Read, Scan};
-use super::scanner::Search;
+use super::plan::{
+    Capacity, ClaimOptions, ContinuedKey, Cursor, HandlerResult, HandlerScan, KeyedResult,
+    KeyedScan, Pass, ScanPlan, ScanRange, ScanResult,
+};
+use super::scanner::Scanner;
 
 const HANDLERS: usize = 5;
 const SLOTS: usize = 6;
@@ -18,9 +21,9 @@ const TURN: i64 = 50;
 
 /// The most cycles that a claimable delivery may wait: one second until a sweep begins, plus the rest of a running
 /// sweep and all of the next one. Sweeps count double, because their cycles alternate with normal ones.
-fn most_turns(most_due: usize) -> usize {
+fn max_turns(max_due: usize) -> usize {
     let second = usize::try_from(1_000 / TURN).unwrap();
-    let sweep = HANDLERS + most_due.div_ceil(LIMIT);
+    let sweep = HANDLERS + max_due.div_ceil(LIMIT);
     second + 2 * 2 * sweep
 }
 
@@ -37,7 +40,7 @@ struct Row {
 /// A model of the deliveries table and one worker. A row's id also serves as its sequence number.
 struct World {
     rng: fastrand::Rng,
-    search: Search,
+    search: Scanner,
     rows: BTreeMap<i64, Row>,
     /// The ids of the pending deliveries of each handler and key.
     runs: HashMap<(usize, i64), BTreeSet<i64>>,
@@ -46,7 +49,7 @@ struct World {
     now: i64,
     /// The worker owns the lanes with numbers below this one.
     lanes: u8,
-    most_due: usize,
+    max_due: usize,
     /// An injected fault that makes sweeps find nothing, to prove that the test can fail.
     is_sweep_blind: bool,
 }
@@ -55,14 +58,14 @@ impl World {
     fn new(seed: u64) -> Self {
         Self {
             rng: fastrand::Rng::with_seed(seed),
-            search: Search::new(HANDLERS),
+            search: Scanner::new(HANDLERS),
             rows: BTreeMap::new(),
             runs: HashMap::new(),
             held: HashSet::new(),
             last_id: 0,
             now: 100_000,
             lanes: 128,
-            most_due: 0,
+            max_due: 0,
             is_sweep_blind: false,
         }
     }
@@ -123,7 +126,7 @@ impl World {
         if self.rng.u8(0..50) == 0 {
             let before = std::mem::replace(&mut self.lanes, self.rng.u8(20..=255));
             if self.lanes > before {
-                (0..HANDLERS).for_each(|handler| self.search.begin_anew(handler));
+                (0..HANDLERS).for_each(|handler| self.search.restart_scans(handler));
             }
         }
     }
@@ -142,7 +145,7 @@ impl World {
             match self.rng.u8(0..20) {
                 0..4 => continue,
                 4 => self.rows.get_mut(&id).unwrap().due = self.now + 500,
-                5 if key.is_none() => self.search.given_back(handler, Self::at(due), id),
+                5 if key.is_none() => self.search.released(handler, Self::at(due), id),
                 _ => {
                     self.rows.remove(&id);
                     if let Some(run) = key.and_then(|key| self.runs.get_mut(&(handler, key))) {
@@ -166,61 +169,66 @@ impl World {
         (!is_busy && self.rows[&first].due <= self.now).then_some(first)
     }
 
-    /// Models one scan: returns the ids of the due deliveries after the cursor of `look`, in due order.
-    fn behind(&self, ask: &Ask, look: Option<Look>, keyed: bool) -> Vec<i64> {
-        let Some(look) = look.filter(|look| look.rows > 0) else {
+    /// Models one scan: returns the ids of the due deliveries after the cursor of `range`, in due order.
+    fn rows_in(&self, scan: &HandlerScan, range: Option<ScanRange>, keyed: bool) -> Vec<i64> {
+        let Some(range) = range.filter(|range| range.rows > 0) else {
             return Vec::new();
         };
         let is_it = |(id, row): &(&i64, &Row)| {
             let is_own = !keyed && (self.held.contains(id) || row.lane >= self.lanes);
-            row.handler == ask.handler
+            row.handler == scan.handler
                 && row.key.is_some() == keyed
                 && row.due <= self.now
                 && !is_own
-                && self.cursor(**id) > look.from
+                && self.cursor(**id) > range.from
         };
         let mut ids: Vec<i64> = self.rows.iter().filter(is_it).map(|(id, _)| *id).collect();
         ids.sort_by_key(|&id| self.cursor(id));
-        ids.truncate(look.rows);
+        ids.truncate(range.rows);
         ids
     }
 
     /// Models the claim statement: runs the scan plan, and marks the claimed deliveries as in flight.
-    fn answer(&mut self, asks: &Asks) -> Read {
+    fn claim(&mut self, plan: &ScanPlan) -> ScanResult {
         let only_unkeyed =
-            asks.want_only_unkeyed() && self.held.iter().all(|id| self.rows[id].key.is_none());
-        let mut read = Read::default();
+            plan.want_only_unkeyed() && self.held.iter().all(|id| self.rows[id].key.is_none());
+        let mut result = ScanResult::default();
         let (mut candidates, mut is_due) = (Vec::new(), false);
-        for (place, ask) in asks.handlers.iter().enumerate() {
-            let mut found = Found::default();
-            let mut unkeyed = self.behind(ask, ask.unkeyed, false);
-            unkeyed.truncate(LIMIT.saturating_sub(read.unkeyed));
-            read.unkeyed += unkeyed.len();
-            let scan = self.behind(ask, ask.keyed, true);
-            let ours = |id: &&i64| self.rows[*id].lane < self.lanes;
+        for (index, scan) in plan.handlers.iter().enumerate() {
+            let mut found = HandlerResult::default();
+            let mut unkeyed = self.rows_in(scan, scan.unkeyed, false);
+            unkeyed.truncate(LIMIT.saturating_sub(result.unkeyed));
+            result.unkeyed += unkeyed.len();
+            let keyed = self.rows_in(scan, scan.keyed, true);
+            let owned = |id: &&i64| self.rows[*id].lane < self.lanes;
             let mut keys: Vec<i64> = Vec::new();
             if only_unkeyed {
-                is_due |= scan.len() >= 32 || scan.iter().any(|id| ours(&id));
+                is_due |= keyed.len() >= 32 || keyed.iter().any(|id| owned(&id));
             } else {
                 keys.extend(
-                    asks.goes_on
+                    plan.continued
                         .iter()
-                        .filter(|key| key.handler == ask.handler)
+                        .filter(|key| key.handler == scan.handler)
                         .map(|key| key.key),
                 );
-                keys.extend(scan.iter().filter(ours).filter_map(|id| self.rows[id].key));
+                keys.extend(
+                    keyed
+                        .iter()
+                        .filter(owned)
+                        .filter_map(|id| self.rows[id].key),
+                );
                 let mut seen = HashSet::new();
                 keys.retain(|&key| seen.insert(key));
                 let heads: Vec<i64> = keys
                     .iter()
-                    .filter_map(|&key| self.head(ask.handler, key))
+                    .filter_map(|&key| self.head(scan.handler, key))
                     .collect();
-                found.scan = scan.last().map(|&last| Scan {
-                    rows: scan.len(),
-                    ours: scan.iter().filter(ours).count(),
+                found.scan = keyed.last().map(|&last| KeyedResult {
+                    rows: keyed.len(),
+                    owned: keyed.iter().filter(owned).count(),
                     last: self.cursor(last),
                     heads: heads.len(),
-                    strangers: 0,
+                    foreign_keys: 0,
                 });
                 keys = heads;
             }
@@ -230,14 +238,14 @@ impl World {
                 .chain(keys.into_iter().enumerate());
             let mut both: Vec<(usize, i64)> = both.collect();
             both.sort_unstable();
-            both.truncate(ask.slots);
-            candidates.extend(both.into_iter().map(|(rank, id)| (rank, place, id)));
-            read.found.push(found);
+            both.truncate(scan.slots);
+            candidates.extend(both.into_iter().map(|(rank, id)| (rank, index, id)));
+            result.found.push(found);
         }
         candidates.sort_unstable();
-        for (_, place, id) in candidates.into_iter().take(LIMIT) {
+        for (_, index, id) in candidates.into_iter().take(LIMIT) {
             let (cursor, row) = (self.cursor(id), self.rows[&id]);
-            let found = &mut read.found[place];
+            let found = &mut result.found[index];
             match row.key {
                 None => {
                     found.unkeyed += 1;
@@ -245,8 +253,8 @@ impl World {
                 }
                 Some(key) => {
                     found.keys += 1;
-                    found.has_new_key |= !asks
-                        .goes_on
+                    found.has_new_key |= !plan
+                        .continued
                         .iter()
                         .any(|one| (one.handler, one.key) == (row.handler, key));
                 }
@@ -254,35 +262,35 @@ impl World {
             self.held.insert(id);
         }
         if only_unkeyed {
-            read.keyed = Keyed::Asked { is_due };
+            result.keyed = KeyedScan::Probed { is_due };
         }
-        read
+        result
     }
 
     /// Returns the keys to claim directly: those found by key lookups, and those whose run ended earlier.
-    fn keys(&mut self, asks: &mut Asks) -> Vec<GoesOn> {
+    fn keys(&mut self, plan: &mut ScanPlan) -> Vec<ContinuedKey> {
         let mut all = Vec::new();
-        for ask in &mut asks.handlers {
-            let Some(look) = ask.keys else { continue };
-            let keys = self.rows.values().filter(|row| row.handler == ask.handler);
+        for scan in &mut plan.handlers {
+            let Some(lookup) = scan.keys else { continue };
+            let keys = self.rows.values().filter(|row| row.handler == scan.handler);
             let mut keys: Vec<i64> = keys
                 .filter_map(|row| row.key)
-                .filter(|&key| key > look.behind)
+                .filter(|&key| key > lookup.after)
                 .collect();
             keys.sort_unstable();
             keys.dedup();
-            keys.truncate(look.keys);
-            let due = keys.iter().filter_map(|&key| self.head(ask.handler, key));
+            keys.truncate(lookup.keys);
+            let due = keys.iter().filter_map(|&key| self.head(scan.handler, key));
             let due: Vec<i64> = due.filter(|id| self.rows[id].lane < self.lanes).collect();
-            ask.answer_keys(keys.len(), keys.last().copied(), due.len());
-            all.extend(due.into_iter().map(|id| GoesOn {
-                handler: ask.handler,
+            scan.record_lookup(keys.len(), keys.last().copied(), due.len());
+            all.extend(due.into_iter().map(|id| ContinuedKey {
+                handler: scan.handler,
                 key: self.rows[&id].key.unwrap(),
                 after: -1,
             }));
         }
         let (room, lanes) = (LIMIT.saturating_sub(all.len()), self.lanes);
-        all.extend(self.search.freed_keys(asks, room, |_, lane| lane < lanes));
+        all.extend(self.search.freed_keys(plan, room, |_, lane| lane < lanes));
         all
     }
 
@@ -292,30 +300,30 @@ impl World {
         self.held
             .iter()
             .for_each(|id| held[self.rows[id].handler] += 1);
-        let free = held.iter().enumerate().map(|(handler, held)| Free {
+        let free = held.iter().enumerate().map(|(handler, held)| Capacity {
             handler,
             slots: SLOTS - held,
             lanes: self.lanes.into(),
         });
-        let claim = Claim {
+        let claim = ClaimOptions {
             is_partial: false,
             limit: LIMIT,
             now: Self::at(self.now),
             sweep,
         };
-        let mut asks = self.search.ask(free.collect(), claim);
-        let keys = self.keys(&mut asks);
-        asks.go_on_with(keys);
-        let read = if self.is_sweep_blind && asks.pass == Pass::Sweep {
-            Read {
-                found: vec![Found::default(); asks.handlers.len()],
-                ..Read::default()
+        let mut plan = self.search.plan(free.collect(), claim);
+        let keys = self.keys(&mut plan);
+        plan.continue_keys(keys);
+        let result = if self.is_sweep_blind && plan.pass == Pass::Sweep {
+            ScanResult {
+                found: vec![HandlerResult::default(); plan.handlers.len()],
+                ..ScanResult::default()
             }
         } else {
-            self.answer(&asks)
+            self.claim(&plan)
         };
-        let more = self.search.learn(&asks, &read);
-        for key in asks.exhausted(&read) {
+        let more = self.search.record(&plan, &result);
+        for key in plan.exhausted(&result) {
             self.search.key_claimed(key.0, key.1);
         }
         for id in &self.held {
@@ -329,8 +337,8 @@ impl World {
     /// Updates how long each claimable delivery has waited. Returns the id of one that has waited too long, if any.
     fn find_starved(&mut self) -> Option<i64> {
         let due = self.rows.values().filter(|row| row.due <= self.now);
-        self.most_due = self.most_due.max(due.count());
-        let most = most_turns(self.most_due);
+        self.max_due = self.max_due.max(due.count());
+        let limit = max_turns(self.max_due);
         let heads = self
             .runs
             .keys()
@@ -345,7 +353,7 @@ impl World {
             } else {
                 0
             };
-            if row.waited > most {
+            if row.waited > limit {
                 starved = Some(id);
             }
         }

@@ -23,12 +23,14 @@ impl Inner {
     pub(crate) async fn missing_indexes(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::from_iter(initial_indexes(self.builder.history));
         steps.extend(self.builder.revisions.iter().flatten());
-        if self.look_for_queues().await? || self.builder.scheduling {
+        if self.detect_queues().await? || self.builder.scheduling {
             steps.extend(SCHEDULING);
         }
         let conditions = Vec::from_iter(steps.iter().map(|step| step.lacks_index_sql()));
         let array = format!("ARRAY[{}]", conditions.join(", "));
-        let lacking = self.select::<Vec<bool>>(self.work().await?, &array).await;
+        let lacking = self
+            .select::<Vec<bool>>(self.internal_pool().await?, &array)
+            .await;
         let lacking = lacking.map_err(|error| store_error("check the indexes", error))?;
         let steps = steps.into_iter().zip(lacking);
         Ok(steps
@@ -64,7 +66,7 @@ impl Inner {
              FROM {SCHEMA_LOCKS} l, unnest(pg_blocking_pids(l.pid)) b LEFT JOIN pg_stat_activity a ON a.pid = b"
         );
         let blockers = self
-            .select::<Option<String>>(&self.work_pool, &blockers)
+            .select::<Option<String>>(&self.internal_pool, &blockers)
             .await;
         let missing = self.missing_index_names().await.unwrap_or_default();
         tracing::warn!(

@@ -59,7 +59,7 @@ pub(super) enum Step {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Backfill {
     /// The update as a single statement, for a setup that runs in one transaction.
-    at_once: &'static str,
+    in_one_transaction: &'static str,
     /// The update as a `DO` block for tables in use. It commits after each batch, and skips rows that are locked or
     /// already updated.
     in_batches: &'static str,
@@ -68,7 +68,7 @@ pub(super) struct Backfill {
 /// Sets `updated_at` on delayed deliveries without a key, so that admin lookups by event find them: see
 /// `operate/locate`.
 const MOVED: Backfill = Backfill {
-    at_once: "UPDATE {deliveries} d SET updated_at = e.created_at FROM {events} e \
+    in_one_transaction: "UPDATE {deliveries} d SET updated_at = e.created_at FROM {events} e \
         WHERE e.id = d.event_id AND d.updated_at IS NULL AND d.key IS NULL AND d.available_at <> e.created_at",
     in_batches: include_str!("../sql/backfill_moved.sql").trim_ascii_end(),
 };
@@ -171,7 +171,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         index("{events_age}", "{events} (created_at)"),
         index("{sessions_expiry}", "{sessions} (lease_expires_at)"),
         // Indexes the keyed deliveries that were retried, released, requeued or added later, and so may precede a
-        // completed delivery of their key: see `claim/key_marks`.
+        // completed delivery of their key: see `scan/key_marks`.
         index(
             "{returned}",
             "{deliveries} (handler, key, sequence) WHERE dead < true AND key IS NOT NULL AND (claims > 0 OR updated_at IS NOT NULL)",
@@ -239,7 +239,7 @@ impl UpgradeStep {
 }
 
 impl Step {
-    fn at_once(self) -> String {
+    fn in_one_transaction(self) -> String {
         match self {
             Self::Alter(sql) | Self::Addition(sql) => format!("{sql};\n"),
             Self::Record(revision) => record_sql(revision) + ";\n",
@@ -253,7 +253,8 @@ impl Step {
                 kind,
                 backfill,
             } => {
-                let backfill = backfill.map(|backfill| format!("{};\n", backfill.at_once));
+                let backfill =
+                    backfill.map(|backfill| format!("{};\n", backfill.in_one_transaction));
                 let backfill = backfill.unwrap_or_default();
                 let drop_invalid = drop_invalid_index(name);
                 format!("{backfill}{drop_invalid};\nCREATE {kind} IF NOT EXISTS {name} ON {on};\n")
@@ -403,9 +404,9 @@ pub(super) fn schema_sql(
             .iter()
             .flatten()
             .chain(optional)
-            .map(|step| step.at_once()),
+            .map(|step| step.in_one_transaction()),
     );
-    text.push_str(&Step::Record(latest(revisions)).at_once());
+    text.push_str(&Step::Record(latest(revisions)).in_one_transaction());
     names.fill(&text)
 }
 

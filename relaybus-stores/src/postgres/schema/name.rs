@@ -27,7 +27,7 @@ type Functions = (bool, bool);
 impl Inner {
     /// Decides whether the store calls the function that completes deliveries. With `repairs`, this first replaces
     /// functions that use another schema.
-    pub(crate) async fn look_for_functions(&self, repairs: bool) -> Result<()> {
+    pub(crate) async fn detect_functions(&self, repairs: bool) -> Result<()> {
         let (mut may_complete, mut are_outdated) = self.functions().await?;
         if repairs && are_outdated {
             match self.replace_functions().await {
@@ -53,7 +53,7 @@ impl Inner {
     async fn functions(&self) -> Result<Functions> {
         const LOOKING: &str = "look for the store's functions";
         let rows = self
-            .ask(LOOKING, &self.sql.functions, Binds::default())
+            .fetch(LOOKING, &self.sql.functions, Binds::default())
             .await?;
         let found: sqlx::Result<Functions> = rows.first().map_or(Ok((false, false)), |row| {
             Ok((row.try_get(0)?, row.try_get(1)?))

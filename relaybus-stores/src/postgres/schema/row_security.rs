@@ -19,7 +19,7 @@ impl Inner {
     /// this role on any of the store's tables.
     pub(crate) async fn check_row_security(&self) -> Result<bool> {
         let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
-        let rows = self.ask(CHECKING, &self.sql.row_security, binds).await?;
+        let rows = self.fetch(CHECKING, &self.sql.row_security, binds).await?;
         for row in &rows {
             let read = || Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
             let (table, shows_some, shows_all): (String, bool, bool) =
@@ -27,14 +27,14 @@ impl Inner {
             if !shows_some {
                 return Err(hidden(&table));
             }
-            if !shows_all && !self.way.has_row_security() {
+            if !shows_all && !self.link.has_row_security() {
                 tracing::warn!(
                     table,
                     "a row-level security policy with a condition applies to this table, and events are lost if it ever hides a row: give the role a policy `USING (true)`, and exempt it from restrictive policies"
                 );
             }
         }
-        self.way.set_row_security(!rows.is_empty());
+        self.link.set_row_security(!rows.is_empty());
         Ok(!rows.is_empty())
     }
 }

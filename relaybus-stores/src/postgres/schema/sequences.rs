@@ -16,7 +16,10 @@ impl Inner {
     /// Advances each sequence that is behind the stored rows. If the role lacks the privilege, the error contains the
     /// `setval` statement for an operator to run. On a read-only connection, nothing is checked.
     pub(crate) async fn advance_sequences(&self) -> Result<()> {
-        let lagging = match self.read(CHECKING, &self.sql.lagging_sequences).await {
+        let lagging = match self
+            .fetch_with_retry(CHECKING, &self.sql.lagging_sequences)
+            .await
+        {
             // A role that only publishes need not be able to read the tables.
             Err(error) if lacks_a_privilege(&error) => return Ok(()),
             lagging => lagging?,
@@ -29,7 +32,7 @@ impl Inner {
                 .bind("sequence", sequence.as_str())
                 .bind("highest", highest);
             match self
-                .ask("advance a sequence", &self.sql.advance_sequence, binds)
+                .fetch("advance a sequence", &self.sql.advance_sequence, binds)
                 .await
             {
                 Ok(_) => tracing::warn!(

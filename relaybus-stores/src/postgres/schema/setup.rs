@@ -13,12 +13,12 @@ use sqlx::{AssertSqlSafe, Row};
 use super::{HISTORY, latest, required, schema_sql};
 use crate::background::warn_while_slow;
 use crate::optional_steps::Goal;
-use crate::postgres::background::to_its_end;
-use crate::postgres::encoding::args::{Binds, key_number};
+use crate::postgres::background::run_to_completion;
+use crate::postgres::encoding::args::{Binds, key_hash};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
-use crate::revision::{Marker, setting};
+use crate::revision::{SchemaVersion, setting};
 
 /// The first of the two keys of the advisory lock under which tables are created. The second is a hash of the schema's
 /// name.
@@ -29,7 +29,7 @@ const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
 impl Inner {
     pub(crate) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
         let inner = Arc::clone(self);
-        let ended = to_its_end(async move {
+        let ended = run_to_completion(async move {
             let marker = inner.marker().await?;
             if marker.is_none() || !inner.has_history().await? {
                 let warn = || async {
@@ -45,7 +45,7 @@ impl Inner {
             };
             inner.upgrade(marker.revision, goal).await?;
             inner.advance_sequences().await?;
-            inner.look_for_additions_and(true).await?;
+            inner.detect_additions_and(true).await?;
             inner.check_tls().await?;
             inner.check_search_path().await
         });
@@ -56,8 +56,8 @@ impl Inner {
     /// Begins a transaction and takes the advisory lock that excludes every other `setup` of this schema.
     pub(crate) async fn begin_setup(&self) -> Result<sqlx::Transaction<'static, sqlx::Postgres>> {
         let failed = |error| store_error("set the store up", error);
-        let mut tx = self.work().await?.begin().await.map_err(failed)?;
-        let lock = crate::postgres::encoding::args::key_slot(key_number(&self.names.schema));
+        let mut tx = self.internal_pool().await?.begin().await.map_err(failed)?;
+        let lock = crate::postgres::encoding::args::key_lock_id(key_hash(&self.names.schema));
         sqlx::query("SELECT pg_advisory_xact_lock($1, $2)")
             .persistent(self.prepared())
             .bind(SETUP_LOCK)
@@ -103,7 +103,7 @@ impl Inner {
                 self.tables()
             )));
         }
-        self.look_for_additions().await?;
+        self.detect_additions().await?;
         self.require_queues()?;
         self.check_tls().await?;
         self.check_search_path().await?;
@@ -119,15 +119,15 @@ impl Inner {
 
     /// Checks whether the schema has the objects that optional features need (`Step::Addition`), and switches to the
     /// matching set of statements.
-    pub(crate) async fn look_for_additions(&self) -> Result<bool> {
-        self.look_for_additions_and(false).await
+    pub(crate) async fn detect_additions(&self) -> Result<bool> {
+        self.detect_additions_and(false).await
     }
 
-    async fn look_for_additions_and(&self, repairs: bool) -> Result<bool> {
+    async fn detect_additions_and(&self, repairs: bool) -> Result<bool> {
         let has_additions = self.has_table("subscriptions_version").await?;
         if has_additions {
-            self.look_for_queues().await?;
-            self.look_for_functions(repairs).await?;
+            self.detect_queues().await?;
+            self.detect_functions(repairs).await?;
         }
         self.sql.set_has_additions(has_additions);
         Ok(has_additions)
@@ -135,7 +135,7 @@ impl Inner {
 
     /// Checks whether the schema has the objects for scheduling. If so, the store assigns deliveries to their queues
     /// even if it was built without `scheduling(true)`, which the CLI relies on.
-    pub(crate) async fn look_for_queues(&self) -> Result<bool> {
+    pub(crate) async fn detect_queues(&self) -> Result<bool> {
         if !self.sql.has_queues() && self.has_table("rate_limits").await? {
             self.sql.use_queues(&self.names, self.builder.history);
         }
@@ -156,7 +156,7 @@ impl Inner {
         format!("the tables `{}.{}*`", self.names.schema, self.names.prefix)
     }
 
-    pub(crate) async fn existing_marker(&self) -> Result<Marker> {
+    pub(crate) async fn existing_marker(&self) -> Result<SchemaVersion> {
         if let Some(marker) = self.marker().await? {
             return Ok(marker);
         }
@@ -174,7 +174,7 @@ impl Inner {
 
     /// Reads the schema's revision and minimum reader, or returns `None` if the tables are not set up. Fails if this
     /// code is too old for them.
-    async fn marker(&self) -> Result<Option<Marker>> {
+    async fn marker(&self) -> Result<Option<SchemaVersion>> {
         // Checked first, so that a new installation leaves no error in the server's log.
         if !self.has_table("meta").await? {
             return Ok(None);
@@ -187,19 +187,21 @@ impl Inner {
             }
             return Ok(None);
         };
-        let marker = Marker::new(version, setting(&settings, "revision"));
+        let marker = SchemaVersion::new(version, setting(&settings, "revision"));
         marker.require_reader(latest(&self.builder.revisions), &self.tables())?;
         Ok(Some(marker))
     }
 
     /// Reads all settings from the `meta` table, as pairs of name and value.
     pub(crate) async fn settings(&self) -> Result<Vec<(String, i64)>> {
-        self.settings_to("read the version of the tables").await
+        self.settings_for("read the version of the tables").await
     }
 
     /// Like [`Self::settings`]. `what` names the operation in the error's message.
-    pub(crate) async fn settings_to(&self, what: &str) -> Result<Vec<(String, i64)>> {
-        let rows = self.ask(what, &self.sql.settings, Binds::default()).await?;
+    pub(crate) async fn settings_for(&self, what: &str) -> Result<Vec<(String, i64)>> {
+        let rows = self
+            .fetch(what, &self.sql.settings, Binds::default())
+            .await?;
         each_row(what, &rows, |row| Ok((row.try_get(0)?, row.try_get(1)?)))
     }
 
@@ -210,7 +212,7 @@ impl Inner {
     pub(crate) async fn has_table(&self, suffix: &str) -> Result<bool> {
         const LOOKING: &str = "look for the tables";
         let binds = Binds::default().bind("table", self.names.table(suffix));
-        let rows = self.ask(LOOKING, &self.sql.table_there, binds).await?;
+        let rows = self.fetch(LOOKING, &self.sql.table_exists, binds).await?;
         let Some(row) = rows.first() else {
             return Ok(false);
         };

@@ -30,15 +30,15 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Transaction};
 
 use super::{DROP_REPLACED, SCHEDULING, Step, index_exists, latest, numbered, required};
-use crate::background::{instant, passed_since, pause, warn_while_slow};
+use crate::background::{elapsed_since, instant, sleep, warn_while_slow};
 use crate::optional_steps::{Goal, require_indexes};
-use crate::postgres::encoding::args::{Binds, key_number, key_slot};
+use crate::postgres::encoding::args::{Binds, key_hash, key_lock_id};
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::sql::BEGIN;
-use crate::revision::{REVISION, of_sessions};
+use crate::revision::{REVISION, session_revisions};
 
 const UPGRADING: &str = "upgrade the tables";
 /// The first key of the advisory lock that an upgrade holds. It differs from the key of the lock for creating tables,
@@ -74,15 +74,15 @@ impl Inner {
             let check = self.reject_duplicate_ids().boxed();
             warn_while_slow(check, || self.warn_about_wait().boxed()).await?;
         }
-        self.reach(Stage::Required).await?;
+        self.upgrade_to(Stage::Required).await?;
         let (inner, missing) = (Arc::clone(self), self.index_names(&pending));
         let rest = async move {
             if pending.iter().any(|step| matches!(step, Step::Addition(_))) {
-                inner.reach(Stage::Additions).await?;
-                inner.look_for_additions().await?;
+                inner.upgrade_to(Stage::Additions).await?;
+                inner.detect_additions().await?;
             }
-            inner.reach(Stage::Indexes).await?;
-            inner.name_errors().await
+            inner.upgrade_to(Stage::Indexes).await?;
+            inner.backfill_error_ids().await
         };
         match goal {
             Goal::Usable => self.optional_steps.start(&missing, Box::pin(rest)).await,
@@ -101,7 +101,7 @@ impl Inner {
         let revisions = &self.builder.revisions;
         let (required, latest) = (required(revisions), latest(revisions));
         let lacks_additions = !self.has_table("subscriptions_version").await?;
-        let lacks_scheduling = self.builder.scheduling && !self.look_for_queues().await?;
+        let lacks_scheduling = self.builder.scheduling && !self.detect_queues().await?;
         let mut pending = Vec::<Step>::new();
         for (number, steps) in numbered(revisions) {
             if (recorded + 1..=required).contains(&number) {
@@ -127,7 +127,7 @@ impl Inner {
     }
 
     /// Applies the pending steps, or waits while another process applies them.
-    async fn reach(&self, stage: Stage) -> Result<()> {
+    async fn upgrade_to(&self, stage: Stage) -> Result<()> {
         let work = async {
             let mut backoff = POLL_INTERVAL;
             while let pending @ [_, ..] = &self.pending(stage).await?[..] {
@@ -160,8 +160,8 @@ impl Inner {
     async fn wait_for_additions(&self, feature: &str) -> Result<()> {
         let began = instant();
         let mut is_upgrading = true;
-        while !self.look_for_additions().await? {
-            if !is_upgrading || passed_since(began) > RETRY_TIMEOUT {
+        while !self.detect_additions().await? {
+            if !is_upgrading || elapsed_since(began) > RETRY_TIMEOUT {
                 return Err(Error::configuration(format!(
                     "{} must be upgraded before {feature} can be used: run `relaybus setup` as their owner, or the SQL of `upgrade_steps`",
                     self.tables()
@@ -172,7 +172,7 @@ impl Inner {
             {
                 is_upgrading = lock.commit().await.is_err();
             } else {
-                pause(POLL_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -180,8 +180,13 @@ impl Inner {
 
     async fn try_lock(&self, class: i32) -> Result<Option<Transaction<'static, Postgres>>> {
         let failed = |error| store_error(UPGRADING, error);
-        let mut tx = self.work().await?.begin_with(BEGIN).await.map_err(failed)?;
-        let key = key_slot(key_number(&self.names.table("")));
+        let mut tx = self
+            .internal_pool()
+            .await?
+            .begin_with(BEGIN)
+            .await
+            .map_err(failed)?;
+        let key = key_lock_id(key_hash(&self.names.table("")));
         // A simple query leaves no portal open, whose snapshot an index build would wait for.
         let text = format!(
             "set_config(name, '0', true) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'transaction_timeout'); \
@@ -198,8 +203,14 @@ impl Inner {
     async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
         // Detached, so that the settings below never return to the pool.
-        let mut connection = self.work().await?.acquire().await.map_err(failed)?.detach();
-        if self.way.reach().settings {
+        let mut connection = self
+            .internal_pool()
+            .await?
+            .acquire()
+            .await
+            .map_err(failed)?
+            .detach();
+        if self.link.features().settings {
             let unlimited = "SELECT set_config(name, '0', false) FROM pg_settings \
                 WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
             connection.execute(unlimited).await.map_err(failed)?;
@@ -216,7 +227,7 @@ impl Inner {
                 if has_duplicate_ids(&error) {
                     return Err(self.duplicate_ids());
                 }
-                if !is_retryable(&error) || passed_since(began) > RETRY_TIMEOUT {
+                if !is_retryable(&error) || elapsed_since(began) > RETRY_TIMEOUT {
                     return Err(store_error(UPGRADING, error));
                 }
                 tracing::warn!(
@@ -275,7 +286,7 @@ impl Inner {
         let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
         // The check can fail for lack of a privilege or by a timeout. Building the primary key then detects any
         // duplicates.
-        match self.select(self.work().await?, duplicates).await {
+        match self.select(self.internal_pool().await?, duplicates).await {
             Ok(true) => Err(self.duplicate_ids()),
             _ => Ok(()),
         }
@@ -302,7 +313,7 @@ impl Inner {
             .bind("owner", session.owner.as_str())
             .bind("revision", REVISION);
         if let Err(error) = session
-            .ask(RECORDING, &self.sql.record_session, binds)
+            .query(RECORDING, &self.sql.record_session, binds)
             .await
         {
             tracing::warn!(error = %Escaped(&error), "`setup --finalize` will mistake this worker for one of an older release: check that its role can write to the `meta` table");
@@ -311,7 +322,7 @@ impl Inner {
 
     /// Returns each session's owner name and the schema revision that the session has recorded.
     pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        let recorded: Vec<(String, i64)> = of_sessions(self.settings().await?);
+        let recorded: Vec<(String, i64)> = session_revisions(self.settings().await?);
         let by_name =
             |(owner, revision): (String, i64)| (session_name(&owner).to_owned(), revision);
         Ok(recorded.into_iter().map(by_name).collect())
@@ -330,7 +341,7 @@ impl Inner {
     pub(crate) async fn finalize(&self) -> Result<()> {
         let binds = Binds::default().bind("revision", REVISION);
         let statement = &self.sql.raise_minimum_reader;
-        self.ask("finalize the upgrade", statement, binds).await?;
+        self.fetch("finalize the upgrade", statement, binds).await?;
         let mut connection: PgConnection = self.upgrade_connection().await?;
         let text: String = self.names.fill(DROP_REPLACED);
         let dropping = connection.execute(sqlx::raw_sql(AssertSqlSafe(text)));
@@ -344,7 +355,7 @@ impl Inner {
 }
 
 async fn back_off(backoff: &mut Duration) {
-    pause(*backoff).await;
+    sleep(*backoff).await;
     *backoff = (*backoff * 2).min(MAX_BACKOFF);
 }
 

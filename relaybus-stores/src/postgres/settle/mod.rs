@@ -48,10 +48,10 @@ pub(super) const SLACK_SECONDS: u64 = 3_600;
 /// statement's timeout plus clock skew.
 const SLACK_MARGIN: u64 = 600;
 /// The time of a completion is recorded only if its event was stored more than this long ago.
-const UNRECORDED: Duration = Duration::from_secs(SLACK_SECONDS - SLACK_MARGIN);
+const LATE_AFTER: Duration = Duration::from_secs(SLACK_SECONDS - SLACK_MARGIN);
 
 /// The changes that the statement `settle` makes to one delivery.
-struct Ending {
+struct SettledRow {
     id: i64,
     tid: Tid,
     claims: i32,
@@ -64,7 +64,7 @@ struct Ending {
     held: bool,
 }
 
-impl Ending {
+impl SettledRow {
     fn of(lease: &Lease, (tid, held): (Tid, bool), verdict: &Verdict) -> Self {
         let (charge, dead, due, error) = match verdict {
             Verdict::Reschedule { due_at, error } => {
@@ -78,7 +78,7 @@ impl Ending {
             }
             Verdict::Release => (0, false, None, None),
         };
-        let buried_with = error.as_deref().filter(|_| dead);
+        let dead_letter_error = error.as_deref().filter(|_| dead);
         Self {
             id: lease.position,
             tid,
@@ -86,7 +86,7 @@ impl Ending {
             charge,
             dead,
             due,
-            error_id: buried_with.map(|error| ErrorId::of(&lease.handler, error).0),
+            error_id: dead_letter_error.map(|error| ErrorId::of(&lease.handler, error).0),
             error,
             held,
         }
@@ -105,14 +105,14 @@ impl Ending {
     }
 }
 
-fn column<'e, T>(endings: &[&'e Ending], of: impl Fn(&'e Ending) -> T) -> Vec<T> {
-    endings.iter().copied().map(of).collect()
+fn column<'e, T>(settled: &[&'e SettledRow], of: impl Fn(&'e SettledRow) -> T) -> Vec<T> {
+    settled.iter().copied().map(of).collect()
 }
 
 impl Inner {
     /// Returns the cutoff for late completions: a completion's time is recorded only if its event was stored before it.
     pub(super) fn late_before(&self, now: Timestamp) -> Timestamp {
-        now.before(UNRECORDED)
+        now.before(LATE_AFTER)
     }
 
     pub(super) async fn settle(
@@ -125,74 +125,74 @@ impl Inner {
             return Ok(Vec::new());
         }
         self.add_rate_limits(session, settlements, now).await?;
-        let mut endings = Vec::new();
+        let mut settled = Vec::new();
         let mut leases = Vec::new();
         for settlement in settlements {
-            let first = endings.len();
-            let tid = self.place(session, &settlement.lease).await?;
-            endings.push(Ending::of(&settlement.lease, tid, &settlement.verdict));
+            let first = settled.len();
+            let tid = self.tid_of(session, &settlement.lease).await?;
+            settled.push(SettledRow::of(&settlement.lease, tid, &settlement.verdict));
             for lease in &settlement.rest {
-                let tid = self.place(session, lease).await?;
-                endings.push(Ending::of(lease, tid, &Verdict::Release));
+                let tid = self.tid_of(session, lease).await?;
+                settled.push(SettledRow::of(lease, tid, &Verdict::Release));
             }
             if !settlement.rest.is_empty() {
-                endings[first..].iter_mut().for_each(Ending::let_rejoin);
+                settled[first..].iter_mut().for_each(SettledRow::let_rejoin);
             }
             leases.extend(std::iter::once(&settlement.lease).chain(&settlement.rest));
         }
-        let ended = endings.iter().filter(|ending| ending.held);
-        let ended: HashSet<i64> = ended.map(|ending| ending.id).collect();
-        let all = endings.iter().collect();
+        let ended = settled.iter().filter(|row| row.held);
+        let ended: HashSet<i64> = ended.map(|row| row.id).collect();
+        let all = settled.iter().collect();
         let mut applied = self.send_settlement(session, all, &ended, now).await?;
         // A row that was not updated was either moved by a table rewrite or now belongs to another session. Look each
         // one up, and retry those that moved.
         let mut moved = Vec::new();
-        for (ending, lease) in endings.iter_mut().zip(leases) {
-            if ending.held && !applied.contains(&ending.id) {
-                let tid = self.look_up_place(lease).await?;
-                if tid != Tid::default() && tid != ending.tid {
-                    ending.tid = tid;
-                    moved.push(&*ending);
+        for (row, lease) in settled.iter_mut().zip(leases) {
+            if row.held && !applied.contains(&row.id) {
+                let tid = self.look_up_tid(lease).await?;
+                if tid != Tid::default() && tid != row.tid {
+                    row.tid = tid;
+                    moved.push(&*row);
                 }
             }
         }
         if !moved.is_empty() {
             applied.extend(self.send_settlement(session, moved, &ended, now).await?);
         }
-        for ending in endings.iter().filter(|ending| ending.held) {
+        for row in settled.iter().filter(|row| row.held) {
             let held = session
                 .held
-                .get(&ending.id)
+                .get(&row.id)
                 .copied()
-                .filter(|held| held.key.is_none() && ending.is_release());
+                .filter(|held| held.key.is_none() && row.is_release());
             if let Some(held) = held
-                && let Some(place) = session.place_of_number(held.handler)
+                && let Some(index) = session.index_of_number(held.handler)
             {
                 let due_at = held.due_at.into();
-                session.search.given_back(place, due_at, ending.id);
+                session.scanner.released(index, due_at, row.id);
             }
-            session.forget(ending.id);
+            session.forget(row.id);
         }
         let is_missed = |lease: &&Lease| !applied.contains(&lease.position);
         let leases = settlements.iter().map(|settlement| &settlement.lease);
-        let missed = self.missed(leases.filter(is_missed)).await?;
-        let answer = |settlement: &Settlement| missed.get(&settlement.lease.position).copied();
-        let answers = settlements.iter().map(answer);
-        Ok(answers
-            .map(|answer| answer.unwrap_or(Settled::Applied))
+        let missed = self.gone_or_lost(leases.filter(is_missed)).await?;
+        let result = |settlement: &Settlement| missed.get(&settlement.lease.position).copied();
+        let results = settlements.iter().map(result);
+        Ok(results
+            .map(|result| result.unwrap_or(Settled::Applied))
             .collect())
     }
 
     /// Returns the `ctid` of a lease's delivery, and whether the session holds it. If it does not, the `ctid` is
     /// queried.
-    async fn place(&self, session: &PostgresSession, lease: &Lease) -> Result<(Tid, bool)> {
+    async fn tid_of(&self, session: &PostgresSession, lease: &Lease) -> Result<(Tid, bool)> {
         match session.holds(lease) {
             Some(held) => Ok((held.tid, true)),
-            None => Ok((self.look_up_place(lease).await?, false)),
+            None => Ok((self.look_up_tid(lease).await?, false)),
         }
     }
 
-    pub(super) async fn look_up_place(&self, lease: &Lease) -> Result<Tid> {
+    pub(super) async fn look_up_tid(&self, lease: &Lease) -> Result<Tid> {
         let Some(handler) = self.known_handler(&lease.handler).await? else {
             return Ok(Tid::default());
         };
@@ -203,44 +203,44 @@ impl Inner {
     async fn send_settlement(
         &self,
         session: &mut PostgresSession,
-        mut endings: Vec<&Ending>,
+        mut settled: Vec<&SettledRow>,
         ended: &HashSet<i64>,
         now: Timestamp,
     ) -> Result<HashSet<i64>> {
         let failed = |error| store_error(SETTLING, error);
-        endings.sort_by_key(|ending| ending.id);
-        let turn = session.next_turn();
+        settled.sort_by_key(|row| row.id);
+        let number = session.next_statement_number();
         let running = session.running(ended);
-        let failure = |one: &Ending| Some(Failure::line(now, one.error.as_deref()?));
+        let failure = |one: &SettledRow| Some(Failure::line(now, one.error.as_deref()?));
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
-            .bind("turn", turn)
+            .bind("turn", number)
             .bind("running", running)
             .bind("now", Time::from(now))
-            .bind("at", column(&endings, |one| one.tid))
-            .bind("ids", column(&endings, |one| one.id))
-            .bind("claims", column(&endings, |one| one.claims))
-            .bind("charges", column(&endings, |one| one.charge))
-            .bind("dead", column(&endings, |one| one.dead))
-            .bind("due", column(&endings, |one| one.due))
-            .bind("errors", column(&endings, |one| one.error.as_deref()))
-            .bind("error_ids", column(&endings, |one| one.error_id))
-            .bind("failures", column(&endings, failure));
+            .bind("at", column(&settled, |one| one.tid))
+            .bind("ids", column(&settled, |one| one.id))
+            .bind("claims", column(&settled, |one| one.claims))
+            .bind("charges", column(&settled, |one| one.charge))
+            .bind("dead", column(&settled, |one| one.dead))
+            .bind("due", column(&settled, |one| one.due))
+            .bind("errors", column(&settled, |one| one.error.as_deref()))
+            .bind("error_ids", column(&settled, |one| one.error_id))
+            .bind("failures", column(&settled, failure));
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
-        if std::mem::replace(&mut session.dirty, true) {
-            // An earlier claim had an unknown outcome. This settlement clears `dirty`, so the next dispatch cycle would
-            // not know that it must drop the low-water marks.
+        if std::mem::replace(&mut session.in_flight_uncertain, true) {
+            // An earlier claim had an unknown outcome. This settlement clears `in_flight_uncertain`, so the next
+            // dispatch cycle would not know that it must drop the low-water marks.
             self.drop_marks(session);
         }
-        let rows = session.ask(SETTLING, statement, binds).await?;
+        let rows = session.query(SETTLING, statement, binds).await?;
         let Some(row) = rows.first() else {
             return Err(Error::SessionLost);
         };
         if !row.try_get_unchecked::<bool, _>(0).map_err(failed)? {
-            return Err(self.refused(session).await);
+            return Err(self.recover_from_rejection(session).await);
         }
-        session.dirty = false;
+        session.in_flight_uncertain = false;
         let applied: Option<Vec<i64>> = row.try_get_unchecked(1).map_err(failed)?;
         Ok(applied.unwrap_or_default().into_iter().collect())
     }
@@ -248,7 +248,7 @@ impl Inner {
     /// Determines, for each delivery that a write did not find under its lease, whether it is `Gone` (deleted) or
     /// `Lost` (it exists, but the lease is outdated). One query covers all of them, because it may scan the handlers'
     /// whole backlog.
-    pub(super) async fn missed(
+    pub(super) async fn gone_or_lost(
         &self,
         leases: impl Iterator<Item = &Lease>,
     ) -> Result<HashMap<i64, Settled>> {
@@ -266,8 +266,8 @@ impl Inner {
         }
         handlers.sort_unstable();
         handlers.dedup();
-        let there = self.locate(&ids, &handlers).await?;
-        missed.extend(there.into_iter().map(|id| (id, Settled::Lost)));
+        let existing = self.locate(&ids, &handlers).await?;
+        missed.extend(existing.into_iter().map(|id| (id, Settled::Lost)));
         Ok(missed)
     }
 
@@ -294,25 +294,25 @@ impl Inner {
         values.push("due_at", PgValue::Time(Some(lease.due_at)));
         values.push("id", PgValue::Int8(Some(lease.position)));
         values.push("claims", PgValue::Int4(claims));
-        if let Some(marks) = handle.marks()
-            && std::mem::replace(&mut marks.running, true)
+        if let Some(state) = handle.state()
+            && std::mem::replace(&mut state.call_in_progress, true)
         {
             return Err(unusable());
         }
-        let answer = handle
+        let result = handle
             .run(text, &values, &[PgColumn::Int8; 2], self.prepared())
             .await;
-        let budget = handle.marks().and_then(|marks| {
-            marks.running = false;
-            marks.lost |= answer.as_ref().is_err_and(RunError::is_connection_lost);
-            marks.budget
+        let budget = handle.state().and_then(|state| {
+            state.call_in_progress = false;
+            state.lost |= result.as_ref().is_err_and(RunError::is_connection_lost);
+            state.budget
         });
-        let answer =
-            answer.map_err(|error| error.into_error_within(super::error::COMPLETING, budget))?;
-        match answer.rows.first().map(Vec::as_slice) {
+        let result =
+            result.map_err(|error| error.into_error_within(super::error::COMPLETING, budget))?;
+        match result.rows.first().map(Vec::as_slice) {
             Some([PgValue::Int8(Some(1)), PgValue::Int8(Some(_))]) => Ok(Settled::Applied),
             Some([PgValue::Int8(Some(1)), _]) => {
-                let missed = self.missed(std::iter::once(lease)).await?;
+                let missed = self.gone_or_lost(std::iter::once(lease)).await?;
                 Ok(missed[&lease.position])
             }
             _ => Err(Error::transaction_ended(None)),

@@ -27,8 +27,8 @@ impl Inner {
             .iter()
             .filter_map(|settlement| settlement.rate_limit.as_ref())
         {
-            if let Some(place) = session.place_of(&limit.handler) {
-                handlers.push(session.handlers[place].id);
+            if let Some(index) = session.index_of(&limit.handler) {
+                handlers.push(session.handlers[index].id);
                 tenants.push(limit.tenant_text());
                 ends.push(limit.until.into());
             }
@@ -42,7 +42,9 @@ impl Inner {
             .bind("ends", ends)
             .bind("now", Time::from(now));
         let statement = &self.sql.add_rate_limits;
-        session.ask("store a rate limit", statement, binds).await?;
+        session
+            .query("store a rate limit", statement, binds)
+            .await?;
         Ok(())
     }
 
@@ -51,7 +53,7 @@ impl Inner {
         session: &mut PostgresSession,
     ) -> Result<Vec<RateLimit>> {
         const READING: &str = "read the rate limits";
-        let rows = session.ask(READING, &self.sql.all_rate_limits, Binds::default());
+        let rows = session.query(READING, &self.sql.all_rate_limits, Binds::default());
         each_row(READING, &rows.await?, rate_limit)
     }
 }

@@ -1,4 +1,4 @@
--- Statements that list deliveries and events, for `postgres/admin.rs`.
+-- Statements that list deliveries and events, for `operate/listing.rs`.
 
 -- name: list
 -- A page of the deliveries whose ids are greater than `after`. A filter parameter that is null matches every row.
@@ -6,7 +6,7 @@
 WITH held AS MATERIALIZED (SELECT unnest(in_flight) AS id, epoch FROM {sessions}),
 l AS (
   SELECT d.id, d.event_id, d.handler, d.attempts, d.claims, d.lane, d.available_at, d.dead, d.updated_at AS ended, d.last_error, h.epoch, false AS completed,
-    {>shown_parked}
+    {>parked_columns}
   FROM {deliveries} d LEFT JOIN held h ON h.id = d.id
   WHERE d.id > :after AND (:handler::smallint IS NULL OR d.handler = :handler) AND (:key_number::bigint IS NULL OR d.key = :key_number OR d.key IS NULL)
     AND CASE WHEN d.dead THEN :dead::boolean WHEN h.id IS NOT NULL THEN :processing::boolean ELSE :pending::boolean END{#history}
@@ -21,7 +21,7 @@ ORDER BY l.id LIMIT :limit
 -- Like `list`, but only for dead letters, so that it can use their partial index.
 -- binds: after limit handler type key_number key
 SELECT d.id, d.event_id, d.handler, d.attempts, d.claims, d.lane, d.available_at, d.dead, d.updated_at AS ended, d.last_error,
-  NULL::bigint AS epoch, false AS completed, {>shown_parked}, n.name,
+  NULL::bigint AS epoch, false AS completed, {>parked_columns}, n.name,
   coalesce(e.created_at, d.available_at) AS created_at, coalesce(e.type, 'deleted') AS type, e.key
 FROM {deliveries} d LEFT JOIN {events} e ON e.id = d.event_id JOIN {handlers} n ON n.id = d.handler
 WHERE d.dead AND d.id > :after AND (:handler::smallint IS NULL OR d.handler = :handler) AND (:key_number::bigint IS NULL OR d.key = :key_number OR d.key IS NULL)

@@ -39,10 +39,10 @@ FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 WITH locks AS MATERIALIZED (
   -- locks: takes the key's advisory lock, unless the transaction has exceeded its limit of such locks.
   SELECT pg_advisory_xact_lock(:lock_class::int, :slot::int) AS slot
-  WHERE CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>keys_so_far} + 1)::text, true)::int <= {most_key_locks} ELSE true END
+  WHERE CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>locked_key_count} + 1)::text, true)::int <= {most_key_locks} ELSE true END
 ), s AS MATERIALIZED (
   -- s: draws the event's sequence number under that lock, if the event may be stored.
-  SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>nobody_has_many} AND {>may_store_one}
+  SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>no_many_keys_marker} AND {>may_store_one}
 ), e AS (
   -- e: inserts the event. The main statement then inserts one delivery per handler.
   INSERT INTO {events} (id, created_at, occurred_at, sequence, handlers, type, source, key, correlation_id, causation_id, headers, payload{#revised}, due_at{/revised})
@@ -142,14 +142,14 @@ SELECT t.ord FROM unnest(:ids::bytea[]) WITH ORDINALITY AS t(id, ord) JOIN e ON 
 -- transaction is in many-keys mode.
 few AS MATERIALIZED (
   -- few: whether the transaction stays within its limit of advisory locks. In mode 1, this also updates the count.
-  SELECT CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>keys_so_far} + cardinality(:slots::int[]))::text, true)::int <= {most_key_locks}
+  SELECT CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>locked_key_count} + cardinality(:slots::int[]))::text, true)::int <= {most_key_locks}
     ELSE true END AS few
 ), locks AS MATERIALIZED (
   -- locks: takes the advisory lock of each key, in ascending order.
   SELECT count(*) AS held FROM (SELECT pg_advisory_xact_lock(:lock_class::int, slot) FROM few, (SELECT unnest(:slots::int[]) AS slot) s WHERE few) y
 ), open AS MATERIALIZED (
   -- open: has a row if the batch may be stored, which is checked after the locks are taken.
-  SELECT 1 FROM few, locks WHERE few AND CASE WHEN cardinality(:slots::int[]) = 0 THEN true ELSE {>nobody_has_many} END AND {>may_store}
+  SELECT 1 FROM few, locks WHERE few AND CASE WHEN cardinality(:slots::int[]) = 0 THEN true ELSE {>no_many_keys_marker} END AND {>may_store}
 )
 
 -- name: lock_many_keys
@@ -157,7 +157,7 @@ few AS MATERIALIZED (
 -- If this transaction has few keys itself, it takes their advisory locks too.
 many AS MATERIALIZED (
   -- many: whether this transaction itself is in many-keys mode.
-  SELECT :key_locks::int = 2 OR :key_locks::int = 1 AND {>keys_so_far} > {most_key_locks} AS many
+  SELECT :key_locks::int = 2 OR :key_locks::int = 1 AND {>locked_key_count} > {most_key_locks} AS many
 ), mark AS MATERIALIZED (
   -- mark: in that mode, takes the marker (advisory lock -1, shared), and raises the count so that the mode lasts.
   SELECT count(*) AS marks
@@ -180,11 +180,11 @@ many AS MATERIALIZED (
   SELECT count(*) AS keys FROM held HAVING {>may_store}
 )
 
--- name: keys_so_far
+-- name: locked_key_count
 -- How many keys this transaction has locked so far, counted in a transaction-local setting.
 coalesce(nullif(current_setting('relaybus.keys', true), ''), '0')::int
 
--- name: nobody_has_many
+-- name: no_many_keys_marker
 -- Whether no transaction is in many-keys mode, that is, whether the marker (advisory lock -1) is free. The check takes
 -- the lock and releases it in one expression, so that nothing runs in between. Two concurrent checks can mistake each
 -- other for such a transaction. That only selects the slower statement, and the second try makes it rare.
@@ -219,7 +219,7 @@ SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, sou
 -- Adds deliveries to stored events, for handlers that never had one, and returns the ids of those events. It skips an
 -- event to which another transaction has added one of the handlers meanwhile. Setting `updated_at` puts deliveries with
 -- a key into the index of returned deliveries, which may be older than a completed delivery of their key: see
--- `claim/key_marks`.
+-- `scan/key_marks`.
 -- binds: ids handlers sequences key_numbers lanes due_times due now
 WITH n AS MATERIALIZED (
   -- n: the deliveries to add, one per row.

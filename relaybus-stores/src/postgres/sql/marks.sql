@@ -1,5 +1,5 @@
 -- Statements that keep the cost of a claim constant while vacuum is held back, by starting scans at low-water marks.
--- `marks.rs` and `claim/key_marks.rs` document the invariants.
+-- `scan/low_water_marks.rs` and `scan/key_marks.rs` document the invariants.
 
 -- name: next_xid
 (pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))

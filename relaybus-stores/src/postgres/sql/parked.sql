@@ -27,7 +27,7 @@ p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 -- name: parked_of_the_key
 FROM {deliveries} p WHERE p.handler = {>handler_number} AND p.key = :key::bigint AND {>is_parked}
 
--- name: shown_parked
+-- name: parked_columns
 {#revised}d.dead AND d.parked IS TRUE{/revised}{^revised}false{/revised} AS is_parked
 
 -- name: page_parked
@@ -36,4 +36,4 @@ WITH found AS (
   SELECT p.* FROM {deliveries} p
   WHERE p.handler = {>handler_number} AND (p.key, p.sequence) > (:key::bigint, :sequence::bigint) AND {#revised}{>is_parked}{/revised}{^revised}false{/revised}
   ORDER BY p.key, p.sequence LIMIT :limit
-), {>shown}
+), {>delivery_columns}

@@ -7,7 +7,7 @@ CASE WHEN e.created_at + make_interval(secs => :slack::float8) < :before
   ELSE EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at < :before) END
 
 -- name: purge_candidates
--- Finds the expired events that have no deliveries left, with their row versions. `SEARCHING` in `purge.rs` holds the
+-- Finds the expired events that have no deliveries left, with their row versions. `SEARCHING` in `retention/purge.rs` holds the
 -- planner settings for this statement.
 -- binds: before slack limit
 SELECT e.id, e.version::text::bigint FROM (
@@ -114,7 +114,7 @@ SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint || ' '
 INSERT INTO {handlers} (id, name, owners) SELECT n.id, n.name, decode(repeat('00', 256), 'hex')
 FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) DO NOTHING
 
--- name: table_there
+-- name: table_exists
 -- Returns whether the table exists, and the database's encoding, so that the caller can check that it supports Unicode.
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 

@@ -1,7 +1,7 @@
 -- The admin queries of `operate/`. They run with sorts, hash joins and merge joins disabled. Each ORDER BY therefore
 -- selects an index, and rows stay in that index's order. `BETWEEN x AND x` replaces `= x` where an equality would let
 -- the planner drop the column from the ORDER BY and choose another index.
--- `dead > false` and `dead < true` mean `dead` and `NOT dead`, but select specific partial indexes: see `schema.rs`.
+-- `dead > false` and `dead < true` mean `dead` and `NOT dead`, but select specific partial indexes: see `schema/mod.rs`.
 
 -- name: handler_number
 (SELECT id FROM {handlers} WHERE name = :handler::text)
@@ -14,12 +14,12 @@
 -- name: is_not_held
 d.id NOT IN (SELECT unnest(in_flight) FROM {>all_sessions})
 
--- name: shown
+-- name: delivery_columns
 -- Selects the columns that the admin API shows for each delivery in the CTE `found`, which the including statement
 -- defines.
 live AS MATERIALIZED (SELECT owner, in_flight FROM {>all_sessions})
 SELECT d.id, d.event_id, d.attempts, d.claims, d.available_at, d.dead, d.updated_at, d.last_error, d.failures,
-  coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence, d.key AS key_number, {>shown_parked},
+  coalesce(d.error_id, 0) AS error_id, coalesce(d.sequence, d.id) AS sequence, d.key AS key_number, {>parked_columns},
   (SELECT h.name FROM {handlers} h WHERE h.id = d.handler) AS handler,
   (SELECT s.owner FROM live s WHERE NOT d.dead AND d.id = ANY(s.in_flight) LIMIT 1) AS session,
   coalesce(e.created_at, d.available_at) AS created_at, coalesce(e.type, 'deleted') AS type,
@@ -40,7 +40,7 @@ d.key IS NOT NULL AND d.available_at >= {>keyed_mark}
 
 -- name: queues
 -- Counts each handler's due, future, claimed and dead deliveries. Scans for due deliveries start at the handler's
--- low-water marks, before which none is pending: see `marks.rs`.
+-- low-water marks, before which none is pending: see `scan/low_water_marks.rs`.
 -- binds: now counted exact marked unkeyed_marks keyed_marks sessions_mark
 WITH live AS MATERIALIZED (SELECT handlers, in_flight FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz)
 SELECT h.name, w.waiting, w.oldest,
@@ -80,20 +80,20 @@ d.handler = {>handler_number} AND (d.available_at, d.id) > (:at::timestamptz, :i
 WITH found AS (
   (SELECT d.* FROM {deliveries} d WHERE NOT d.dead AND d.key IS NULL AND {>next_due}) UNION ALL
   (SELECT d.* FROM {deliveries} d WHERE NOT d.dead AND d.key IS NOT NULL AND {>next_due}) ORDER BY available_at, id LIMIT :limit
-), {>shown}
+), {>delivery_columns}
 
 -- name: page_failing
 -- binds: handler at id limit
 WITH found AS (
   SELECT d.* FROM {deliveries} d WHERE d.attempts > 0 AND d.dead < true AND d.key IS NOT NULL AND {>next_due}
-), {>shown}
+), {>delivery_columns}
 
 -- name: of_the_key
 FROM {deliveries} d WHERE d.handler = {>handler_number} AND d.key = :key::bigint AND NOT d.dead
 
 -- name: page_key
 -- binds: handler key sequence limit
-WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.sequence LIMIT :limit), {>shown}
+WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.sequence LIMIT :limit), {>delivery_columns}
 
 -- name: chain
 -- Returns the first delivery in the queue of a handler and key, and counts the deliveries ahead of and behind the given
@@ -110,9 +110,9 @@ FROM (
     SELECT d.* FROM (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT :counted) d WHERE NOT ({>is_not_held})
     UNION ALL (SELECT * FROM ((SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1){#revised}
       UNION ALL (SELECT p.* {>parked_of_the_key} ORDER BY p.sequence LIMIT 1){/revised}) f ORDER BY f.sequence LIMIT 1) LIMIT 1
-  ), {>shown}) f
+  ), {>delivery_columns}) f
 
--- name: kinds
+-- name: error_groups
 -- The distinct error fingerprints among the dead letters of the handler `h`. This is a loose index scan: it jumps from
 -- each fingerprint to the next, and only as far as the outer query reads.
 WITH RECURSIVE kinds(kind) AS (
@@ -125,21 +125,21 @@ WITH RECURSIVE kinds(kind) AS (
   WHERE k.kind < :last_kind
 ) SELECT kind FROM kinds
 
--- name: of_the_kind
+-- name: of_error_group
 FROM {deliveries} d WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) = k.kind
 
 -- name: dead_groups
 -- binds: handler first_kind last_kind counted limit
-SELECT h.name, k.kind, c.letters, c.first_at, (SELECT d.updated_at {>of_the_kind} ORDER BY 1 DESC LIMIT 1) AS last_at
-FROM {handlers} h CROSS JOIN LATERAL ({>kinds}) k CROSS JOIN LATERAL (
-  SELECT count(*) AS letters, min(x.updated_at) AS first_at FROM (SELECT d.updated_at {>of_the_kind} ORDER BY 1 LIMIT :counted) x) c
+SELECT h.name, k.kind, c.letters, c.first_at, (SELECT d.updated_at {>of_error_group} ORDER BY 1 DESC LIMIT 1) AS last_at
+FROM {handlers} h CROSS JOIN LATERAL ({>error_groups}) k CROSS JOIN LATERAL (
+  SELECT count(*) AS letters, min(x.updated_at) AS first_at FROM (SELECT d.updated_at {>of_error_group} ORDER BY 1 LIMIT :counted) x) c
 WHERE :handler::text IS NULL OR h.name = :handler LIMIT :limit
 
 -- name: count_dead
 -- binds: handler first_kind last_kind from to counted
 SELECT count(*) AS letters FROM (
-  SELECT 1 FROM {handlers} h CROSS JOIN LATERAL ({>kinds}) k
-  CROSS JOIN LATERAL (SELECT 1 {>of_the_kind} AND d.updated_at BETWEEN :from AND :to ORDER BY d.updated_at) x
+  SELECT 1 FROM {handlers} h CROSS JOIN LATERAL ({>error_groups}) k
+  CROSS JOIN LATERAL (SELECT 1 {>of_error_group} AND d.updated_at BETWEEN :from AND :to ORDER BY d.updated_at) x
   WHERE h.name = :handler LIMIT :counted) y
 
 -- name: page_dead
@@ -147,13 +147,13 @@ SELECT count(*) AS letters FROM (
 -- cursor's `at` and `id`.
 -- binds: handler first_kind last_kind from to at id limit
 WITH found AS (
-  SELECT x.* FROM {handlers} h CROSS JOIN LATERAL ({>kinds}) k CROSS JOIN LATERAL (
-    SELECT d.* {>of_the_kind} AND d.updated_at >= :from AND (d.updated_at, d.id) < (
+  SELECT x.* FROM {handlers} h CROSS JOIN LATERAL ({>error_groups}) k CROSS JOIN LATERAL (
+    SELECT d.* {>of_error_group} AND d.updated_at >= :from AND (d.updated_at, d.id) < (
       CASE k.kind WHEN :first_kind THEN :at::timestamptz ELSE :to::timestamptz END,
       CASE k.kind WHEN :first_kind THEN :id::bigint ELSE 9223372036854775807 END)
     ORDER BY d.updated_at DESC, d.id DESC) x
   WHERE h.name = :handler LIMIT :limit
-), {>shown}
+), {>delivery_columns}
 
 -- name: page_dead_in_order
 -- A page of dead letters in the order of their events' sequence numbers. Delivery ids would give the wrong order,
@@ -164,7 +164,7 @@ WITH found AS (
   WHERE d.handler = {>handler_number} AND d.dead > false AND (coalesce(d.sequence, d.id), d.id) > (:sequence::bigint, :id::bigint)
     AND coalesce(d.error_id, 0) BETWEEN :first_kind AND :last_kind AND d.updated_at BETWEEN :from AND :to
   ORDER BY coalesce(d.sequence, d.id), d.id LIMIT :limit
-), {>shown}
+), {>delivery_columns}
 
 -- name: count_completed
 SELECT {#history}(SELECT count(*) FROM {completed}){/history}{^history}0::bigint{/history} AS completed
@@ -190,7 +190,7 @@ WITH moved AS MATERIALIZED (
     SELECT d.* FROM {deliveries} d
     WHERE d.handler = o.handler AND NOT d.dead AND d.key IS NULL AND d.available_at = o.created_at AND d.event_id = o.id ORDER BY d.id LIMIT 1) x
   WHERE o.sequence IS NULL
-), {>shown}
+), {>delivery_columns}
 
 -- name: stored_event
 SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload,

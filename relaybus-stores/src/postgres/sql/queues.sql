@@ -10,7 +10,7 @@
 -- in `queues`. The rows keep the order of the queues because the lateral join is a nested loop.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late limit handler mask
 -- binds: queues queue_rows queue_at queue_id skipped bytes row_at
-{>completed}{>kept}, own AS MATERIALIZED (
+{>completed}{>insert_history}, own AS MATERIALIZED (
   -- own: the deliveries that this session holds or is completing, which must not be claimed again.
   SELECT unnest(:running::bigint[] || :done_ids::bigint[]) AS id
 ), weighed AS MATERIALIZED (

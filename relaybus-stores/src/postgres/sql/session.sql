@@ -20,7 +20,7 @@ SELECT array_agg(s.owner::text) AS owners, array_agg({>ends}) AS ends,
   array_agg(coalesce(s.lease, 0) * 1000::bigint) AS leases, array_agg(coalesce(s.clock, 0)::bigint) AS clocks
 FROM {sessions} s WHERE s.owner <> :owner
 
--- name: sign
+-- name: write_status
 -- binds: owner renamed turn wants handlers life
 WITH u AS (
   UPDATE {sessions} SET turn = :turn, wants = :wants, handlers = :handlers, life = :life
@@ -39,7 +39,7 @@ SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner
 -- have the same value only by a chance of one in four billion.
 ({>locks_since} & 4294967295)
 
--- name: silent
+-- name: lock_missing
 -- Whether the liveness lock of session `s` is missing: it is free, and was acquired since the server last started. The
 -- start time is more expensive to read, so it is checked only if the lock is free.
 CASE WHEN s.life IS NULL THEN false
@@ -53,10 +53,10 @@ SELECT k.key, {>locks_since}, pg_advisory_lock(k.key)::text,
   CASE WHEN current_setting('idle_session_timeout', true) IS NOT NULL THEN set_config('idle_session_timeout', '0', false) END
 FROM (SELECT ('x' || right(gen_random_uuid()::text, 8))::bit(32)::bigint << 32 | {>start_in_key} AS key OFFSET 0) k
 
--- name: lock_silent
-SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.life = :life AND {>silent} FOR UPDATE SKIP LOCKED
+-- name: lock_lockless
+SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.life = :life AND {>lock_missing} FOR UPDATE SKIP LOCKED
 
--- name: lock_ended
+-- name: lock_expired
 -- binds: owner ends
 SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.owner = :owner AND {>ends} = :ends FOR UPDATE SKIP LOCKED
 
@@ -78,7 +78,7 @@ WITH live AS MATERIALIZED (
   FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz
 ), others AS MATERIALIZED (
   SELECT s.owner::text AS owner, s.no, s.handlers, s.wants, s.holds, s.life, s.owner <> ALL(:ended::text[]) AS lives,
-    s.owner <> ALL(:ended::text[]) AND {>silent} AS silent,
+    s.owner <> ALL(:ended::text[]) AND {>lock_missing} AS silent,
     {>ends} AS ends, coalesce(s.lease, 0) * 1000::bigint AS lease, coalesce(s.clock, 0)::bigint AS clock
   FROM live s WHERE s.owner <> :owner
 ), o AS MATERIALIZED (
@@ -117,7 +117,7 @@ WITH me AS MATERIALIZED (
 SELECT (SELECT no FROM me) AS no, h.id, coalesce(u.owners, h.owners) AS owners, u.id IS NOT NULL AS moved
 FROM (VALUES (1)) v LEFT JOIN h ON true LEFT JOIN u ON u.id = h.id
 
--- name: lock_pairs
+-- name: lock_owned_lanes
 SELECT id, owners, name FROM {handlers}
 WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) > 0 ORDER BY id FOR UPDATE
 
@@ -155,7 +155,7 @@ UPDATE {deliveries} d SET claims = d.claims + 1, attempts = d.attempts + t.charg
 FROM unnest(:at::tid[], :ids::bigint[], :charges::int[], :due::timestamptz[]) AS t(at, id, charge, due)
 WHERE d.ctid = t.at AND d.id + 0 = t.id
 
--- name: free_pairs
+-- name: free_lanes
 UPDATE {handlers} t SET owners = n.owners, epoch = t.epoch + 1
 FROM unnest(:handlers::smallint[], :owners::bytea[]) AS n(id, owners) WHERE t.id = n.id
 

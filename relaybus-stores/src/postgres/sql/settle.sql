@@ -37,9 +37,9 @@ WITH done AS (
   SELECT x.event_id, :now::timestamptz FROM done x JOIN {events} e ON e.id = x.event_id
   WHERE e.created_at < :late_before::timestamptz
   ON CONFLICT (event_id) DO UPDATE SET completed_at = greatest(c.completed_at, EXCLUDED.completed_at)
-){>kept}
+){>insert_history}
 
--- name: complete_alone
+-- name: complete_by_index
 -- Completes a delivery on the session's own connection. Returns its id if the row was deleted.
 -- binds: late_before now handler due_at id claims
 {>complete}
@@ -57,7 +57,7 @@ SELECT id FROM done
 SELECT (current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open')::int::bigint, (SELECT id FROM done),
   CASE WHEN version() LIKE '%linux%' THEN set_config('tcp_user_timeout', '15000', true) END
 
--- name: place
+-- name: lock_delivery
 -- Returns a delivery's fencing counter and ctid, after waiting for any transaction that may be completing it. That
 -- transaction may be abandoned, so the lock timeout keeps the caller from occupying one of the store's few connections
 -- for long. The caller retries after a timeout.
@@ -74,20 +74,20 @@ SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE NOT d.dead AND d.key IS 
 UNION ALL SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE NOT d.dead AND d.key IS NOT NULL AND d.handler = ANY(:handlers::smallint[]) AND d.id = ANY(:ids::bigint[])
 UNION ALL SELECT d.id, d.claims, d.dead FROM {deliveries} d WHERE d.dead AND d.id = ANY(:ids::bigint[])
 
--- name: buried
+-- name: dead_lettered
 dead = true, claims = t.claims + 1, updated_at = :now::timestamptz, last_error = :error::json,
   error_id = (:error_ids::int[])[array_position(:handlers::smallint[], t.handler)]{>parks}
 
 -- name: parked_keys
 {#parks}RETURNING t.handler, t.key, t.sequence, t.parked{/parks}
 
--- name: bury_broken
+-- name: dead_letter_unreadable
 -- Dead-letters claimed deliveries whose events cannot be decoded.
 -- binds: handlers error_ids now error at ids parking
-UPDATE {deliveries} t SET {>buried}
+UPDATE {deliveries} t SET {>dead_lettered}
 WHERE t.ctid = ANY(:at::tid[]) AND t.id + 0 = ANY(:ids::bigint[]) AND NOT t.dead {>parked_keys}
 
--- name: bury_gone
+-- name: dead_letter_orphaned
 -- Dead-letters the deliveries in the session's in-flight list whose events no longer exist.
 -- binds: handlers error_ids now error owner parking
 WITH mine AS MATERIALIZED (SELECT unnest(in_flight) AS id FROM {sessions} WHERE owner = :owner),
@@ -102,7 +102,7 @@ a AS MATERIALIZED (
     AND d.id IN (SELECT id FROM mine) AND NOT EXISTS (SELECT 1 FROM {events} e WHERE e.id = d.event_id)
   FOR UPDATE SKIP LOCKED
 )
-UPDATE {deliveries} t SET {>buried}
+UPDATE {deliveries} t SET {>dead_lettered}
 FROM (SELECT tid FROM a UNION ALL SELECT tid FROM b) x WHERE t.ctid = x.tid AND NOT t.dead {>parked_keys}
 
 -- name: bring_forward

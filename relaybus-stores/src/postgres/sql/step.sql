@@ -14,7 +14,7 @@ SELECT number, body, steps, hits, finished FROM {actions} WHERE plan = :plan FOR
 UPDATE {actions} SET body = :body, steps = steps + 1, hits = hits + :hits, finished = :finished WHERE plan = :plan
 RETURNING number, body, steps, hits, finished
 
--- name: dead_as_read
+-- name: unchanged_dead
 -- Finds the given dead letters whose `claims` counters are unchanged since the operator read them. The statement that
 -- modifies them must compare `claims` again, because the server rechecks only its own conditions after a wait for a row
 -- lock.
@@ -25,46 +25,46 @@ WITH found AS MATERIALIZED (
 )
 
 -- name: requeue_dead
-{>dead_as_read}
+{>unchanged_dead}
 UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1, error_id = NULL, available_at = (:due::timestamptz[])[f.place]{>unparks}
 FROM found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 
 -- name: discard_dead
-{>dead_as_read}
+{>unchanged_dead}
 DELETE FROM {deliveries} t USING found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 
--- name: name_errors
+-- name: backfill_error_ids
 -- Stores the error fingerprints of dead letters that have none.
-{>dead_as_read}
+{>unchanged_dead}
 UPDATE {deliveries} t SET error_id = (:error_ids::int[])[f.place] FROM found f
 WHERE t.ctid = f.tid AND t.claims = f.claims AND t.error_id IS NULL RETURNING 1
 
--- name: unnamed_errors
+-- name: missing_error_ids
 -- Finds dead letters without an error fingerprint.
 SELECT h.name, x.* FROM {handlers} h CROSS JOIN LATERAL (
   SELECT d.id, d.claims, coalesce(d.last_error::text, '') AS error FROM {deliveries} d
   WHERE d.handler = h.id AND d.dead > false AND coalesce(d.error_id, 0) = 0 ORDER BY d.updated_at, d.id LIMIT :limit) x
 LIMIT :limit
 
--- name: at_its_place
+-- name: pending_by_index
 SELECT d.ctid FROM {deliveries} d
 WHERE d.handler = {>handler_number} AND d.available_at = :due_at AND d.id BETWEEN :id AND :id AND NOT d.dead AND {>is_not_held}
 
--- name: pending_as_read
+-- name: unchanged_pending
 -- Matches the given pending delivery, if it is not claimed and its `claims` counter is unchanged since the operator
 -- read it.
-t.ctid = (({>at_its_place} AND d.key IS NULL ORDER BY d.id) UNION ALL ({>at_its_place} AND d.key IS NOT NULL ORDER BY d.id) LIMIT 1)
+t.ctid = (({>pending_by_index} AND d.key IS NULL ORDER BY d.id) UNION ALL ({>pending_by_index} AND d.key IS NOT NULL ORDER BY d.id) LIMIT 1)
   AND t.claims = :claims
 
 -- name: run_now
 -- binds: handler due_at id claims now
 UPDATE {deliveries} t SET available_at = :now, updated_at = :now, claims = t.claims + 1
-WHERE {>pending_as_read} AND t.available_at > :now RETURNING 1
+WHERE {>unchanged_pending} AND t.available_at > :now RETURNING 1
 
 -- name: give_up
 -- binds: handler due_at id claims now error error_id
 UPDATE {deliveries} t SET dead = true, updated_at = :now, claims = t.claims + 1, last_error = :error::json, error_id = :error_id{>unparks}
-WHERE {>pending_as_read} RETURNING 1
+WHERE {>unchanged_pending} RETURNING 1
 
 -- name: pause
 INSERT INTO {pauses} (handler, key, name, since, actor, reason) VALUES ({>handler_number}, :key, :name, :since, :actor, :reason)
@@ -79,10 +79,10 @@ SELECT owner, no, in_flight, scan_to FROM {sessions} WHERE owner = :owner OR sta
 -- name: lock_lanes
 SELECT 1 FROM {handlers} WHERE id = :from::smallint FOR SHARE
 
--- name: sessions_with
+-- name: sessions_of_handler
 SELECT 1 FROM {sessions} WHERE :from::smallint = ANY(handlers) LIMIT 1
 
--- name: lock_handed
+-- name: lock_for_hand_over
 -- Locks the next batch of deliveries to reassign to another handler. It waits for locked rows instead of skipping them,
 -- because a skipped row may be the first delivery of its key.
 -- binds: from limit

@@ -24,7 +24,7 @@ WITH done AS (
   ON CONFLICT (event_id) DO UPDATE SET completed_at = greatest(c.completed_at, EXCLUDED.completed_at)
 )
 
--- name: kept
+-- name: insert_history
 {#history}, kept AS (
   -- kept: copies the completed deliveries to the history table.
   INSERT INTO {completed} (id, handler, attempts, available_at, completed_at, event_id)
@@ -119,7 +119,7 @@ LIMIT :keyed_limit::int
 -- binds: run_budget busy_handlers busy_keys on_handlers on_keys on_after limit handlers slots
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id keyed_limit bytes
 -- binds: key_marks row_at
-{>completed}{>kept}, own AS MATERIALIZED (
+{>completed}{>insert_history}, own AS MATERIALIZED (
   -- own: the deliveries that this session holds or is completing, which must not be claimed again.
   SELECT unnest(:running::bigint[] || :done_ids::bigint[]) AS id
 ), unkeyed AS MATERIALIZED (
@@ -157,7 +157,7 @@ LIMIT :keyed_limit::int
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
-  -- A delivery that was claimed before runs alone, unless `rejoins` exempts it (see `settle.rs`). It may also have been
+  -- A delivery that was claimed before runs alone, unless `rejoins` exempts it (see `settle/mod.rs`). It may also have been
   -- requeued or reassigned together with earlier deliveries that lie before `after`, so its run must start at the key's
   -- true head.
   WHERE r.due AND (r.clean OR (r.pos = 1 OR r.rejoins) AND (h.after < 0 OR r.first = (
@@ -212,7 +212,7 @@ WITH done AS (
   -- done: deletes the completed deliveries whose fencing tokens are still valid.
   {>delete_done}
   RETURNING d.id{#history}, d.event_id, d.handler, d.attempts, d.available_at{/history}
-){>kept}, own AS MATERIALIZED (
+){>insert_history}, own AS MATERIALIZED (
   -- own: the deliveries that this session holds or is completing, which must not be claimed again.
   SELECT unnest(:own::bigint[]) AS id
 ), weighed AS MATERIALIZED (
@@ -249,7 +249,7 @@ SELECT {>no_summary},
 -- name: settle_turn
 -- A dispatch cycle that only completes deliveries and renews the lease, without claiming.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late row_at
-{>completed}{>kept}, {>session_row}, rec AS (
+{>completed}{>insert_history}, {>session_row}, rec AS (
   -- rec: renews the lease and writes the in-flight list, if requested and the statement number is not outdated.
   {>renew_session} in_flight = :running::bigint[]
   WHERE s.ctid = (SELECT tid FROM place) AND s.owner = :owner AND s.turn < :turn::bigint AND :always::boolean

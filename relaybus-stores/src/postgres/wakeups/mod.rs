@@ -2,17 +2,17 @@
 //!
 //! Invariant: a wake-up is only a hint, and has a bounded size. If it is lost, polling still finds every delivery.
 //!
-//! A notification's payload is a tag that identifies the sending store, a space, and its [`Targets`]: the handlers and
+//! A notification's payload is a tag that identifies the sending store, a space, and its [`WakeTargets`]: the handlers and
 //! lanes to wake. Any other payload wakes all dispatchers, such as that of an older release or of `relaybus_publish`.
 //! Older releases wake all their dispatchers for every payload except their own tag.
 //!
 //! A `NOTIFY` inside a publishing transaction serializes all publishers on one server-wide lock. So when the store
 //! commits a transaction itself, it notifies after the commit, on a dedicated connection, at most once per
-//! [`PACE`].
+//! [`NOTIFY_INTERVAL`].
 //!
 //! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` is part of the
-//! transaction, but a process lets only one transaction per [`PACE`] try to include it, and the server lets only a few
-//! do so at a time (`notify` in `sql/append.sql`). The other transactions can therefore share a WAL flush. A
+//! transaction, but a process lets only one transaction per [`NOTIFY_INTERVAL`] try to include it, and the server lets
+//! only a few do so at a time (`notify` in `sql/append.sql`). The other transactions can therefore share a WAL flush. A
 //! transaction without a `NOTIFY` may commit long after the store's next notification, so the store repeats that
 //! transaction's targets for a minute (`repeats`).
 //!
@@ -23,8 +23,8 @@
 //! Each store has one listening connection, outside all pools, which also holds the process's liveness lock
 //! (`lease/liveness_lock`). After losing that connection, the store first listens again and then wakes its
 //! dispatchers, so that events committed in between do not have to wait for a poll. The connection is tested
-//! whenever it has been silent for [`QUIET`]. A pooler in transaction mode delivers no notifications, so the store
-//! does not listen behind one. Notifications sent through such a pooler still reach listeners that are connected
+//! whenever it has been silent for [`SILENCE_TIMEOUT`]. A pooler in transaction mode delivers no notifications, so the
+//! store does not listen behind one. Notifications sent through such a pooler still reach listeners that are connected
 //! directly.
 
 mod repeats;
@@ -40,21 +40,21 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row};
 use tokio::sync::Notify;
 
 use self::repeats::Repeats;
-use super::background::{AbortOnDrop, SERVER_TIMEOUT, pause, spawn, within};
-use super::connection::login::Login;
-use super::connection::pooler::Way;
-use super::connection::pooler::reached;
+use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout};
+use super::connection::login::CurrentOptions;
+use super::connection::pooler::ServerLink;
+use super::connection::pooler::adapt_options;
 use super::error::sqlstate;
-use super::lease::liveness_lock::{Mark, Signs, lock_key};
+use super::lease::liveness_lock::{LivenessLock, LockIdentity, lock_key};
 use super::options::WakeUpMode;
 use crate::background::instant;
 use crate::statements::Statement;
-use crate::waking::{Listeners, Targets};
+use crate::waking::{Listeners, WakeTargets};
 
 /// The minimum interval between two notifications from the sending task.
-const PACE: Duration = Duration::from_millis(10);
+const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the listening connection may be silent before it is tested.
-const QUIET: Duration = Duration::from_secs(30);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The wait between two tries to replace a lost listening connection. The first `QUICK_TRIES` use the shorter
 /// `QUICK_RECONNECT`, because the worker must learn quickly whether the server has restarted. After a restart, the lost
 /// liveness lock is no reason to cancel running handlers.
@@ -65,14 +65,14 @@ const QUICK_TRIES: u32 = 20;
 /// Wakes the dispatchers of this process, and exchanges notifications with other processes.
 pub(super) struct Wakeups {
     pub(super) listeners: Listeners,
-    way: Arc<Way>,
+    link: Arc<ServerLink>,
     /// The state for sending notifications, or `None` with [`WakeUpMode::Poll`].
     remote: Option<Remote>,
-    login: Login,
+    login: CurrentOptions,
     /// The task that owns the listening connection, which also holds this process's liveness lock.
-    ear: Mutex<Option<AbortOnDrop>>,
-    attending: tokio::sync::Mutex<()>,
-    pub(super) signs: Signs,
+    listen_task: Mutex<Option<AbortOnDrop>>,
+    starting: tokio::sync::Mutex<()>,
+    pub(super) liveness_lock: LivenessLock,
     /// The statement that takes the liveness lock.
     lock_key: Statement,
 }
@@ -80,21 +80,22 @@ pub(super) struct Wakeups {
 struct Remote {
     channel: String,
     tag: Arc<str>,
-    login: Login,
-    wanted: Arc<Notify>,
+    login: CurrentOptions,
+    has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     sender: Mutex<Option<AbortOnDrop>>,
-    /// Whether the next transaction of the application may try to include a `NOTIFY`. One may do so per [`PACE`].
-    inside: Arc<AtomicBool>,
+    /// Whether the next transaction of the application may try to include a `NOTIFY`. One may do so per
+    /// [`NOTIFY_INTERVAL`].
+    notify_permit: Arc<AtomicBool>,
 }
 
 /// The handlers and lanes that the next notification will wake.
 #[derive(Default)]
 struct Pending {
-    committed: Targets,
+    committed: WakeTargets,
     /// Targets that were published in transactions of the application without a `NOTIFY`. Those transactions may still
     /// be open, so these targets are repeated.
-    uncommitted: Targets,
+    uncommitted: WakeTargets,
 }
 
 impl Remote {
@@ -114,71 +115,71 @@ impl std::fmt::Debug for Wakeups {
 impl Wakeups {
     pub(super) fn new(
         channel: String,
-        login: Login,
+        login: CurrentOptions,
         mode: WakeUpMode,
-        way: Arc<Way>,
+        link: Arc<ServerLink>,
         lock_key: Statement,
     ) -> Self {
         let remote = (mode == WakeUpMode::Notify).then(|| Remote {
             channel,
             tag: format!("{:016x}", RandomState::new().hash_one(std::process::id())).into(),
             login: login.clone(),
-            wanted: Arc::default(),
+            has_pending: Arc::default(),
             pending: Arc::default(),
             sender: Mutex::default(),
-            inside: Arc::new(AtomicBool::new(true)),
+            notify_permit: Arc::new(AtomicBool::new(true)),
         });
-        let (ear, attending) = (Mutex::default(), tokio::sync::Mutex::default());
+        let (listen_task, starting) = (Mutex::default(), tokio::sync::Mutex::default());
         Self {
             listeners: Listeners::default(),
-            way,
+            link,
             remote,
             login,
-            ear,
-            attending,
-            signs: Signs::default(),
+            listen_task,
+            starting,
+            liveness_lock: LivenessLock::default(),
             lock_key,
         }
     }
 
     /// Whether this process receives notifications from other processes.
-    pub(super) fn hears_others(&self) -> bool {
-        self.remote.is_some() && self.way.reach().listens
+    pub(super) fn receives_notifications(&self) -> bool {
+        self.remote.is_some() && self.link.features().listens
     }
 
     /// Wakes all dispatchers, because any delivery may have become due: those of this process now, and the others with
     /// the next notification.
-    pub(super) fn published(&self) {
-        self.committed(&Targets::everything());
+    pub(super) fn wake_all(&self) {
+        self.committed(&WakeTargets::everything());
     }
 
     /// Wakes the dispatchers for committed deliveries: those of this process now, and the others with the next
     /// notification.
-    pub(super) fn committed(&self, targets: &Targets) {
+    pub(super) fn committed(&self, targets: &WakeTargets) {
         if targets.is_empty() {
             return;
         }
         self.listeners.wake(targets);
         if let Some(remote) = &self.remote {
             remote.pending().committed.add(targets);
-            self.announce(remote);
+            self.wake_sender(remote);
         }
     }
 
     /// The payload for a `NOTIFY` inside a transaction of the application, or `None` if none is needed. It has no tag,
     /// so it wakes this process too.
-    pub(super) fn payload(&self, targets: &Targets) -> Option<String> {
+    pub(super) fn payload(&self, targets: &WakeTargets) -> Option<String> {
         (self.remote.is_some() && !targets.is_empty()).then(|| payload("", targets))
     }
 
     /// Whether a transaction of the application may try to include a `NOTIFY` now. A result of `true` uses up the
-    /// permission for the current [`PACE`].
-    pub(super) fn may_carry(&self) -> bool {
+    /// permission for the current [`NOTIFY_INTERVAL`].
+    pub(super) fn take_notify_permit(&self) -> bool {
         self.remote.as_ref().is_some_and(|remote| {
-            let may = remote.inside.swap(false, Ordering::AcqRel);
+            let may = remote.notify_permit.swap(false, Ordering::AcqRel);
             if may {
-                // Wake the sending task, which renews the permission after `PACE`.
-                self.announce(remote);
+                // Wake the sending task, which renews the permission after `NOTIFY_INTERVAL`.
+                self.wake_sender(remote);
             }
             may
         })
@@ -186,25 +187,25 @@ impl Wakeups {
 
     /// Sends repeated notifications for these deliveries, because their transaction may commit later without a
     /// `NOTIFY`.
-    pub(super) fn repeat(&self, targets: &Targets) {
+    pub(super) fn repeat(&self, targets: &WakeTargets) {
         if let Some(remote) = &self.remote {
             remote.pending().uncommitted.add(targets);
-            self.announce(remote);
+            self.wake_sender(remote);
         }
     }
 
-    fn announce(&self, remote: &Remote) {
-        remote.wanted.notify_one();
+    fn wake_sender(&self, remote: &Remote) {
+        remote.has_pending.notify_one();
         let mut sender = remote.sender.lock().unwrap_or_else(PoisonError::into_inner);
         if sender.is_none() {
             let task = Sending {
                 channel: remote.channel.clone(),
                 tag: Arc::clone(&remote.tag),
                 login: remote.login.clone(),
-                way: Arc::clone(&self.way),
-                wanted: Arc::clone(&remote.wanted),
+                link: Arc::clone(&self.link),
+                has_pending: Arc::clone(&remote.has_pending),
                 pending: Arc::clone(&remote.pending),
-                inside: Arc::clone(&remote.inside),
+                notify_permit: Arc::clone(&remote.notify_permit),
             };
             *sender = Some(spawn(task.run()));
         }
@@ -213,8 +214,8 @@ impl Wakeups {
     /// Stops sending notifications, and closes the listening connection. That connection stays open while any session
     /// has not been closed, because it holds the liveness lock and the session's handlers may still be running.
     pub(super) fn close(&self) {
-        if !self.signs.are_needed() {
-            *self.ear() = None;
+        if !self.liveness_lock.is_needed() {
+            *self.listen_task() = None;
         }
         if let Some(remote) = &self.remote {
             *remote.sender.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -226,14 +227,14 @@ impl Wakeups {
 struct Sending {
     channel: String,
     tag: Arc<str>,
-    login: Login,
-    way: Arc<Way>,
-    wanted: Arc<Notify>,
+    login: CurrentOptions,
+    link: Arc<ServerLink>,
+    has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
-    inside: Arc<AtomicBool>,
+    notify_permit: Arc<AtomicBool>,
 }
 
-fn payload(tag: &str, targets: &Targets) -> String {
+fn payload(tag: &str, targets: &WakeTargets) -> String {
     format!("{tag} {}", targets.to_text())
 }
 
@@ -241,9 +242,9 @@ impl Sending {
     /// The connect options of the sending connection. It commits asynchronously, because a lost notification only
     /// delays deliveries until the next poll.
     fn options(&self) -> PgConnectOptions {
-        reached(
+        adapt_options(
             self.login.options(),
-            self.way.reach(),
+            self.link.features(),
             &[("synchronous_commit", "off")],
         )
     }
@@ -259,7 +260,7 @@ impl Sending {
 
     async fn send_once(&self, connection: &mut Option<PgConnection>, payload: &str) {
         if connection.is_none() {
-            *connection = within(SERVER_TIMEOUT, self.options().connect())
+            *connection = timeout(SERVER_TIMEOUT, self.options().connect())
                 .await
                 .and_then(Result::ok);
         }
@@ -272,7 +273,7 @@ impl Sending {
             self.channel
         )));
         if !matches!(
-            within(SERVER_TIMEOUT, notify.execute(open)).await,
+            timeout(SERVER_TIMEOUT, notify.execute(open)).await,
             Some(Ok(_))
         ) {
             // Drop the connection. If the notification is lost, workers find the deliveries at their next poll.
@@ -280,30 +281,30 @@ impl Sending {
         }
     }
 
-    /// Sends the pending and repeated targets, with at most one notification per [`PACE`].
+    /// Sends the pending and repeated targets, with at most one notification per [`NOTIFY_INTERVAL`].
     async fn run(self) {
         let mut connection: Option<PgConnection> = None;
-        let mut repeats = Repeats::new(PACE);
+        let mut repeats = Repeats::new(NOTIFY_INTERVAL);
         loop {
             let is_new = match repeats.wait(instant()) {
                 None => {
-                    self.wanted.notified().await;
+                    self.has_pending.notified().await;
                     true
                 }
-                Some(wait) => within(wait, self.wanted.notified()).await.is_some(),
+                Some(wait) => timeout(wait, self.has_pending.notified()).await.is_some(),
             };
             let Pending {
                 committed: mut targets,
                 uncommitted,
             } = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
-            let repeated: Targets = repeats.take(uncommitted, is_new, instant());
+            let repeated: WakeTargets = repeats.take(uncommitted, is_new, instant());
             let tag: &str = if repeated.is_empty() { &self.tag } else { "" };
             targets.add(&repeated);
             if !targets.is_empty() {
                 self.send(&mut connection, &payload(tag, &targets)).await;
             }
-            pause(PACE).await;
-            self.inside.store(true, Ordering::Release);
+            sleep(NOTIFY_INTERVAL).await;
+            self.notify_permit.store(true, Ordering::Release);
         }
     }
 }
@@ -312,48 +313,55 @@ impl Sending {
 /// processes.
 pub(super) async fn watch(wakeups: &Arc<Wakeups>, wake: WakeUp) -> WatchGuard {
     let registered = wakeups.listeners.watchers.add(wake);
-    if wakeups.hears_others() {
-        attend(wakeups).await;
+    if wakeups.receives_notifications() {
+        start_listening(wakeups).await;
     }
     registered
 }
 
 /// Starts the listening task unless it is running, and returns once its first try to connect has succeeded or failed.
 /// The task runs until the store closes.
-pub(super) async fn attend(wakeups: &Arc<Wakeups>) {
-    if !wakeups.way.reach().listens {
+pub(super) async fn start_listening(wakeups: &Arc<Wakeups>) {
+    if !wakeups.link.features().listens {
         return;
     }
-    let _one = wakeups.attending.lock().await;
-    if wakeups.ear().as_ref().is_some_and(|ear| !ear.is_finished()) {
+    let _one = wakeups.starting.lock().await;
+    if wakeups
+        .listen_task()
+        .as_ref()
+        .is_some_and(|listen_task| !listen_task.is_finished())
+    {
         return;
     }
     let first = wakeups.listen().await;
-    *wakeups.ear() = Some(spawn(hear(Deaf(Arc::downgrade(wakeups)), first)));
+    *wakeups.listen_task() = Some(spawn(listen_loop(
+        ListenGuard(Arc::downgrade(wakeups)),
+        first,
+    )));
 }
 
 /// A drop guard that the listening task owns. However that task ends, even through a runtime shutdown, the guard
 /// records that the liveness lock is lost.
-struct Deaf(Weak<Wakeups>);
+struct ListenGuard(Weak<Wakeups>);
 
-impl Drop for Deaf {
+impl Drop for ListenGuard {
     fn drop(&mut self) {
         if let Some(wakeups) = self.0.upgrade() {
-            wakeups.signs.lose();
+            wakeups.liveness_lock.lost();
         }
     }
 }
 
-async fn hear(wakeups: Deaf, first: Option<PgListener>) {
+async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
     let mut listener = first;
     let (mut wait, mut tries) = (Duration::ZERO, 0);
     loop {
         let Some(open) = &mut listener else {
-            pause(wait).await;
+            sleep(wait).await;
             let Some(ours) = wakeups.0.upgrade() else {
                 return;
             };
-            if ours.is_server_there().await {
+            if ours.is_server_up().await {
                 listener = ours.listen().await;
             }
             if listener.is_some() {
@@ -369,19 +377,19 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
             }
             continue;
         };
-        let lives = match within(QUIET, open.try_recv()).await {
-            Some(Ok(Some(told))) => {
+        let lives = match timeout(SILENCE_TIMEOUT, open.try_recv()).await {
+            Some(Ok(Some(notification))) => {
                 let Some(ours) = wakeups.0.upgrade() else {
                     return;
                 };
-                let (tag, targets) = told.payload().split_once(' ').unwrap_or_default();
+                let (tag, targets) = notification.payload().split_once(' ').unwrap_or_default();
                 // Ignore a notification with this store's own tag, because the commit has already woken this process.
                 if ours
                     .remote
                     .as_ref()
                     .is_none_or(|remote| tag != &*remote.tag)
                 {
-                    ours.listeners.wake(&Targets::from_text(targets));
+                    ours.listeners.wake(&WakeTargets::from_text(targets));
                 }
                 true
             }
@@ -389,12 +397,12 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
             None => {
                 // The connection has been silent, so test it. A read-only connection counts as dead too, because it may
                 // be listening to a former primary on which nothing is published.
-                let answer = within(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"))
+                let result = timeout(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"))
                     .await
                     .and_then(Result::ok);
-                answer.is_some_and(|row| {
+                result.is_some_and(|row| {
                     row.try_get::<String, _>(0)
-                        .is_ok_and(|answer| answer != "on")
+                        .is_ok_and(|result| result != "on")
                 })
             }
         };
@@ -403,24 +411,26 @@ async fn hear(wakeups: Deaf, first: Option<PgListener>) {
             let Some(ours) = wakeups.0.upgrade() else {
                 return;
             };
-            ours.signs.lose();
+            ours.liveness_lock.lost();
         }
     }
 }
 
 impl Wakeups {
-    fn ear(&self) -> MutexGuard<'_, Option<AbortOnDrop>> {
-        self.ear.lock().unwrap_or_else(PoisonError::into_inner)
+    fn listen_task(&self) -> MutexGuard<'_, Option<AbortOnDrop>> {
+        self.listen_task
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a connection can be opened. This connects directly, because a sqlx pool would retry and hide the error
     /// that shows that the server is restarting.
-    async fn is_server_there(&self) -> bool {
-        match within(SERVER_TIMEOUT, self.login.options().connect()).await {
+    async fn is_server_up(&self) -> bool {
+        match timeout(SERVER_TIMEOUT, self.login.options().connect()).await {
             Some(Ok(_)) => true,
             Some(Err(error)) => {
                 if sqlstate(&error).is_some_and(|code| code == "57P03") {
-                    self.signs.note_restart();
+                    self.liveness_lock.note_restart();
                 }
                 false
             }
@@ -429,14 +439,14 @@ impl Wakeups {
     }
 
     async fn listen(&self) -> Option<PgListener> {
-        let (listener, mark) = within(SERVER_TIMEOUT, self.try_listen())
+        let (listener, lock) = timeout(SERVER_TIMEOUT, self.try_listen())
             .await
             .and_then(Result::ok)?;
-        self.signs.begin(mark);
+        self.liveness_lock.acquired(lock);
         Some(listener)
     }
 
-    async fn try_listen(&self) -> Result<(PgListener, Mark), sqlx::Error> {
+    async fn try_listen(&self) -> Result<(PgListener, LockIdentity), sqlx::Error> {
         let pool = PgPoolOptions::new()
             .max_connections(1)
             .max_lifetime(None)
@@ -447,10 +457,10 @@ impl Wakeups {
         listener.eager_reconnect(false);
         // Disable `idle_session_timeout`, because this connection is idle on purpose. PostgreSQL 13 lacks the setting.
         listener.execute("SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout'").await?;
-        let mark = lock_key(&mut listener, &self.lock_key).await?;
+        let lock = lock_key(&mut listener, &self.lock_key).await?;
         if let Some(remote) = &self.remote {
             listener.listen(&remote.channel).await?;
         }
-        Ok((listener, mark))
+        Ok((listener, lock))
     }
 }

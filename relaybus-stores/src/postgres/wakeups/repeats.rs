@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::waking::Targets;
+use crate::waking::WakeTargets;
 
 /// The longest wait between two repetitions of recently published targets. Targets of twice this age become old, and
 /// are merged into one set.
@@ -30,13 +30,13 @@ pub(crate) struct Repeats {
 }
 
 struct Recent {
-    targets: Targets,
+    targets: WakeTargets,
     since: Instant,
     sent: Instant,
 }
 
 struct Old {
-    targets: Targets,
+    targets: WakeTargets,
     /// When the first of the targets was published.
     began: Instant,
     /// When the newest of the targets was published.
@@ -62,7 +62,12 @@ impl Repeats {
 
     /// Adds the `uncommitted` targets, and returns the targets to notify now. `is_new` is `true` if a publish caused
     /// this call, and `false` if the time from [`Self::wait`] has elapsed.
-    pub(crate) fn take(&mut self, uncommitted: Targets, is_new: bool, now: Instant) -> Targets {
+    pub(crate) fn take(
+        &mut self,
+        uncommitted: WakeTargets,
+        is_new: bool,
+        now: Instant,
+    ) -> WakeTargets {
         if !uncommitted.is_empty() {
             self.wait = Some(self.first_wait);
             self.recent.push(Recent {
@@ -74,7 +79,7 @@ impl Repeats {
             let doubled: Option<Duration> = self.wait.map(|wait| wait * 2);
             self.wait = doubled.filter(|wait| *wait <= MAX_RECENT_WAIT);
         }
-        let mut targets = Targets::default();
+        let mut targets = WakeTargets::default();
         for one in &mut self.recent {
             if !is_new || (now - one.sent) * REPEATS_PER_AGE >= now - one.since {
                 targets.add(&one.targets);
@@ -122,21 +127,21 @@ mod tests {
     use super::*;
     use crate::background::instant;
 
-    const PACE: Duration = Duration::from_millis(10);
+    const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 
     /// Publishes for handler 1 at the start, and then `later` times for handler 2, one `gap` apart. Returns the times
     /// of the notifications for handler 1.
     fn announcements(mut later: u32, gap: Duration) -> Vec<Duration> {
-        let (start, mut repeats) = (instant(), Repeats::new(PACE));
-        repeats.take(Targets::from_text("00000001:00"), true, start);
+        let (start, mut repeats) = (instant(), Repeats::new(NOTIFY_INTERVAL));
+        repeats.take(WakeTargets::from_text("00000001:00"), true, start);
         let (mut now, mut next, mut times) = (start, start + gap, vec![Duration::ZERO]);
         loop {
             let due: Option<Instant> = repeats.wait(now).map(|wait| now + wait);
             let is_new: bool = later > 0 && due.is_none_or(|due| next <= due);
-            let mut uncommitted = Targets::default();
+            let mut uncommitted = WakeTargets::default();
             match (is_new, due) {
                 (true, _) => {
-                    uncommitted = Targets::from_text("00000002:00");
+                    uncommitted = WakeTargets::from_text("00000002:00");
                     (now, next, later) = (next, next + gap, later - 1);
                 }
                 (false, Some(due)) => now = due,
@@ -155,20 +160,27 @@ mod tests {
 
     #[test]
     fn a_commit_within_a_minute_waits_no_longer_than_its_transaction_took() {
-        for (later, gap) in [(0, PACE), (2_000, PACE), (100, PACE * 700)] {
+        for (later, gap) in [
+            (0, NOTIFY_INTERVAL),
+            (2_000, NOTIFY_INTERVAL),
+            (100, NOTIFY_INTERVAL * 700),
+        ] {
             let times: Vec<Duration> = announcements(later, gap);
             assert!(
                 (MAX_AGE..3 * MAX_AGE).contains(&times[times.len() - 1]),
                 "{times:?}"
             );
             for pair in times.windows(2) {
-                assert!(pair[1] <= 2 * pair[0] + PACE, "{pair:?} of {times:?}");
+                assert!(
+                    pair[1] <= 2 * pair[0] + NOTIFY_INTERVAL,
+                    "{pair:?} of {times:?}"
+                );
             }
         }
     }
 
     #[test]
     fn one_publish_is_repeated_only_a_few_times() {
-        assert_eq!(announcements(0, PACE).len(), 14);
+        assert_eq!(announcements(0, NOTIFY_INTERVAL).len(), 14);
     }
 }
