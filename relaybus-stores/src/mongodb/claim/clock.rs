@@ -38,14 +38,11 @@ impl Inner {
         ahead: Option<Timestamp>,
         now: Timestamp,
     ) -> Result<bool> {
-        let latest = ahead.unwrap_or(now).max(session.latest_now);
+        let latest = ahead.unwrap_or(now).max(session.clock.latest);
         if latest <= now.after(JUMP_TOLERANCE) {
             return Ok(false);
         }
-        let mut commands = self
-            .server
-            .commands("adjust due times after a clock jump")
-            .with_timeout(session.timeout());
+        let mut commands = self.commands(session, "adjust due times after a clock jump");
         let mut changes = Vec::new();
         for due in ["u", "d"] {
             let queries = self.waiting(session, due, latest, now);
@@ -59,7 +56,7 @@ impl Inner {
         }
         let corrected = commands.update(changes).await?;
         if corrected < MAX_CORRECTED {
-            session.last_now = now;
+            session.clock.last = now;
         }
         Ok(corrected > 0)
     }
@@ -71,9 +68,9 @@ impl Inner {
         latest: Timestamp,
         now: Timestamp,
     ) -> Vec<Query<'_>> {
-        let waits = if session.last_now > now.after(JUMP_TOLERANCE) {
+        let waits = if session.clock.last > now.after(JUMP_TOLERANCE) {
             let was_due =
-                doc! { "$expr": { "$lte": [format!("${due}"), session.last_now.as_micros()] } };
+                doc! { "$expr": { "$lte": [format!("${due}"), session.clock.last.as_micros()] } };
             doc! { due: { "$gt": now.as_micros(), "$ne": PARKED }, "$or": [{ "y": null }, { "c": { "$gt": 0 } }, was_due] }
         } else {
             doc! { due: { "$gt": now.as_micros(), "$lte": latest.as_micros() }, "y": null }

@@ -98,7 +98,7 @@ impl Inner {
             self.scan(session, &limits, Vec::new()).await?
         };
         turn.paused = reads_pauses.then(|| session.paused.set.targets());
-        turn.rate_limits = session.rate_limits.take();
+        turn.rate_limits = session.paused.rate_limits.take();
         turn.found = std::mem::take(&mut scanned.found);
         for (search, found) in request.searches.iter().zip(&mut turn.found) {
             if let Some(after) = &search.after {
@@ -128,7 +128,10 @@ impl Inner {
             .or(beats.then(|| request.steady.after(session.lease)));
         // Writes are slow just after an election, so a cycle that has already renewed the lease does not write again
         // only to renew it.
-        if !held.is_empty() || session.document_dirty || renew.is_some() && !has_renewed || is_bare
+        if !held.is_empty()
+            || session.document.is_dirty
+            || renew.is_some() && !has_renewed
+            || is_bare
         {
             self.write_session(session, &held, Vec::new(), renew)
                 .await?;
@@ -185,7 +188,7 @@ impl Inner {
         let took = self
             .rebalance(session, others, request, &mut turn.look_again)
             .await?;
-        if took && session.document_dirty {
+        if took && session.document.is_dirty {
             turn.look_again = Some(RECHECK_AFTER_RACE);
         }
         // An event that was stored while this cycle was running does not indicate a clock jump, so allow for the time
@@ -244,9 +247,8 @@ fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
     if let (true, Some(heartbeat)) = (was_interrupted, &mut session.heartbeat) {
         heartbeat.record_failure(request.steady);
     }
-    let went_back = session.last_now > request.now.after(JUMP_TOLERANCE);
-    session.last_now = session.last_now.max(request.now);
-    session.latest_now = session.latest_now.max(request.now);
+    let went_back = session.clock.last > request.now.after(JUMP_TOLERANCE);
+    session.clock.observe(request.now);
     let notified = session.earliest_notified.swap(i64::MAX, Ordering::SeqCst);
     for handler in session.handlers.values_mut() {
         if was_interrupted || went_back {

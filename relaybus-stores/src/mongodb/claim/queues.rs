@@ -73,10 +73,7 @@ impl Inner {
         search: &QueueSearch,
         after: &QueueId,
     ) -> Result<Vec<QueueEntry>> {
-        let mut commands = self
-            .server
-            .commands("claim deliveries")
-            .with_timeout(session.timeout());
+        let mut commands = self.commands(session, "claim deliveries");
         let of = |queue: Bson| {
             let any = doc! { "$gte": i64::MIN };
             let filter = doc! { "h": search.handler.as_str(), "q": queue, "u": &any, "n": any };

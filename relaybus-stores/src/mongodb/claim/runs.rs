@@ -50,9 +50,7 @@ impl Inner {
             .map(|query| self.runs_of(query))
             .collect();
         let result = self
-            .server
-            .commands("claim deliveries")
-            .with_timeout(session.timeout())
+            .commands(session, "claim deliveries")
             .in_one_snapshot()
             .fetch(queries)
             .await?;

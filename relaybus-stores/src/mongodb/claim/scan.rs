@@ -74,7 +74,7 @@ impl Inner {
         queries.extend(reads_limits.then(|| self.all_rate_limits()));
         let mut scanned = self.scan_once(session, limits, queries).await?;
         if reads_limits {
-            session.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
+            session.paused.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
         }
         if reads_pauses && scanned.paused != session.paused.set {
             // The pauses have changed, but the deliveries in the same response were selected under the old ones. Scan
@@ -118,10 +118,7 @@ impl Inner {
                 .chunks(MAX_HANDLERS_PER_QUERY)
                 .map(|ids| self.keyed_query(session, ids, limits.now)),
         );
-        let mut commands = self
-            .server
-            .commands("claim deliveries")
-            .with_timeout(session.timeout());
+        let mut commands = self.commands(session, "claim deliveries");
         let (mut scanned, mut keys, sent) = (Scanned::default(), Vec::new(), instant());
         scanned.found.resize(limits.searches.len(), Vec::new());
         for document in commands.fetch(queries).await? {
@@ -166,10 +163,7 @@ impl Inner {
         limits: &ClaimLimits<'_>,
         keyed: Vec<&HandlerId>,
     ) -> Result<()> {
-        let mut commands = self
-            .server
-            .commands("claim deliveries")
-            .with_timeout(session.timeout());
+        let mut commands = self.commands(session, "claim deliveries");
         let mut head_scans = Vec::new();
         for id in keyed {
             if let Some(SessionHandler { scanner, .. }) = session.handlers.get_mut(id)

@@ -81,11 +81,7 @@ impl Inner {
         is_queued: bool,
         now: Timestamp,
     ) -> Result<(Vec<Run>, Vec<HeldRun>)> {
-        let mut commands = self
-            .server
-            .commands("read events")
-            .with_timeout(session.timeout())
-            .in_one_snapshot();
+        let mut commands = self.commands(session, "read events").in_one_snapshot();
         let mut events = Events::new();
         take_events(&mut events, found.iter_mut().flat_map(|run| &mut run.rows));
         let missing = missing(&found, &events).into_iter().map(event_id).collect();

@@ -57,7 +57,7 @@ impl Inner {
             let decision = handler
                 .buckets
                 .rebalance(&ownership, &load, || handler.held.buckets());
-            session.document_dirty |=
+            session.document.is_dirty |=
                 (handler.wants, handler.is_full) != (decision.wants, decision.is_full);
             (handler.wants, handler.is_full) = (decision.wants, decision.is_full);
             *look_again = look_again.iter().copied().chain(decision.recheck_in).min();
@@ -76,7 +76,7 @@ impl Inner {
             return Ok(false);
         }
         match self.write_session(session, &[], taken, None).await {
-            // Another session took one of the buckets first. `document_dirty` stays set, so the caller schedules a
+            // Another session took one of the buckets first. `is_dirty` stays set, so the caller schedules a
             // retry.
             Err(error) if code_in(&error) == Some(DUPLICATE) => return Ok(true),
             result => result?,
@@ -144,7 +144,7 @@ impl MongoSession {
             let idle = handler.buckets.releasable(|| handler.held.buckets());
             handler.buckets.record_released(idle);
             handler.mine = handler.mine.without(idle);
-            self.document_dirty |= !idle.is_empty();
+            self.document.is_dirty |= !idle.is_empty();
         }
     }
 }

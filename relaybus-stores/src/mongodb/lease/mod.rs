@@ -26,13 +26,18 @@ use relaybus::registry::HandlerId;
 use relaybus::store::{SessionRequest, TurnRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 
-use super::connection::lock;
+use super::connection::{commands::Commands, lock};
 use super::inner::Inner;
 use document::SessionDocument;
 use heartbeat::Heartbeat;
 use session::{HeldRun, MongoSession};
 
 impl Inner {
+    /// Returns a command sender with the timeout of `session`.
+    pub(super) fn commands(&self, session: &MongoSession, what: &'static str) -> Commands<'_> {
+        self.server.commands(what).with_timeout(session.timeout())
+    }
+
     pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
         // If the collection were missing, the insert would create it without the unique index on bucket ownership.
         self.verify().await?;
@@ -43,10 +48,7 @@ impl Inner {
         if let Some((heartbeat, last_heartbeat)) = session.heartbeat.as_mut().zip(last_heartbeat) {
             heartbeat.replace_lost_session(last_heartbeat);
         }
-        let mut commands = self
-            .server
-            .commands("open a session")
-            .with_timeout(session.timeout());
+        let mut commands = self.commands(&session, "open a session");
         let others = commands.fetch(vec![self.all_sessions()]).await?;
         let others: Vec<SessionDocument> = others
             .iter()
@@ -54,7 +56,7 @@ impl Inner {
             .collect();
         let opened = DateTime::from_millis(self.server.now().await?.as_millis());
         let mut document = doc! {
-            "_id": &session.owner, "t": session.statement_number, "own": session.bucket_ids(), "hf": [],
+            "_id": &session.owner, "t": session.document.statement_number, "own": session.bucket_ids(), "hf": [],
             "x": session.expires_at.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
             "ck": takeover::own_clock(), "r": opened, "rv": crate::revision::REVISION,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
@@ -121,14 +123,15 @@ impl Inner {
         taken: Vec<Bson>,
         renew: Option<Timestamp>,
     ) -> Result<()> {
-        session.statement_number += 1;
+        session.document.statement_number += 1;
         let expires_at = renew.map_or(session.expires_at, |expires_at| {
             expires_at.max(session.expires_at)
         });
-        let mut fields = doc! { "t": session.statement_number, "f": session.in_flight(runs) };
+        let mut fields =
+            doc! { "t": session.document.statement_number, "f": session.in_flight(runs) };
         // Write the buckets only if they may have changed, because each write of `own` makes the server compare all its
         // index keys.
-        if std::mem::replace(&mut session.document_dirty, true) || !taken.is_empty() {
+        if std::mem::replace(&mut session.document.is_dirty, true) || !taken.is_empty() {
             if let Some(limit) = session.heartbeat.as_ref().and_then(Heartbeat::stated_limit) {
                 fields.insert("sl", limit);
             }
@@ -145,11 +148,8 @@ impl Inner {
         if expires_at > session.expires_at {
             change.insert("$currentDate", doc! { "r": true });
         }
-        let statement = doc! { "q": { "_id": &session.owner, "t": { "$lt": session.statement_number } }, "u": change };
-        let mut commands = self
-            .server
-            .commands("record the session's claims and lease")
-            .with_timeout(session.timeout());
+        let statement = doc! { "q": { "_id": &session.owner, "t": { "$lt": session.document.statement_number } }, "u": change };
+        let mut commands = self.commands(session, "record the session's claims and lease");
         if commands
             .write_all("update", &self.server.sessions, vec![statement])
             .await?
@@ -157,7 +157,7 @@ impl Inner {
         {
             return Err(Error::SessionLost);
         }
-        (session.document_dirty, session.expires_at) = (false, expires_at);
+        (session.document.is_dirty, session.expires_at) = (false, expires_at);
         Ok(())
     }
 }

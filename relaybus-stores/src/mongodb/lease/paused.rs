@@ -4,14 +4,16 @@
 use mongodb::bson::RawDocument;
 use relaybus::event::OrderingKey;
 use relaybus::registry::HandlerId;
-use relaybus::store::PauseSet;
 use relaybus::store::operate::PauseTarget;
+use relaybus::store::{PauseSet, RateLimit};
 
 #[derive(Debug, Default)]
 pub(crate) struct Paused {
     pub(crate) set: PauseSet,
     /// Whether `set` is up to date. If not, the next scan reloads the pauses.
     pub(crate) is_current: bool,
+    /// The rate limits that the current dispatch cycle has read, until it returns them to the dispatcher.
+    pub(crate) rate_limits: Option<Vec<RateLimit>>,
 }
 
 pub(crate) fn target_in(pause: &RawDocument) -> Option<PauseTarget> {

@@ -34,10 +34,11 @@ use relaybus::{Error, Result};
 
 use super::session::MongoSession;
 use crate::background::elapsed_since;
-use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::encoding::documents::{Row, due_field, fence, id_of, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
+
+const FINISHING: &str = "finish deliveries after a takeover";
 
 impl Inner {
     /// Whether a takeover has reserved deliveries for this session, so that it may still finish them. Loads them into
@@ -47,7 +48,7 @@ impl Inner {
             let held = session.handlers.values().flat_map(|own| own.held.leases());
             let ids: Vec<Bson> = held.map(id_of).collect();
             let found: Vec<RawDocumentBuf> = self
-                .reservation_commands(session)
+                .commands(session, FINISHING)
                 .by_ids(
                     self.server.outbox.name(),
                     ids,
@@ -84,7 +85,7 @@ impl Inner {
             change.get_document_mut("$set").ok()?.insert("a", attempts);
             Some((reservation_fence(session, lease), change))
         });
-        self.reservation_commands(session)
+        self.commands(session, FINISHING)
             .update(changes.collect())
             .await
     }
@@ -119,7 +120,7 @@ impl Inner {
             }));
         }
         let sent: usize = changes.len();
-        let matched: usize = self.reservation_commands(session).update(changes).await?;
+        let matched: usize = self.commands(session, FINISHING).update(changes).await?;
         let is_late: bool = request.steady.after(elapsed_since(began)) >= session.expires_at;
         // If no reservation is left but this cycle has completions, it still returns their results. The next cycle then
         // reports the session as lost.
@@ -132,12 +133,6 @@ impl Inner {
         turn.found = vec![Vec::new(); request.searches.len()];
         turn.look_again = (sent == 0).then_some(Duration::ZERO);
         Ok(turn)
-    }
-
-    fn reservation_commands(&self, session: &MongoSession) -> Commands<'_> {
-        self.server
-            .commands("finish deliveries after a takeover")
-            .with_timeout(session.timeout())
     }
 }
 

@@ -9,7 +9,7 @@ use mongodb::bson::{Bson, Document, doc};
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
-use relaybus::store::{AfterCrash, DeliveryId, Lease, RateLimit, SessionRequest};
+use relaybus::store::{AfterCrash, DeliveryId, Lease, SessionRequest};
 
 use super::document::{bucket_id, epoch_of};
 use super::heartbeat::Heartbeat;
@@ -36,8 +36,6 @@ pub struct MongoSession {
     pub(crate) after_crash: AfterCrash,
     /// The handlers whose dead letters block their keys.
     parking: Vec<HandlerId>,
-    /// The sequence number of the last write to the session's document. The write's filter ignores an outdated number.
-    pub(crate) statement_number: i64,
     /// When the lease expires, in monotonic time.
     pub(crate) expires_at: Timestamp,
     /// Until this monotonic time, the session takes over no other session. It is set after a suspected database outage,
@@ -47,22 +45,41 @@ pub struct MongoSession {
     /// The deliveries that a takeover has reserved for this session so that it can finish them, each with its attempt
     /// count before the takeover. Empty until the session discovers such a takeover.
     pub(crate) reserved: HashMap<DeliveryId, i64>,
+    pub(crate) document: DocumentState,
     pub(crate) paused: Paused,
     /// The handlers whose deliveries without a key are claimed only through priority and tenant queues.
     pub(crate) scheduled: Vec<HandlerId>,
-    /// The rate limits that the current dispatch cycle has read, until it returns them to the dispatcher.
-    pub(crate) rate_limits: Option<Vec<RateLimit>>,
-    /// Whether the session's document may differ from this in-memory state, so that the dispatch cycle must rewrite it.
-    pub(crate) document_dirty: bool,
     /// Whether the previous dispatch cycle failed or was cancelled. It is set when a cycle starts and cleared when it
     /// succeeds.
     pub(crate) was_interrupted: bool,
     pub(crate) earliest_notified: Arc<AtomicI64>,
     pub(crate) listener: Option<Arc<Listener>>,
-    /// `last_now` is the wall-clock time of the last dispatch cycle. After a backward clock jump, it keeps its old
-    /// value until the due times are corrected. `latest_now` is the highest wall-clock time of any cycle.
-    pub(crate) last_now: Timestamp,
-    pub(crate) latest_now: Timestamp,
+    pub(crate) clock: ClockWatch,
+}
+
+/// Tracks the writes to the session's document.
+#[derive(Debug, Default)]
+pub(crate) struct DocumentState {
+    /// The sequence number of the last write to the session's document. The write's filter ignores an outdated number.
+    pub(crate) statement_number: i64,
+    /// Whether the document may differ from the session's in-memory state, so that the dispatch cycle must rewrite it.
+    pub(crate) is_dirty: bool,
+}
+
+/// The wall-clock times that a session has observed, with which it detects a backward clock jump.
+#[derive(Debug)]
+pub(crate) struct ClockWatch {
+    /// The time of the last dispatch cycle. After a backward jump, it keeps its old value until the due times are
+    /// corrected.
+    pub(crate) last: Timestamp,
+    /// The highest time of any dispatch cycle.
+    pub(crate) latest: Timestamp,
+}
+
+impl ClockWatch {
+    pub(crate) fn observe(&mut self, now: Timestamp) {
+        (self.last, self.latest) = (self.last.max(now), self.latest.max(now));
+    }
 }
 
 /// A session's state for one handler: its buckets, its claimed deliveries and its scan state.
@@ -132,7 +149,6 @@ impl MongoSession {
             has_global_limit: request.has_global_limit,
             after_crash: request.after_crash.clone(),
             parking: request.parking.clone(),
-            statement_number: 0,
             expires_at: request.steady.after(request.lease),
             takeover_backoff: None,
             handlers: request
@@ -143,13 +159,14 @@ impl MongoSession {
             reserved: HashMap::new(),
             paused: Paused::default(),
             scheduled: request.scheduled.clone(),
-            rate_limits: None,
-            document_dirty: false,
+            document: DocumentState::default(),
             was_interrupted: false,
             earliest_notified,
             listener: None,
-            last_now: request.now,
-            latest_now: request.now,
+            clock: ClockWatch {
+                last: request.now,
+                latest: request.now,
+            },
         }
     }
 
@@ -208,7 +225,7 @@ impl MongoSession {
             run.last_of_key = None;
             // The document must stop listing the dropped deliveries. Otherwise a takeover would count an attempt for
             // the first of them, which never started.
-            self.document_dirty = true;
+            self.document.is_dirty = true;
         }
         if run.leases.is_empty() {
             if run.last_of_key.is_none() {

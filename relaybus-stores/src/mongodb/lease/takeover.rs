@@ -114,7 +114,7 @@ impl Inner {
         peers.sort_by_key(|peer| peer.lease.expires_at);
         if let Some(heartbeat) = &mut session.heartbeat {
             heartbeat.observe_peers(&peers, request.steady, read_at);
-            session.document_dirty |= heartbeat.passes_probation();
+            session.document.is_dirty |= heartbeat.passes_probation();
         }
         let dead = |peer: &SessionDocument| {
             let owner: String = peer.lease.owner.clone();
@@ -151,12 +151,7 @@ impl Inner {
         let killed = async {
             let query =
                 Query::on(&self.server.sessions, filter).then(doc! { "$project": { "ss": 1 } });
-            let found: Vec<RawDocumentBuf> = self
-                .server
-                .commands(KILLING)
-                .with_timeout(by.timeout())
-                .fetch(vec![query])
-                .await?;
+            let found: Vec<RawDocumentBuf> = self.commands(by, KILLING).fetch(vec![query]).await?;
             let ids = found
                 .iter()
                 .filter_map(|document| field(document, "ss"))
@@ -172,9 +167,7 @@ impl Inner {
             let sharing =
                 Query::on(&self.server.sessions, sharing).then(doc! { "$project": { "_id": 1 } });
             if !self
-                .server
-                .commands(KILLING)
-                .with_timeout(by.timeout())
+                .commands(by, KILLING)
                 .fetch(vec![sharing])
                 .await?
                 .is_empty()
@@ -216,11 +209,7 @@ impl Inner {
         takeover: Option<Takeover>,
     ) -> Result<bool> {
         let mut transaction = self.begin_internal(Some(by.timeout())).await?;
-        let mut commands = self
-            .server
-            .commands("end a session")
-            .with_timeout(by.timeout())
-            .inside(&mut transaction);
+        let mut commands = self.commands(by, "end a session").inside(&mut transaction);
         let was_there = self
             .remove_session(&mut commands, filter, &by.after_crash, takeover)
             .await?;

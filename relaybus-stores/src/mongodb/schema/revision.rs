@@ -1,10 +1,11 @@
 //! The schema revision. One document in `meta` records the revision of the collections, and the field `rv` of each
 //! session document records the revision of that worker's code.
 
-use mongodb::bson::{RawDocument, doc};
+use mongodb::bson::doc;
 use relaybus::Result;
 
 use crate::mongodb::connection::commands::Query;
+use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
 use crate::revision::{MINIMUM_READER, REVISION, SchemaVersion};
@@ -23,7 +24,7 @@ impl Inner {
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(None),
             found => found?,
         };
-        let field = |name: &str| number(found.first()?, name);
+        let field = |name: &str| number_at(found.first()?, name);
         let version = field("version").unwrap_or(MINIMUM_READER);
         let marker = SchemaVersion::new(version, field("revision"));
         let place = format!("the collections beside `{}`", self.server.meta);
@@ -53,14 +54,9 @@ impl Inner {
         let recorded = sessions.iter().filter_map(|session| {
             Some((
                 session.get_str("_id").ok()?.to_owned(),
-                number(session, "rv")?,
+                number_at(session, "rv")?,
             ))
         });
         Ok(recorded.collect())
     }
-}
-
-fn number(document: &RawDocument, name: &str) -> Option<i64> {
-    let value = document.get(name).ok()??;
-    value.as_i64().or(value.as_i32().map(i64::from))
 }

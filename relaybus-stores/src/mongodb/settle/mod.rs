@@ -56,10 +56,7 @@ impl Inner {
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
-        let mut commands = self
-            .server
-            .commands(COMPLETING)
-            .with_timeout(session.timeout());
+        let mut commands = self.commands(session, COMPLETING);
         let mut backoff = Backoff::new(session.timeout());
         let needs_transaction =
             share_a_key(&leases) || self.server.is_sharded() && leases.len() > 1;
@@ -76,7 +73,7 @@ impl Inner {
             }
         };
         if matched < leases.len() {
-            session.document_dirty = true;
+            session.document.is_dirty = true;
             let changes = leases
                 .iter()
                 .map(|lease| (*lease, self.completion(due_field(lease.key.as_ref()), now)));
@@ -224,15 +221,12 @@ impl Inner {
             .iter()
             .map(|(lease, _, change)| (fence_of(lease), change.clone()))
             .collect();
-        let mut commands = self
-            .server
-            .commands("record the outcome of deliveries")
-            .with_timeout(session.timeout());
+        let mut commands = self.commands(session, "record the outcome of deliveries");
         self.add_rate_limits(&mut commands, settlements, now)
             .await?;
         let (sent, mut matched) = (changes.len(), commands.update(changes).await?);
         if matched < sent {
-            session.document_dirty = true;
+            session.document.is_dirty = true;
             let changes = verdicts
                 .into_iter()
                 .map(|(lease, verdict, change)| (lease, without_delay(change, lease, verdict)))

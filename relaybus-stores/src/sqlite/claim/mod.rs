@@ -36,7 +36,7 @@ use super::connection::call::{rows, run};
 use super::connection::fair_lock::Role;
 use super::error::is_unmatched;
 use super::inner::Inner;
-use super::lease::session::SqliteSession;
+use super::lease::session::{LastClaim, SqliteSession};
 use crate::background::instant;
 use crate::sqlite::encoding::args::Binds;
 use statement::ClaimPlan;
@@ -55,7 +55,8 @@ impl Inner {
     ) -> Result<Turn> {
         let began = instant();
         self.untrack(request.finished);
-        session.note_blocked(self.counters.note_blocked(), request.steady);
+        let slow_writes = self.counters.note_blocked();
+        session.takeover.note_blocked(slow_writes, request.steady);
         if session.in_flight_uncertain {
             self.release_untracked(session, request.now).await?;
         }
@@ -72,10 +73,8 @@ impl Inner {
         }
         let groups = session.groups(request.claim.as_ref());
         let limit = request.claim.as_ref().map_or(0, |claim| {
-            claim
-                .limit
-                .min(MAX_RUNS)
-                .min(session.events_fitting_in(claim.bytes))
+            let fitting = session.last_claim.events_fitting_in(claim.bytes);
+            claim.limit.min(MAX_RUNS).min(fitting)
         });
         let mut settles = !request.completed.is_empty() || request.renew.is_some();
         if settles && session.paused.is_none() {
@@ -192,10 +191,12 @@ impl Inner {
         if let Some(plan) = plan {
             let found = claim.heads.len() + claim.unreadable.len();
             let keyed = claim.heads.iter().any(|head| head.key.is_some());
-            session.keyed = keyed || (session.keyed && found == 0);
-            session.found = found;
-            session.average_bytes =
-                claim.heads.iter().map(|head| head.bytes).sum::<usize>() / claim.heads.len().max(1);
+            let bytes: usize = claim.heads.iter().map(|head| head.bytes).sum();
+            session.last_claim = LastClaim {
+                has_keys: keyed || (session.last_claim.has_keys && found == 0),
+                runs: found,
+                average_bytes: bytes / claim.heads.len().max(1),
+            };
             turn.more |= found >= plan.limit || !claim.unreadable.is_empty();
             self.build_runs(session, request.now, claim, plan.bytes, turn)
                 .await?;
@@ -238,14 +239,6 @@ impl SqliteSession {
     fn may_claim(&self, slots: &HandlerSlots) -> bool {
         let paused = self.paused.as_ref();
         slots.limit > 0 && !paused.is_some_and(|paused| paused.blocks(&slots.handler, None))
-    }
-
-    /// Estimates how many events fit into `bytes`, from the average event size of the last claim. Claiming more would
-    /// be wasteful, because the excess has to be released again.
-    fn events_fitting_in(&self, bytes: usize) -> usize {
-        bytes
-            .checked_div(self.average_bytes)
-            .map_or(usize::MAX, |whole| whole.saturating_add(1))
     }
 
     /// Splits the claimable handlers into groups of at most [`MAX_HANDLERS_PER_STATEMENT`]. Always returns at least one

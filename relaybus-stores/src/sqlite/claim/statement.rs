@@ -13,7 +13,7 @@ use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 use crate::sqlite::lease::held::held_key;
 use crate::sqlite::lease::paused::{KeyList, key_list};
-use crate::sqlite::lease::session::SqliteSession;
+use crate::sqlite::lease::session::{LastClaim, SqliteSession};
 use crate::sqlite::retention::purge::late_completion_threshold;
 
 /// The maximum number of binds in a dispatch cycle, not counting those of its completions and handlers.
@@ -58,7 +58,7 @@ impl<'a> ClaimPlan<'a> {
         limit: usize,
         session: &SqliteSession,
     ) -> Self {
-        let followers = claim.run_length > 1 && session.keyed;
+        let followers = claim.run_length > 1 && session.last_claim.has_keys;
         let mut plan = Self {
             paused_keys: paused_keys(session, &handlers),
             handlers,
@@ -69,17 +69,17 @@ impl<'a> ClaimPlan<'a> {
             followers,
         };
         if followers && limit.saturating_mul(claim.run_length) > MAX_DELIVERIES {
-            plan.narrow(session);
+            plan.narrow(&session.last_claim);
         }
         plan
     }
 
     /// Reduces a claim that could exceed [`MAX_DELIVERIES`], using the previous claim as an estimate. With few keys
     /// the runs stay long. With many keys or large events they get shorter.
-    fn narrow(&mut self, session: &SqliteSession) {
-        self.limit = self.limit.min(2 * session.found + EXTRA_RUNS);
+    fn narrow(&mut self, last: &LastClaim) {
+        self.limit = self.limit.min(2 * last.runs + EXTRA_RUNS);
         let run_bytes = RUN_BYTES.min(self.at_most(FOLLOWERS_BYTES) / self.limit);
-        let fitting = 1 + run_bytes / session.average_bytes.saturating_mul(2).max(1);
+        let fitting = 1 + run_bytes / last.average_bytes.saturating_mul(2).max(1);
         self.run_length = self
             .run_length
             .min(fitting)

@@ -83,7 +83,7 @@ use grace::Grace;
 use held::{HeldLeases, held_key};
 use overdue::Overdue;
 use release::ReleaseReason;
-use session::SqliteSession;
+use session::{LastClaim, SqliteSession, TakeoverDelays};
 
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<SqliteSession> {
@@ -122,21 +122,23 @@ impl Inner {
                 return Err(error);
             }
         };
-        let after_crash = request.after_crash.clone();
         Ok(SqliteSession {
             id,
             connection: None,
             in_flight_uncertain: false,
             had_unmatched_write: false,
             schema_version,
-            grace: Grace::new(request.lease, self.counters.noted()),
             first_group: 0,
-            keyed: true,
-            found: 0,
-            average_bytes: 0,
+            last_claim: LastClaim {
+                has_keys: true,
+                ..LastClaim::default()
+            },
+            takeover: TakeoverDelays {
+                grace: Grace::new(request.lease, self.counters.noted()),
+                overdue: Overdue::new(request.lease),
+            },
             clock: ClockWatch::new(request.now),
-            overdue: Overdue::new(request.lease),
-            after_crash,
+            after_crash: request.after_crash.clone(),
             parking: request.parking.clone(),
             scheduled: request.scheduled.clone(),
             paused: None,

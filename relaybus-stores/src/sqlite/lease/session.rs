@@ -26,19 +26,13 @@ pub struct SqliteSession {
     pub(crate) had_unmatched_write: bool,
     /// SQLite's schema version at the last sweep. Migrations and restores raise it.
     pub(super) schema_version: i64,
-    pub(super) grace: Grace,
     /// The index of the handler group that the last claim read first. It rotates if the handlers need several
     /// statements.
     pub(crate) first_group: usize,
-    /// Whether the last non-empty claim had a delivery with a key. If so, the next claim also reads followers.
-    pub(crate) keyed: bool,
-    /// The number of runs that the last claim found.
-    pub(crate) found: usize,
-    /// The average size of the heads' payloads and headers in the last claim, in bytes.
-    pub(crate) average_bytes: usize,
+    pub(crate) last_claim: LastClaim,
+    pub(crate) takeover: TakeoverDelays,
     /// The session's past observations of the wall clock, with which it detects a backward jump.
     pub(crate) clock: ClockWatch,
-    pub(super) overdue: Overdue,
     /// The rules for deliveries that this session takes over: whether an attempt counts, and how long the retry is
     /// delayed.
     pub(crate) after_crash: AfterCrash,
@@ -51,7 +45,35 @@ pub struct SqliteSession {
     pub(crate) paused: Option<PauseSet>,
 }
 
-impl SqliteSession {
+/// Statistics of the previous claim, from which the session estimates the size of the next one.
+#[derive(Debug, Default)]
+pub(crate) struct LastClaim {
+    /// Whether the last non-empty claim had a delivery with a key. If so, the next claim also reads followers.
+    pub(crate) has_keys: bool,
+    /// The number of runs that the last claim found.
+    pub(crate) runs: usize,
+    /// The average size of the heads' payloads and headers in the last claim, in bytes.
+    pub(crate) average_bytes: usize,
+}
+
+impl LastClaim {
+    /// Estimates how many events fit into `bytes`, from the average event size of the last claim. Claiming more would
+    /// be wasteful, because the excess has to be released again.
+    pub(crate) fn events_fitting_in(&self, bytes: usize) -> usize {
+        bytes
+            .checked_div(self.average_bytes)
+            .map_or(usize::MAX, |whole| whole.saturating_add(1))
+    }
+}
+
+/// The timers that delay the takeover of a session whose lease has expired but whose process may be alive.
+#[derive(Debug)]
+pub(crate) struct TakeoverDelays {
+    pub(super) grace: Grace,
+    pub(super) overdue: Overdue,
+}
+
+impl TakeoverDelays {
     /// Passes the store's totals of slow writes to the grace period. If writes were locked out, other workers could not
     /// renew either, so the time for which their leases have been overdue is reset.
     pub(crate) fn note_blocked(&mut self, total: SlowWrites, now: Timestamp) {
@@ -59,7 +81,9 @@ impl SqliteSession {
             self.overdue.retain(|_| false);
         }
     }
+}
 
+impl SqliteSession {
     pub(crate) fn parks(&self, handler: &str) -> bool {
         self.parking.iter().any(|id| id.as_str() == handler)
     }

@@ -10,7 +10,7 @@ use sqlx::sqlite::SqliteRow;
 
 use super::paused;
 use super::release::{ReleaseReason, RowToRelease};
-use super::session::SqliteSession;
+use super::session::{SqliteSession, TakeoverDelays};
 use crate::machine::IS_LINUX;
 use crate::sqlite::connection::call::rows;
 use crate::sqlite::encoding::args::Binds;
@@ -100,7 +100,7 @@ impl Inner {
     ) -> Result<()> {
         let has_changed: bool = version != session.schema_version;
         if has_changed {
-            session.grace.start(request.steady);
+            session.takeover.grace.start(request.steady);
             self.warn_about_foreign_keys().await;
         }
         if has_changed || session.had_unmatched_write {
@@ -168,7 +168,7 @@ impl Inner {
         request: &TurnRequest<'_>,
         session: &mut SqliteSession,
     ) -> Result<Option<DeadSession>, sqlx::Error> {
-        let SqliteSession { overdue, grace, .. } = session;
+        let TakeoverDelays { overdue, grace } = &mut session.takeover;
         let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
         overdue.retain(|id| others.iter().any(|row| row.try_get(0).ok() == Some(id)));
         for row in others {

@@ -21,11 +21,10 @@ use relaybus::{Error, Result};
 
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::transaction::Backoff;
-use crate::mongodb::error::{can_retry_transaction, code_in, malformed};
+use crate::mongodb::error::{UNAUTHORIZED, can_retry_transaction, code_in, malformed};
 use crate::mongodb::inner::Inner;
 
 const UPGRADING: &str = "copy the events of the TypeScript package";
-const UNAUTHORIZED: i32 = 13;
 /// `BATCH` is the maximum number of events that one transaction copies. It stops earlier once it exceeds `BATCH_BYTES`.
 const BATCH: usize = 200;
 const BATCH_BYTES: usize = 4 << 20;
