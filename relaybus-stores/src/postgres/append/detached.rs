@@ -27,8 +27,7 @@ use super::shared_connections::{
 };
 use crate::postgres::background::sleep;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
-use crate::postgres::error::STORING;
-use crate::postgres::error::{is_conflict, store_error};
+use crate::postgres::error::{STORING, is_conflict, store_error};
 use crate::postgres::inner::Inner;
 use crate::waking::WakeTargets;
 

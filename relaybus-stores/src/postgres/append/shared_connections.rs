@@ -45,8 +45,7 @@ use tokio::sync::oneshot;
 
 use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timed_out, timeout};
 use crate::postgres::connection::login::CurrentOptions;
-use crate::postgres::connection::pooler::ServerLink;
-use crate::postgres::connection::pooler::adapt_options;
+use crate::postgres::connection::pooler::{ServerLink, adapt_options};
 
 /// The number of shared connections. While one waits for its commit, the other can send. With more connections, fewer
 /// events would share a statement.

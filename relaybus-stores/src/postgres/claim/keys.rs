@@ -25,7 +25,10 @@ impl Inner {
         plan: &mut ScanPlan,
     ) -> Result<Vec<ContinuedKey>> {
         if plan.pass == Pass::Sweep {
-            session.unswept.extend(session.runs.keys());
+            session
+                .in_flight
+                .unswept
+                .extend(session.in_flight.runs.keys());
         }
         let mut keys = ended_keys(session, ended, plan);
         for scan in &mut plan.handlers {
@@ -67,7 +70,7 @@ impl Inner {
             let is_owned = u8::try_from(lane).is_ok_and(|lane| own.lanes.active().has(lane));
             let is_paused = paused.contains(&(own.id, key));
             // Exclude keys that stay in flight. Counting them as found would make the dispatcher claim in a busy loop.
-            let stays = session.runs.contains_key(&(own.id, key))
+            let stays = session.in_flight.runs.contains_key(&(own.id, key))
                 && !ended
                     .keys
                     .iter()
@@ -107,11 +110,11 @@ fn ended_keys(
 ) -> Vec<ContinuedKey> {
     let continued = |&(number, key, after): &(i16, i64, i64)| {
         let handler = session.index_of_number(number)?;
-        let run = session.runs.get(&(number, key))?;
-        let lane = session.held.get(run.front()?)?.lane;
+        let run = session.in_flight.runs.get(&(number, key))?;
+        let lane = session.in_flight.held.get(run.front()?)?.lane;
         let is_planned = plan.handlers.iter().any(|scan| scan.handler == handler);
         let is_owned = session.handlers[handler].lanes.active().has(lane);
-        let is_unswept = session.unswept.contains(&(number, key));
+        let is_unswept = session.in_flight.unswept.contains(&(number, key));
         (is_planned && is_owned).then_some(ContinuedKey {
             handler,
             key,

@@ -44,8 +44,7 @@ use std::time::Duration;
 use relaybus::store::{ClaimRequest, Completed, Run, RunPart, Settled, Turn, TurnRequest};
 use relaybus::{Result, clock::Timestamp};
 
-use self::result::Picked;
-use self::result::{Completions, TurnResult};
+use self::result::{Completions, Picked, TurnResult};
 use self::unreadable::Parked;
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::error::TURN;
@@ -71,7 +70,7 @@ impl Inner {
         self.update_marks(session, request).await;
         if request.sweep
             || request.renew.is_some()
-            || session.lanes_uncertain
+            || session.lanes.uncertain
             || self.status_is_stale(session)
         {
             self.coordinate_sessions(session, request).await?;
@@ -89,7 +88,7 @@ impl Inner {
             rate_limits = Some(self.rate_limits_for(session).await?);
         }
         let ended = self.completions(session, request);
-        let stays = session.held.len() - ended.ids.len() - ended.dropped.len();
+        let stays = session.in_flight.held.len() - ended.ids.len() - ended.dropped.len();
         let room = MAX_HELD.saturating_sub(stays);
         let mut claim = request.claim;
         if let Some(claim) = &mut claim {
@@ -158,7 +157,7 @@ impl Inner {
         let missing = self
             .share_lanes(session, request)
             .await
-            .inspect_err(|_| session.lanes_uncertain = true)?;
+            .inspect_err(|_| session.lanes.uncertain = true)?;
         if self.builder.margin == Duration::MAX {
             return Ok(());
         }
@@ -168,22 +167,25 @@ impl Inner {
                 .iter()
                 .any(|name| name == session_name(owner))
         };
-        session.expired.retain(|other| !lives(&other.owner));
+        session
+            .takeover
+            .expired
+            .retain(|other| !lives(&other.owner));
         let halted = self.halt_lockless(session, &missing).await?;
         let mut taken = 0;
-        if session.may_take_over() {
+        if session.takeover.is_due() {
             if request.renew.is_some() {
                 // Renew this session's lease first, because a takeover may have to scan all due deliveries.
                 self.send_without_claim(session, request, &Completions::default())
                     .await?;
             }
             taken = self.take_over_dead(session, request.now).await;
-            session.taken_over += taken;
+            session.takeover.taken_over += taken;
         }
         if halted || taken > 0 {
             self.share_lanes(session, request)
                 .await
-                .inspect_err(|_| session.lanes_uncertain = true)?;
+                .inspect_err(|_| session.lanes.uncertain = true)?;
         }
         Ok(())
     }
@@ -196,7 +198,7 @@ impl Inner {
         order.sort_by_key(|&index| request.completed[index].lease.position);
         for index in order {
             let completed = &request.completed[index];
-            let Some(held) = session.holds(&completed.lease) else {
+            let Some(held) = session.in_flight.holds(&completed.lease) else {
                 ended.unheld.push(index);
                 continue;
             };
@@ -207,17 +209,18 @@ impl Inner {
                 ended.late.push(completed.lease.position);
             }
         }
-        if session.runs.is_empty() {
+        if session.in_flight.runs.is_empty() {
             return ended;
         }
         let done: HashSet<i64> = ended.ids.iter().copied().collect();
         let mut keys: HashMap<(i16, i64), i64> = HashMap::new();
         for completed in request.completed {
-            let Some(held) = session.holds(&completed.lease) else {
+            let Some(held) = session.in_flight.holds(&completed.lease) else {
                 continue;
             };
             let Some(key) = held.key else { continue };
             let rest = session
+                .in_flight
                 .others_in_run(held, completed.lease.position)
                 .filter(|id| !done.contains(id));
             let dropped = ended.dropped.len();
@@ -252,7 +255,7 @@ impl Inner {
             ..
         } = result;
         // If this call fails or is cancelled from here on, the session's row lists deliveries that `held` lacks.
-        session.in_flight_uncertain = true;
+        session.in_flight.uncertain = true;
         let mut unseen = summary.picks != picked.len();
         let mut parked: Vec<Parked> = Vec::new();
         if !unreadable.is_empty() {
@@ -271,7 +274,7 @@ impl Inner {
             .await?;
         for (index, completed) in request.completed.iter().enumerate() {
             let lease = &completed.lease;
-            let held = session.holds(lease).copied();
+            let held = session.in_flight.holds(lease).copied();
             if let Some(held) = held {
                 session.forget(lease.position);
                 if outcomes[index] == Settled::Lost {
@@ -294,7 +297,7 @@ impl Inner {
         }
         // The session's row lists more deliveries than are in flight if some claimed ones were not returned: their
         // event was missing or unreadable, or their key turned out to be blocked.
-        session.in_flight_uncertain = unseen;
+        session.in_flight.uncertain = unseen;
         let mut turn = Turn::new(outcomes, runs_of(session, picked), false);
         turn.lanes = turn
             .runs
@@ -302,14 +305,15 @@ impl Inner {
             .map(|run| run.deliveries[0].lease.token.lane)
             .collect::<HashSet<_>>()
             .len();
-        turn.taken_over = std::mem::take(&mut session.taken_over);
+        turn.taken_over = std::mem::take(&mut session.takeover.taken_over);
         let next_grace_end = session
+            .takeover
             .missing_locks
             .next_grace_end()
-            .filter(|_| !session.is_backing_off());
+            .filter(|_| !session.takeover.is_backing_off());
         turn.look_again = next_grace_end
             .into_iter()
-            .chain(session.recheck_in.take())
+            .chain(session.lanes.recheck_in.take())
             .min();
         turn.store_time = session.server_time.take();
         turn.paused = std::mem::take(&mut session.pauses_changed).then(|| session.paused.targets());

@@ -162,6 +162,7 @@ fn entries(
 fn mark_of(session: &PostgresSession, index: usize) -> Timestamp {
     let of = |marks: &LowWaterMarks| marks.of(session.handlers[index].id);
     session
+        .vacuum
         .marks
         .as_ref()
         .and_then(of)

@@ -16,8 +16,7 @@ use sqlx::postgres::PgRow;
 use super::result::{Completions, Picked, Summary, TurnResult, unreadable_row};
 use crate::postgres::encoding::args::{Binds, Tid, Time};
 use crate::postgres::encoding::decode::each_row;
-use crate::postgres::error::TURN;
-use crate::postgres::error::store_error;
+use crate::postgres::error::{TURN, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
 use crate::postgres::scan::key_marks::Key;
@@ -75,7 +74,7 @@ impl Inner {
         let mut done = Vec::new();
         for _ in 0..ATTEMPTS {
             let (number, binds, record) = common_binds(session, request, ended);
-            let binds = claim(session, binds).bind("row_at", session.location.hint());
+            let binds = claim(session, binds).bind("row_at", session.row.location.hint());
             let mut rows = session.connection.rows(text, binds).await.map_err(failed)?;
             if rows.is_empty() {
                 return Err(Error::SessionLost);
@@ -89,11 +88,11 @@ impl Inner {
             }
             done.append(&mut summary.done);
             match summary.recorded {
-                Some(tid) => session.location.moved(tid),
+                Some(tid) => session.row.location.moved(tid),
                 None if record || summary.picks > 0 => continue,
                 None => {}
             }
-            session.in_flight_uncertain = false;
+            session.in_flight.uncertain = false;
             summary.done = done;
             return Ok((summary, rows));
         }
@@ -115,9 +114,10 @@ impl Inner {
         let continued = self.continued_keys(session, request.now, ended, plan);
         let continued = continued.await?;
         plan.continue_keys(continued);
-        let unkeyed = plan.want_only_unkeyed() && ended.is_plain() && session.runs.is_empty();
+        let unkeyed =
+            plan.want_only_unkeyed() && ended.is_plain() && session.in_flight.runs.is_empty();
         let mut marks: Vec<String> = Vec::new();
-        if !unkeyed && session.marks.is_some() {
+        if !unkeyed && session.vacuum.marks.is_some() {
             marks = self.key_marks(session, plan).await?;
         }
         let text: &Statement = match (unkeyed, marks.is_empty()) {
@@ -167,14 +167,14 @@ impl Inner {
             let rows: Vec<PgRow> = session.query(TURN, &self.sql.due_keys, binds).await?;
             let found: Vec<(i16, i64, i64)> = each_row(TURN, &rows, |row| FromRow::from_row(row))?;
             for (handler, key, sequence) in found {
-                session.key_marks.saw((handler, key), sequence);
+                session.vacuum.key_marks.saw((handler, key), sequence);
                 keys.push((handler, key));
             }
         }
         if session.connection.is_new {
             return Ok(Vec::new());
         }
-        Ok(session.key_marks.pairs(keys))
+        Ok(session.vacuum.key_marks.pairs(keys))
     }
 }
 
@@ -211,6 +211,7 @@ fn held_after_cursors(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i
         from.get(&held.handler).is_some_and(|from| cursor > *from)
     };
     session
+        .in_flight
         .held
         .iter()
         .filter(|(id, held)| is_after_cursor(**id, held))
@@ -301,6 +302,7 @@ fn claim_binds(
         .map(|(handler, key, _)| (*handler, *key))
         .collect();
     let busy: Vec<(i16, i64)> = session
+        .in_flight
         .runs
         .keys()
         .copied()
@@ -368,19 +370,19 @@ fn common_binds(
 ) -> (i64, Binds, bool) {
     let ending: HashSet<i64> = ended.ids.iter().chain(&ended.dropped).copied().collect();
     let record =
-        request.renew.is_some() || session.in_flight_uncertain || !ended.dropped.is_empty();
-    // Until the response arrives, the row's in-flight list may differ from `session.held`.
-    session.in_flight_uncertain = true;
-    let number = session.next_statement_number();
+        request.renew.is_some() || session.in_flight.uncertain || !ended.dropped.is_empty();
+    // Until the response arrives, the row's in-flight list may differ from `session.in_flight.held`.
+    session.in_flight.uncertain = true;
+    let number = session.row.next_statement_number();
     let binds = Binds::default()
         .bind("owner", session.owner.as_str())
         .bind("now", Time::from(request.now))
         .bind("turn", number)
-        .bind("running", session.running(&ending))
+        .bind("running", session.in_flight.running(&ending))
         .bind("done_at", ended.tids.as_slice())
         .bind("done_ids", ended.ids.as_slice())
         .bind("done_claims", ended.claims.as_slice())
-        .bind("expiry", request.renew.map(|at| session.expiry(at)))
+        .bind("expiry", request.renew.map(|at| session.row.expiry(at)))
         .bind("always", record);
     (number, binds, record)
 }

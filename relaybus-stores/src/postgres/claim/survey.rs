@@ -25,27 +25,27 @@ impl Inner {
         // The marks are unreliable after a claim with an unknown outcome, which may have skipped keys, and after a
         // reconnect, because the server may have lost completions in a crash or failover.
         let are_doubtful: bool =
-            std::mem::take(&mut session.connection.is_new) || session.in_flight_uncertain;
-        if are_doubtful || !session.horizon.is_held_back {
+            std::mem::take(&mut session.connection.is_new) || session.in_flight.uncertain;
+        if are_doubtful || !session.vacuum.horizon.is_held_back {
             return self.drop_marks(session);
         }
         let is_stale = |marks: &LowWaterMarks| marks.are_stale(request.now);
-        if (request.sweep || session.marks.as_ref().is_none_or(is_stale))
+        if (request.sweep || session.vacuum.marks.as_ref().is_none_or(is_stale))
             && let Err(error) = self.survey(session, request.now).await
         {
             tracing::warn!(error = %Escaped(&error), "could not skip the completed deliveries that vacuum cannot remove yet: claims are slower until the next attempt");
-            session.horizon.back_off();
+            session.vacuum.horizon.back_off();
             self.drop_marks(session);
         }
     }
 
     async fn survey(&self, session: &mut PostgresSession, now: Timestamp) -> sqlx::Result<()> {
         let ids: Vec<i16> = session.handlers.iter().map(|own| own.id).collect();
-        let marks: &mut LowWaterMarks = session.marks.get_or_insert_default();
+        let marks: &mut LowWaterMarks = session.vacuum.marks.get_or_insert_default();
         let binds: Binds = marks.survey(Some(ids), now);
         let rows: Vec<PgRow> = session.connection.rows(&self.sql.survey, binds).await?;
         *marks = marks.after(rows.first().ok_or(sqlx::Error::RowNotFound)?, now)?;
-        session.key_marks.keep_for(&marks.server);
+        session.vacuum.key_marks.keep_for(&marks.server);
         for (index, own) in session.handlers.iter().enumerate() {
             session.scanner.set_mark(index, marks.of(own.id));
         }
@@ -54,8 +54,8 @@ impl Inner {
     }
 
     pub(crate) fn drop_marks(&self, session: &mut PostgresSession) {
-        if session.marks.take().is_some() {
-            session.key_marks = KeyMarks::default();
+        if session.vacuum.marks.take().is_some() {
+            session.vacuum.key_marks = KeyMarks::default();
             (0..session.handlers.len()).for_each(|index| session.scanner.set_mark(index, None));
             *self.count_marks() = None;
         }

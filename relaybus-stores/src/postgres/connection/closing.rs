@@ -59,7 +59,7 @@ impl Inner {
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
-        if session.held.is_empty() && request.completed.is_empty() {
+        if session.in_flight.held.is_empty() && request.completed.is_empty() {
             self.end_session(session, request.now).await?;
             self.close_if_unused().await;
             return Err(Error::SessionLost);
@@ -70,7 +70,7 @@ impl Inner {
             .turn(session, &request)
             .await
             .inspect_err(|error| self.note_end(error))?;
-        if session.held.is_empty() {
+        if session.in_flight.held.is_empty() {
             turn.look_again = Some(Duration::ZERO);
         }
         Ok(turn)

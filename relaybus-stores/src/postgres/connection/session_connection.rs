@@ -12,10 +12,8 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, ConnectOptions};
 
 use super::login::CurrentOptions;
-use super::pooler::ServerLink;
-use super::pooler::adapt_options;
-use crate::postgres::background::{SERVER_TIMEOUT, timed_out, timeout};
-use crate::postgres::background::{elapsed_since, instant};
+use super::pooler::{ServerLink, adapt_options};
+use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, timed_out, timeout};
 use crate::postgres::encoding::args::{Binds, cache_tid_types, query};
 use crate::postgres::error::{is_stale_plan, needs_new_connection};
 use crate::postgres::sql::BEGIN;

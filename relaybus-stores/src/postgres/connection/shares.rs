@@ -21,8 +21,7 @@ use relaybus::{Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::postgres::background::timeout;
-use crate::postgres::error::STORING;
-use crate::postgres::error::store_error;
+use crate::postgres::error::{STORING, store_error};
 use crate::postgres::options::CONNECTION_WAIT;
 
 /// The semaphores that limit how many pool connections handlers and waiting publishes may use.

@@ -41,12 +41,12 @@ impl Inner {
         for _ in 0..ATTEMPTS {
             let (lock, number) = (
                 self.wakeups.liveness_lock.identity(),
-                session.next_statement_number(),
+                session.row.next_statement_number(),
             );
-            session.status_uncertain = true;
+            session.row.status_uncertain = true;
             let binds = Binds::default()
                 .bind("owner", session.owner.as_str())
-                .bind("renamed", session.renamed.as_deref())
+                .bind("renamed", session.row.renamed.as_deref())
                 .bind("turn", number)
                 .bind("wants", wants)
                 .bind("handlers", super::report::list(session))
@@ -57,8 +57,12 @@ impl Inner {
             let row = rows.first().ok_or(Error::SessionLost)?;
             if let Some(owner) = row.try_get_unchecked(1).map_err(failed)? {
                 (session.owner, session.no) = (owner, row.try_get_unchecked(2).map_err(failed)?);
-                (session.lock, session.wants, session.status_uncertain) = (lock, wants, false);
-                if session.renamed.take().is_some() {
+                (
+                    session.row.lock,
+                    session.lanes.wants,
+                    session.row.status_uncertain,
+                ) = (lock, wants, false);
+                if session.row.renamed.take().is_some() {
                     self.record_session_revision(session).await;
                 }
                 return Ok(());
@@ -74,14 +78,14 @@ impl Inner {
     /// Whether the session's row needs `write_status`: the liveness lock has been lost or replaced since the row was
     /// written, or the outcome of the last write is unknown.
     pub(crate) fn status_is_stale(&self, session: &PostgresSession) -> bool {
-        session.status_uncertain || session.lock != self.wakeups.liveness_lock.identity()
+        session.row.status_uncertain || session.row.lock != self.wakeups.liveness_lock.identity()
     }
 
     /// Handles a statement that was rejected because the session's row is missing or has a higher statement number.
     /// Returns `SessionLost` if the session was taken over. If it was only halted, resumes it and returns a retryable
     /// error.
     pub(crate) async fn recover_from_rejection(&self, session: &mut PostgresSession) -> Error {
-        match self.write_status(session, session.wants).await {
+        match self.write_status(session, session.lanes.wants).await {
             Ok(()) => Error::store_retryable(
                 "the store rejected the call, because this worker lost the connection that held its liveness lock (which shows other workers that it is alive): try again",
                 "the session was suspended by another worker and has resumed",
@@ -99,7 +103,7 @@ impl Inner {
         missing: &[i64],
     ) -> Result<bool> {
         let (mut freed, began) = (false, instant());
-        for key in session.missing_locks.update(missing) {
+        for key in session.takeover.missing_locks.update(missing) {
             if elapsed_since(began) > TAKEOVER_TIMEOUT {
                 break;
             }

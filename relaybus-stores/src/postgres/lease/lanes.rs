@@ -24,7 +24,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::report::{self, Report};
-use super::session::{PostgresSession, busy_lanes};
+use super::session::PostgresSession;
 use crate::lanes::LaneSet;
 use crate::lanes::expired_leases::PeerLease;
 use crate::lanes::sharing::{Decision, LaneOwnership, Load};
@@ -77,16 +77,16 @@ impl Inner {
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) -> Result<Vec<i64>> {
-        if session.lanes_uncertain || self.status_is_stale(session) {
-            self.write_status(session, session.wants).await?;
+        if session.lanes.uncertain || self.status_is_stale(session) {
+            self.write_status(session, session.lanes.wants).await?;
         }
         let (tables, reports, missing) = self
             .read_lanes(session, request.now, request.steady)
             .await?;
-        session.lanes_uncertain = false;
+        session.lanes.uncertain = false;
         let (mut moves, mut full, mut wants) = (Vec::new(), Vec::new(), false);
         for table in tables {
-            let (own, held) = (&mut session.handlers[table.index], &session.held);
+            let (own, in_flight) = (&mut session.handlers[table.index], &session.in_flight);
             let mut counts: [usize; 256] = [0; 256];
             table
                 .owners
@@ -100,17 +100,17 @@ impl Inner {
                     .iter()
                     .filter_map(|one| one.peer(own.id, &counts))
                     .collect(),
-                siblings: session.siblings,
+                siblings: session.lanes.siblings,
             };
             let (id, load) = (own.id, Load::of(request, &own.name, |lane| lane));
             let decision: Decision = own
                 .lanes
-                .rebalance(&ownership, &load, || busy_lanes(held, id));
-            // Release no lanes while the session is dirty: its row may list in-flight deliveries that `held` lacks.
-            let release: LaneSet = if session.in_flight_uncertain {
+                .rebalance(&ownership, &load, || in_flight.busy_lanes(id));
+            // Release no lanes while the session's row may list in-flight deliveries that `held` lacks.
+            let release: LaneSet = if session.in_flight.uncertain {
                 LaneSet::default()
             } else {
-                own.lanes.releasable(|| busy_lanes(held, id))
+                own.lanes.releasable(|| in_flight.busy_lanes(id))
             };
             if decision.has_new {
                 session.scanner.restart_scans(table.index);
@@ -119,11 +119,11 @@ impl Inner {
             let is_unscanned: bool =
                 (decision.has_new || decision.take > 0) && session.has_turned && !request.sweep;
             let waits = [
-                session.recheck_in,
+                session.lanes.recheck_in,
                 decision.recheck_in,
                 is_unscanned.then_some(Duration::ZERO),
             ];
-            session.recheck_in = waits.into_iter().flatten().min();
+            session.lanes.recheck_in = waits.into_iter().flatten().min();
             wants |= decision.wants;
             full.extend(decision.is_full.then_some(id));
             if decision.take > 0 || !release.is_empty() {
@@ -137,10 +137,10 @@ impl Inner {
         self.move_lanes(session, moves).await?;
         full.sort_unstable();
         // A session asks for lanes only after its first dispatch cycle, because it might never start dispatching.
-        if (wants != session.wants || full != session.full) && session.has_turned {
-            session.full = full;
+        if (wants != session.lanes.wants || full != session.lanes.full) && session.has_turned {
+            session.lanes.full = full;
             self.write_status(session, wants).await?;
-            if session.lanes_uncertain {
+            if session.lanes.uncertain {
                 // Another worker halted the session after it read its lanes, so they may have new owners.
                 return Err(self.recover_from_rejection(session).await);
             }
@@ -159,11 +159,13 @@ impl Inner {
     ) -> Result<(Vec<LaneOwners>, Vec<Report>, Vec<i64>)> {
         let failed = |error| store_error(SHARING, error);
         let expired: Vec<&str> = session
+            .takeover
             .expired
             .iter()
             .map(|other| other.owner.as_str())
             .collect();
         let mark: Timestamp = session
+            .vacuum
             .marks
             .as_ref()
             .map_or(NO_MARK, LowWaterMarks::sessions);
@@ -171,12 +173,12 @@ impl Inner {
             .bind("owner", session.owner.as_str())
             .bind("ended", expired)
             .bind("sessions_mark", Time::from(mark))
-            .bind("earlier_xid", session.horizon.due_check());
+            .bind("earlier_xid", session.vacuum.horizon.due_check());
         let rows = session.query(SHARING, &self.sql.shares, binds).await?;
         let first = rows.first().ok_or(Error::SessionLost)?;
         let horizon: Option<[i64; 2]> = first.try_get("horizon").map_err(failed)?;
         if let Some([next_id, held_back]) = horizon {
-            session.horizon.record(next_id, held_back == 1);
+            session.vacuum.horizon.record(next_id, held_back == 1);
         }
         self.reload_pauses(session, first).await.map_err(failed)?;
         let (mut tables, mut reports, mut others) = (Vec::new(), Vec::new(), Vec::new());
@@ -195,7 +197,7 @@ impl Inner {
         let age: Option<f64> = first.try_get("open_age").map_err(failed)?;
         let open_for =
             (!hidden).then(|| Duration::try_from_secs_f64(age.unwrap_or(0.0)).unwrap_or_default());
-        session.expired = self.expired_of(&others, steady);
+        session.takeover.expired = self.expired_of(&others, steady);
         session.scanner.look_back_to(now, open_for);
         Ok((tables, reports, first.try_get("silent").map_err(failed)?))
     }
@@ -227,16 +229,16 @@ impl Inner {
                 .collect();
             let before: Vec<&[u8]> = moves.iter().map(|one| &one.table.owners[..]).collect();
             let after: Vec<Vec<u8>> = moves.iter().map(|one| one.after(session.no)).collect();
-            let number: i64 = session.next_statement_number();
+            let number: i64 = session.row.next_statement_number();
             let binds = Binds::default()
                 .bind("owner", session.owner.as_str())
                 .bind("turn", number)
                 .bind("handlers", ids.as_slice())
                 .bind("before", before)
                 .bind("after", after);
-            session.lanes_uncertain = true;
+            session.lanes.uncertain = true;
             let rows = session.query(SHARING, &self.sql.move_lanes, binds).await?;
-            session.lanes_uncertain = false;
+            session.lanes.uncertain = false;
             if !passed_fencing(&rows)? {
                 return Err(self.recover_from_rejection(session).await);
             }

@@ -23,7 +23,6 @@ use self::lanes::others_of;
 use self::session::{PostgresSession, SessionHandler, columns_of};
 use self::takeover::{BEGIN, LockedSession, ReleaseReason};
 use crate::lanes::sharing::OwnedLanes;
-use crate::postgres::claim::clock::ClockWatch;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, clock_number};
 use crate::postgres::encoding::decode::{each_row, first_or_default};
@@ -74,8 +73,8 @@ impl Inner {
             SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.link));
         let mut session = PostgresSession::new(request.owner.clone(), connection, handlers);
         session.listener = self.wakeups.listeners.add(request);
-        session.after_crash = request.after_crash.clone();
-        session.siblings = request.siblings;
+        session.takeover.after_crash = request.after_crash.clone();
+        session.lanes.siblings = request.siblings;
         let parking = request.parking.iter().filter_map(|id| numbers.get(id));
         session.parking = parking.copied().collect();
         for handler in &request.scheduled {
@@ -92,15 +91,43 @@ impl Inner {
         // Acquire free lanes immediately. If this fails, the first dispatch cycle tries again.
         let mut first_turn: TurnRequest<'_> = TurnRequest::new(request.now);
         first_turn.steady = request.steady;
-        session.lanes_uncertain = self.share_lanes(&mut session, &first_turn).await.is_err();
+        session.lanes.uncertain = self.share_lanes(&mut session, &first_turn).await.is_err();
         // Ignore an error here: returning it would drop the session, which would keep its lanes until its lease
         // expires.
         let newest = self
             .stored_later(&mut session, request.now)
             .await
             .unwrap_or_default();
-        session.clock = ClockWatch::new(request.now, newest);
+        (session.clock.last, session.clock.newest) = (Some(request.now), newest);
         Ok(session)
+    }
+
+    /// Returns the storage time of the newest event if it is later than `now`, which shows that the clock has jumped
+    /// back.
+    async fn stored_later(
+        &self,
+        session: &mut PostgresSession,
+        now: Timestamp,
+    ) -> Result<Option<Timestamp>> {
+        const CHECKING: &str = "check the events for a clock jump";
+        let connection = &mut session.connection;
+        let newest = Binds::default().bind("now", Time::from(now));
+        // The BRIN index on `created_at` supports only bitmap scans, which are disabled on this connection.
+        let result = async {
+            connection
+                .run("BEGIN; SET LOCAL enable_bitmapscan = on")
+                .await?;
+            let rows = connection.rows(&self.sql.newest, newest).await?;
+            connection.run("COMMIT").await.map(|()| rows)
+        };
+        let result = result.await;
+        if result.is_err() {
+            // Closing the connection rolls back the open transaction.
+            session.connection.disconnect();
+        }
+        let rows = result.map_err(|error| store_error(CHECKING, error))?;
+        let newest: Option<Time> = first_or_default(CHECKING, &rows, 0)?;
+        Ok(newest.map(Timestamp::from))
     }
 
     async fn insert_session(
@@ -112,22 +139,22 @@ impl Inner {
         let ids: Vec<i16> = report::list(session);
         // Leases are measured in monotonic time. This offset keeps the stored expiry close to the server's wall-clock
         // time, for operators and for workers of older releases, which compare the expiry with that clock.
-        session.clock_offset = request
+        session.row.clock_offset = request
             .now
             .as_micros()
             .saturating_sub(request.steady.as_micros());
         for _ in 0..NUMBER_ATTEMPTS {
-            session.lock = self.wakeups.liveness_lock.identity();
+            session.row.lock = self.wakeups.liveness_lock.identity();
             let binds = Binds::default()
                 .bind("owner", session.owner.as_str())
                 .bind(
                     "expiry",
-                    session.expiry(request.steady.after(request.lease)),
+                    session.row.expiry(request.steady.after(request.lease)),
                 )
                 .bind("handlers", ids.as_slice())
-                .bind("life", session.lock.map(|lock| lock.key))
+                .bind("life", session.row.lock.map(|lock| lock.key))
                 .bind("clock", clock_number())
-                .bind("ahead", session.clock_offset)
+                .bind("ahead", session.row.clock_offset)
                 .bind(
                     "lease",
                     i32::try_from(request.lease.as_millis()).unwrap_or(i32::MAX),
@@ -151,7 +178,7 @@ impl Inner {
                     .first()
                     .map_or(Ok(Vec::new()), |row| others_of(row, 0))
                     .map_err(failed)?;
-                session.expired = self.expired_of(&others, request.steady);
+                session.takeover.expired = self.expired_of(&others, request.steady);
             }
             if free == 0 && self.take_over_dead(session, request.now).await == 0 {
                 return Err(Error::store_retryable(
@@ -191,7 +218,7 @@ impl Inner {
                 written => written?,
             }
         }
-        let number = session.next_statement_number();
+        let number = session.row.next_statement_number();
         session.connection.run(BEGIN).await.map_err(failed)?;
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
@@ -199,10 +226,11 @@ impl Inner {
         let rows = session.query(CLOSING, &self.sql.lock_own, binds).await?;
         if let Some(row) = rows.first() {
             let mut own = LockedSession::read(row).map_err(failed)?;
-            if !session.in_flight_uncertain {
+            if !session.in_flight.uncertain {
                 // The row may still list deliveries that have finished since it was written. On a table without the
                 // primary key, searching for them would scan all due deliveries.
-                own.in_flight.retain(|id| session.held.contains_key(id));
+                own.in_flight
+                    .retain(|id| session.in_flight.held.contains_key(id));
             }
             self.free(&mut session.connection, &own, &ReleaseReason::closed(now))
                 .await

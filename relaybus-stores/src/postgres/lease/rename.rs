@@ -40,12 +40,12 @@ pub(crate) fn session_name(owner: &str) -> &str {
 
 impl Inner {
     pub(crate) async fn rename_if_due(&self, session: &mut PostgresSession) -> Result<()> {
-        if session.marks.is_none()
-            || session.location.pages < PAGES + PAGES_PER_HANDLER * session.handlers.len()
+        if session.vacuum.marks.is_none()
+            || session.row.location.pages < PAGES + PAGES_PER_HANDLER * session.handlers.len()
         {
             return Ok(());
         }
-        let turn: i64 = session.next_statement_number();
+        let turn: i64 = session.row.next_statement_number();
         let renamed: String = format!("{}{SUFFIX}{turn})", session_name(&session.owner));
         let binds: Binds = Binds::default()
             .bind("owner", session.owner.as_str())
@@ -53,9 +53,9 @@ impl Inner {
             .bind("no", session.no)
             .bind("renamed", renamed.as_str());
         (
-            session.renamed,
-            session.status_uncertain,
-            session.location.pages,
+            session.row.renamed,
+            session.row.status_uncertain,
+            session.row.location.pages,
         ) = (Some(renamed), true, 0);
         if let Err(error) = session
             .connection
@@ -64,8 +64,8 @@ impl Inner {
         {
             tracing::debug!(error = %Escaped(&error), "could not rename the session's row");
         }
-        self.write_status(session, session.wants).await?;
-        if session.lanes_uncertain {
+        self.write_status(session, session.lanes.wants).await?;
+        if session.lanes.uncertain {
             // Another worker halted the session in the meantime, so its lanes may have new owners.
             return Err(self.recover_from_rejection(session).await);
         }

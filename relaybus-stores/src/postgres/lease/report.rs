@@ -43,7 +43,7 @@ pub(super) fn list(session: &PostgresSession) -> Vec<i16> {
     let handlers = session.handlers.iter().map(|own| own.id);
     handlers
         .chain([SEPARATOR])
-        .chain(session.full.iter().copied())
+        .chain(session.lanes.full.iter().copied())
         .collect()
 }
 

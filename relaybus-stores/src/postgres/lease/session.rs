@@ -19,10 +19,10 @@ use crate::lanes::LaneSet;
 use crate::lanes::expired_leases::PeerLease;
 use crate::lanes::sharing::OwnedLanes;
 use crate::postgres::background::elapsed_since;
-use crate::postgres::claim::clock::ClockWatch;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Tid, Time, claims_column, key_hash};
 use crate::postgres::error::store_error;
+use crate::postgres::scan::clock_watch::ClockWatch;
 use crate::postgres::scan::horizon::Horizon;
 use crate::postgres::scan::key_marks::KeyMarks;
 use crate::postgres::scan::low_water_marks::LowWaterMarks;
@@ -56,67 +56,28 @@ pub(crate) struct Held {
 #[derive(Debug)]
 pub struct PostgresSession {
     pub(crate) owner: String,
-    /// The new `owner` of the session's row while the outcome of a rename is unknown. The row has one of the two names.
-    pub(crate) renamed: Option<String>,
     pub(crate) no: i16,
     pub(crate) epoch: i64,
-    statement_number: i64,
-    pub(crate) location: RowLocation,
     pub(crate) connection: SessionConnection,
-    /// The attempt counting and retry delays for deliveries that this session takes over from a crashed worker.
-    pub(crate) after_crash: AfterCrash,
-    /// The number of other sessions in this process. Lane balancing leaves them a share even before they are open.
-    pub(crate) siblings: usize,
     /// The session's handlers, sorted by number.
     pub(crate) handlers: Vec<SessionHandler>,
     by_name: HashMap<HandlerId, usize>,
     /// The numbers of the handlers whose dead letters block their keys.
     pub(crate) parking: Vec<i16>,
-    pub(crate) held: HashMap<i64, Held>,
-    /// The ids of the in-flight deliveries of each handler and key, in sequence order.
-    pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
-    /// The keys that a sweep could not check because they were in flight. Their next run starts from the key's
-    /// beginning.
-    pub(crate) unswept: HashSet<(i16, i64)>,
+    pub(crate) in_flight: InFlight,
+    pub(crate) row: RowState,
+    pub(crate) lanes: LaneState,
+    pub(crate) takeover: Takeovers,
+    pub(crate) vacuum: VacuumState,
     /// The scan positions from which the session looks for due deliveries.
     pub(crate) scanner: Scanner,
     /// The indexes in `handlers` of the scheduled handlers whose last search found the queue index missing or invalid.
     pub(crate) unindexed: HashSet<usize>,
     pub(crate) listener: Option<Arc<Listener>>,
-    pub(crate) horizon: Horizon,
-    /// The low-water marks at which scans start. Present only while vacuum is held back.
-    pub(crate) marks: Option<LowWaterMarks>,
-    pub(crate) key_marks: KeyMarks,
-    /// Whether the in-flight list in the session's row may differ from `held`, so that the next cycle must rewrite it.
-    pub(crate) in_flight_uncertain: bool,
-    /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was halted.
-    pub(crate) lanes_uncertain: bool,
-    /// Whether the session's row asks other workers to give up the lanes that they own beyond their share.
-    pub(crate) wants: bool,
-    /// The sorted numbers of the handlers for which the session reports that it has no spare slot.
-    pub(crate) full: Vec<i16>,
-    /// The delay after which lane balancing needs another sweep. The next `Turn` passes it to the dispatcher.
-    pub(crate) recheck_in: Option<Duration>,
-    /// The liveness lock that the session's row refers to.
-    pub(crate) lock: Option<LockIdentity>,
-    /// Whether the last write of the liveness lock or the owner to the session's row has an unknown outcome.
-    pub(crate) status_uncertain: bool,
-    /// The liveness locks of other workers that this session has found missing.
-    pub(crate) missing_locks: MissingLocks,
     /// Whether the session has started at least one dispatch cycle, even if it owned no lanes.
     pub(crate) has_turned: bool,
-    pub(crate) taken_over: usize,
     /// The session's observations of the server's clock, from which it detects backward jumps.
     pub(crate) clock: ClockWatch,
-    /// The offset, in microseconds, that is added to a monotonic time to get the lease expiry stored in the session's
-    /// row.
-    pub(crate) clock_offset: i64,
-    /// Other sessions whose lease has expired and that have not been taken over yet.
-    pub(crate) expired: Vec<PeerLease>,
-    /// When the last takeover failed, and how long to wait before trying another.
-    pub(crate) takeover_backoff: Option<(Instant, Duration)>,
-    /// The position in the list of dead sessions at which the next round of takeovers starts.
-    pub(crate) next_dead: usize,
     /// The server's time when the lanes were last read, until a `Turn` passes it to the dispatcher.
     pub(crate) server_time: Option<Timestamp>,
     /// The paused handlers and keys, which the session does not claim.
@@ -138,41 +99,22 @@ impl PostgresSession {
             .collect();
         Self {
             owner,
-            renamed: None,
             no: 0,
             epoch: 0,
-            statement_number: 0,
-            location: RowLocation::default(),
             connection,
-            after_crash: AfterCrash::default(),
-            siblings: 0,
             scanner: Scanner::new(handlers.len()),
             unindexed: HashSet::new(),
             listener: None,
-            horizon: Horizon::default(),
-            marks: None,
-            key_marks: KeyMarks::default(),
+            in_flight: InFlight::default(),
+            row: RowState::default(),
+            lanes: LaneState::default(),
+            takeover: Takeovers::default(),
+            vacuum: VacuumState::default(),
             handlers,
             by_name,
             parking: Vec::new(),
-            held: HashMap::new(),
-            runs: HashMap::new(),
-            unswept: HashSet::new(),
-            in_flight_uncertain: false,
-            lanes_uncertain: false,
-            wants: false,
-            full: Vec::new(),
-            recheck_in: None,
-            lock: None,
-            status_uncertain: false,
-            missing_locks: MissingLocks::default(),
             has_turned: false,
-            taken_over: 0,
             clock: ClockWatch::default(),
-            clock_offset: 0,
-            expired: Vec::new(),
-            takeover_backoff: None,
-            next_dead: 0,
             server_time: None,
             paused: PauseSet::default(),
             pauses_changed: false,
@@ -190,36 +132,11 @@ impl PostgresSession {
         rows.map_err(|error| store_error(what, error))
     }
 
-    /// Whether another session is dead, and takeovers are not backing off after a failure.
-    pub(crate) fn may_take_over(&self) -> bool {
-        let has_dead = !self.expired.is_empty() || !self.missing_locks.past_grace().is_empty();
-        has_dead && !self.is_backing_off()
-    }
-
-    /// Whether takeovers are backing off because the last one failed.
-    pub(crate) fn is_backing_off(&self) -> bool {
-        let is_waiting = |(since, delay): (Instant, Duration)| elapsed_since(since) < delay;
-        self.takeover_backoff.is_some_and(is_waiting)
-    }
-
-    /// Converts a lease expiry in monotonic time to the value of the column `lease_expires_at`.
-    pub(crate) fn expiry(&self, at: Timestamp) -> Time {
-        Time::from(Timestamp::from_micros(
-            at.as_micros().saturating_add(self.clock_offset),
-        ))
-    }
-
-    /// Allocates the next statement number. The session's row rejects statements whose number is not above its own.
-    pub(crate) fn next_statement_number(&mut self) -> i64 {
-        self.statement_number += 1;
-        self.statement_number
-    }
-
     /// Records that another worker halted this session because its liveness lock was missing. The session adopts the
     /// statement number from its row, and must then reread its lanes and rewrite its in-flight list.
     pub(crate) fn halted(&mut self, number: i64) {
-        self.statement_number = self.statement_number.max(number);
-        (self.lanes_uncertain, self.in_flight_uncertain) = (true, true);
+        self.row.statement_number = self.row.statement_number.max(number);
+        (self.lanes.uncertain, self.in_flight.uncertain) = (true, true);
     }
 
     pub(crate) fn index_of(&self, name: &HandlerId) -> Option<usize> {
@@ -256,43 +173,70 @@ impl PostgresSession {
         })
     }
 
-    /// Returns the in-flight delivery of this lease, if the session holds it under the same fencing token.
-    pub(crate) fn holds(&self, lease: &Lease) -> Option<&Held> {
-        self.held
-            .get(&lease.position)
-            .filter(|held| held.claims == lease.token.claims)
-    }
-
     pub(crate) fn hold(&mut self, id: i64, held: Held) {
         if let Some(key) = held.key {
             if let Some(index) = self.index_of_number(held.handler) {
                 self.scanner.key_claimed(index, key);
             }
-            let run: &mut VecDeque<i64> = self.runs.entry((held.handler, key)).or_default();
-            if run.is_empty() && self.marks.is_some() {
-                self.key_marks.claimed((held.handler, key), held.sequence);
+            let run: &mut VecDeque<i64> =
+                self.in_flight.runs.entry((held.handler, key)).or_default();
+            if run.is_empty() && self.vacuum.marks.is_some() {
+                self.vacuum
+                    .key_marks
+                    .claimed((held.handler, key), held.sequence);
             }
             run.push_back(id);
         }
-        self.held.insert(id, held);
+        self.in_flight.held.insert(id, held);
     }
 
     /// Stops tracking a delivery as in flight. If it was the last one of its run, its key is recorded as free.
     pub(crate) fn forget(&mut self, id: i64) {
-        let Some(held) = self.held.remove(&id) else {
+        let Some(held) = self.in_flight.held.remove(&id) else {
             return;
         };
         let Some(key) = held.key else { return };
-        if let Some(run) = self.runs.get_mut(&(held.handler, key)) {
+        if let Some(run) = self.in_flight.runs.get_mut(&(held.handler, key)) {
             run.retain(|&other| other != id);
             if run.is_empty() {
-                self.runs.remove(&(held.handler, key));
-                self.unswept.remove(&(held.handler, key));
+                self.in_flight.runs.remove(&(held.handler, key));
+                self.in_flight.unswept.remove(&(held.handler, key));
                 if let Some(index) = self.index_of_number(held.handler) {
                     self.scanner.key_freed(index, key, held.lane);
                 }
             }
         }
+    }
+
+    /// Stops tracking deliveries that need no further write, such as those completed in their handler's transaction.
+    pub(crate) fn finish(&mut self, finished: &[Lease]) {
+        for lease in finished {
+            if self.in_flight.holds(lease).is_some() {
+                self.forget(lease.position);
+            }
+        }
+    }
+}
+
+/// The deliveries that a session has claimed and not yet completed, settled or released.
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    pub(crate) held: HashMap<i64, Held>,
+    /// The ids of the in-flight deliveries of each handler and key, in sequence order.
+    pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
+    /// The keys that a sweep could not check because they were in flight. Their next run starts from the key's
+    /// beginning.
+    pub(crate) unswept: HashSet<(i16, i64)>,
+    /// Whether the in-flight list in the session's row may differ from `held`, so that the next cycle must rewrite it.
+    pub(crate) uncertain: bool,
+}
+
+impl InFlight {
+    /// Returns the in-flight delivery of this lease, if the session holds it under the same fencing token.
+    pub(crate) fn holds(&self, lease: &Lease) -> Option<&Held> {
+        self.held
+            .get(&lease.position)
+            .filter(|held| held.claims == lease.token.claims)
     }
 
     /// Returns the ids of the other in-flight deliveries in the run of the delivery `id`.
@@ -316,20 +260,97 @@ impl PostgresSession {
         running
     }
 
-    /// Stops tracking deliveries that need no further write, such as those completed in their handler's transaction.
-    pub(crate) fn finish(&mut self, finished: &[Lease]) {
-        for lease in finished {
-            if self.holds(lease).is_some() {
-                self.forget(lease.position);
-            }
-        }
+    /// Returns the lanes in which a handler has deliveries in flight.
+    pub(crate) fn busy_lanes(&self, handler: i16) -> LaneSet {
+        let of_it = self.held.values().filter(|held| held.handler == handler);
+        of_it.map(|held| held.lane).collect()
     }
 }
 
-/// Returns the lanes in which a handler has deliveries in flight.
-pub(crate) fn busy_lanes(held: &HashMap<i64, Held>, handler: i16) -> LaneSet {
-    let of_it = held.values().filter(|held| held.handler == handler);
-    of_it.map(|held| held.lane).collect()
+/// What a session knows about its row in the table `sessions`.
+#[derive(Debug, Default)]
+pub(crate) struct RowState {
+    /// The new `owner` of the session's row while the outcome of a rename is unknown. The row has one of the two names.
+    pub(crate) renamed: Option<String>,
+    /// The number of the last statement that the session sent, or the higher one that a halt wrote to the row.
+    statement_number: i64,
+    pub(crate) location: RowLocation,
+    /// The liveness lock that the session's row refers to.
+    pub(crate) lock: Option<LockIdentity>,
+    /// Whether the last write of the liveness lock or the owner to the session's row has an unknown outcome.
+    pub(crate) status_uncertain: bool,
+    /// The offset, in microseconds, that is added to a monotonic time to get the lease expiry stored in the session's
+    /// row.
+    pub(crate) clock_offset: i64,
+}
+
+impl RowState {
+    /// Converts a lease expiry in monotonic time to the value of the column `lease_expires_at`.
+    pub(crate) fn expiry(&self, at: Timestamp) -> Time {
+        Time::from(Timestamp::from_micros(
+            at.as_micros().saturating_add(self.clock_offset),
+        ))
+    }
+
+    /// Allocates the next statement number. The session's row rejects statements whose number is not above its own.
+    pub(crate) fn next_statement_number(&mut self) -> i64 {
+        self.statement_number += 1;
+        self.statement_number
+    }
+}
+
+/// A session's part in lane balancing. The lanes that it owns are in each [`SessionHandler`].
+#[derive(Debug, Default)]
+pub(crate) struct LaneState {
+    /// The number of other sessions in this process. Lane balancing leaves them a share even before they are open.
+    pub(crate) siblings: usize,
+    /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was halted.
+    pub(crate) uncertain: bool,
+    /// Whether the session's row asks other workers to give up the lanes that they own beyond their share.
+    pub(crate) wants: bool,
+    /// The sorted numbers of the handlers for which the session reports that it has no spare slot.
+    pub(crate) full: Vec<i16>,
+    /// The delay after which lane balancing needs another sweep. The next `Turn` passes it to the dispatcher.
+    pub(crate) recheck_in: Option<Duration>,
+}
+
+/// The dead sessions that a session has detected, and its progress in taking them over.
+#[derive(Debug, Default)]
+pub(crate) struct Takeovers {
+    /// The attempt counting and retry delays for deliveries that this session takes over from a crashed worker.
+    pub(crate) after_crash: AfterCrash,
+    /// The liveness locks of other workers that this session has found missing.
+    pub(crate) missing_locks: MissingLocks,
+    /// Other sessions whose lease has expired and that have not been taken over yet.
+    pub(crate) expired: Vec<PeerLease>,
+    /// When the last takeover failed, and how long to wait before trying another.
+    pub(crate) backoff: Option<(Instant, Duration)>,
+    /// The position in the list of dead sessions at which the next round of takeovers starts.
+    pub(crate) next_dead: usize,
+    pub(crate) taken_over: usize,
+}
+
+impl Takeovers {
+    /// Whether another session is dead, and takeovers are not backing off after a failure.
+    pub(crate) fn is_due(&self) -> bool {
+        let has_dead = !self.expired.is_empty() || !self.missing_locks.past_grace().is_empty();
+        has_dead && !self.is_backing_off()
+    }
+
+    /// Whether takeovers are backing off because the last one failed.
+    pub(crate) fn is_backing_off(&self) -> bool {
+        let is_waiting = |(since, delay): (Instant, Duration)| elapsed_since(since) < delay;
+        self.backoff.is_some_and(is_waiting)
+    }
+}
+
+/// Whether vacuum is held back, and the marks with which scans then skip dead index entries.
+#[derive(Debug, Default)]
+pub(crate) struct VacuumState {
+    pub(crate) horizon: Horizon,
+    /// The low-water marks at which scans start. Present only while vacuum is held back.
+    pub(crate) marks: Option<LowWaterMarks>,
+    pub(crate) key_marks: KeyMarks,
 }
 
 /// Returns a lease's values for the columns `key` (the hash of its ordering key) and `claims` (its fencing counter).

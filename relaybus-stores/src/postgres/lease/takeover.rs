@@ -182,28 +182,28 @@ impl Inner {
         now: Timestamp,
     ) -> usize {
         let began = instant();
-        let missing = session.missing_locks.past_grace();
+        let missing = session.takeover.missing_locks.past_grace();
         let missing = missing
             .iter()
             .map(|key| (&self.sql.lock_lockless, Binds::default().bind("life", *key)));
-        let expired = session.expired.iter().map(|dead| {
+        let expired = session.takeover.expired.iter().map(|dead| {
             let binds = Binds::default()
                 .bind("owner", dead.owner.as_str())
                 .bind("ends", dead.expires_at);
             (&self.sql.lock_expired, binds)
         });
         let mut taken = 0;
-        let reason = ReleaseReason::crashed(&session.after_crash, now);
+        let reason = ReleaseReason::crashed(&session.takeover.after_crash, now);
         let mut dead: Vec<_> = missing.chain(expired).collect();
         // Each round starts where the previous one stopped, so that a takeover that is slow or never succeeds cannot
         // starve the others.
-        let first = session.next_dead % dead.len().max(1);
+        let first = session.takeover.next_dead % dead.len().max(1);
         dead.rotate_left(first);
         for (lock, binds) in dead.into_iter().take(MAX_TAKEOVERS_PER_SWEEP) {
             if elapsed_since(began) > TAKEOVER_TIMEOUT {
                 break;
             }
-            session.next_dead = session.next_dead.wrapping_add(1);
+            session.takeover.next_dead = session.takeover.next_dead.wrapping_add(1);
             match self
                 .take_over_one(&mut session.connection, lock, binds, &reason)
                 .await
@@ -213,7 +213,7 @@ impl Inner {
                     // Closing the connection rolls back the open transaction.
                     session.connection.disconnect();
                     let pause = elapsed_since(began) * BACKOFF_FACTOR;
-                    session.takeover_backoff = Some((instant(), pause));
+                    session.takeover.backoff = Some((instant(), pause));
                     let error = store_error(TAKING_OVER, error);
                     tracing::warn!(error = %Escaped(&error), ?pause, "could not take over the deliveries of a dead worker: will try again");
                     break;

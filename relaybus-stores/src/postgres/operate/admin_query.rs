@@ -16,8 +16,7 @@ use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, timed_out, 
 use crate::postgres::encoding::args::{Binds, query};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::inner::Inner;
-use crate::postgres::sql::BEGIN;
-use crate::postgres::sql::BY_INDEXES;
+use crate::postgres::sql::{BEGIN, BY_INDEXES};
 use crate::statements::Statement;
 
 /// The timeout of a query that reads one page or a bounded number of rows.

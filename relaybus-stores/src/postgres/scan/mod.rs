@@ -1,5 +1,6 @@
 //! A session's positions in the search for due deliveries. This is pure state without I/O: `claim` runs the search.
 
+pub(super) mod clock_watch;
 mod cursors;
 pub(super) mod horizon;
 pub(super) mod key_marks;
@@ -8,3 +9,4 @@ pub(super) mod plan;
 pub(super) mod scanner;
 #[cfg(test)]
 mod starvation_tests;
+mod sweep;

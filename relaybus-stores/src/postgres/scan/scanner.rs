@@ -44,11 +44,8 @@ use super::plan::{
     Capacity, ClaimOptions, ContinuedKey, Cursor, HandlerScan, KEYED_ROWS, KeyedResult, KeyedScan,
     MAX_KEYS, Pass, ScanPlan, ScanResult,
 };
+use super::sweep::SweepSchedule;
 
-/// The longest time between the starts of two sweeps, unless a sweep has failed.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The upper limit of the interval between sweeps, which doubles after each failed sweep.
-const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// How far back a scan starts after the previous one has caught up, if the age of the oldest open transaction is
 /// unknown.
 const LOOK_BACK: Duration = Duration::from_secs(30);
@@ -68,27 +65,18 @@ const KEYED_CHECK_EVERY: u8 = 8;
 const MAX_FREED: usize = 1_024;
 
 /// A session's scan state: how far each handler's deliveries have been scanned, and what to scan next.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Scanner {
     handlers: Vec<Cursors>,
     /// The position in the handler rotation at which the next cycle starts: one for normal cycles, one for sweeps.
     first: [usize; 2],
     /// How many handlers the current rotation of normal cycles has not scanned yet.
     unseen: usize,
-    /// When the last sweep began. `all_swept_at` is the same, but ignores sweeps begun by a claim for only some
-    /// handlers.
-    swept_at: Option<Timestamp>,
-    all_swept_at: Option<Timestamp>,
-    /// The current interval between the starts of two sweeps.
-    interval: Duration,
-    is_sweeping: bool,
+    sweep: SweepSchedule,
     /// The kind of the last cycle.
     last: Pass,
     /// Whether the last normal cycle, or a sweep cycle since then, may have left due deliveries unclaimed.
     was_full: bool,
-    /// Whether the last cycle was part of a sweep and has not returned a result. The next cycle treats that as a
-    /// failure.
-    awaits_result: bool,
     /// Whether the last claim was full: it claimed as many runs as its limit allowed.
     last_claim_was_full: bool,
     /// Whether the last claim found no keyed deliveries.
@@ -109,21 +97,8 @@ impl Scanner {
     pub(crate) fn new(handlers: usize) -> Self {
         Self {
             handlers: (0..handlers).map(|_| Cursors::NEW).collect(),
-            first: [0; 2],
-            unseen: 0,
-            swept_at: None,
-            all_swept_at: None,
-            interval: SWEEP_INTERVAL,
-            is_sweeping: false,
-            last: Pass::Normal,
-            was_full: false,
-            awaits_result: false,
-            last_claim_was_full: false,
-            only_unkeyed: false,
             keys_run_deep: true,
-            keyed_checks_skipped: 0,
-            open_since: None,
-            freed: HashMap::new(),
+            ..Self::default()
         }
     }
 
@@ -186,24 +161,7 @@ impl Scanner {
     /// Decides whether the next cycle is normal or part of a sweep, and starts a sweep if one is due. For a sweep
     /// cycle, removes from `free` the handlers that the sweep has finished.
     fn choose_pass(&mut self, free: &mut Vec<Capacity>, claim: ClaimOptions) -> Pass {
-        if std::mem::take(&mut self.awaits_result) {
-            (self.is_sweeping, self.swept_at) = (false, Some(claim.now));
-            self.all_swept_at = self.swept_at;
-            self.interval = (self.interval * 2).min(MAX_SWEEP_INTERVAL);
-        }
-        let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= self.interval;
-        let is_time = match claim.is_partial {
-            // No partial sweep during a backoff: its success would end a backoff that another handler caused.
-            true => self.interval == SWEEP_INTERVAL && self.swept_at.is_none_or(is_over),
-            false => self.all_swept_at.is_none_or(is_over),
-        };
-        let is_wanted = claim.sweep && self.interval == SWEEP_INTERVAL;
-        if !self.is_sweeping && (is_wanted || is_time) {
-            self.is_sweeping = true;
-            self.swept_at = Some(claim.now);
-            if !claim.is_partial {
-                self.all_swept_at = self.swept_at;
-            }
+        if self.sweep.begin_if_due(claim) {
             for (&(handler, _), (_, has_waited)) in &mut self.freed {
                 if std::mem::replace(has_waited, true) {
                     self.handlers[handler].rewind(NO_MARK);
@@ -216,16 +174,16 @@ impl Scanner {
         // While claims are full, a normal cycle follows each sweep cycle, so that new deliveries need not wait until
         // the sweep ends.
         let is_normals_turn = self.last == Pass::Sweep && self.was_full;
-        if !self.is_sweeping || is_normals_turn {
+        if !self.sweep.is_running || is_normals_turn {
             return Pass::Normal;
         }
         let is_open = |one: &Capacity| self.handlers[one.handler].is_being_swept();
         if !free.iter().any(is_open) {
-            self.is_sweeping = false;
+            self.sweep.is_running = false;
             return Pass::Normal;
         }
         free.retain(is_open);
-        self.awaits_result = true;
+        self.sweep.awaits_result = true;
         Pass::Sweep
     }
 
@@ -234,7 +192,7 @@ impl Scanner {
         if plan.is_empty() {
             return false;
         }
-        self.awaits_result = false;
+        self.sweep.awaits_result = false;
         self.only_unkeyed = self.is_only_unkeyed(plan, result);
         if !plan.continued.is_empty() {
             let has_new_key = result.found.iter().any(|found| found.has_new_key);
@@ -267,10 +225,8 @@ impl Scanner {
                 self.was_full = is_full;
             }
             Pass::Sweep => {
-                self.is_sweeping = plan.leaves_more || all.clone().any(Cursors::is_being_swept);
-                if !self.is_sweeping {
-                    self.interval = SWEEP_INTERVAL;
-                }
+                let has_more = plan.leaves_more || all.clone().any(Cursors::is_being_swept);
+                self.sweep.record(has_more);
                 self.was_full |= is_full;
             }
         }
@@ -279,7 +235,7 @@ impl Scanner {
             || plan.leaves_more
             || self.last_claim_was_full
             || self.unseen > 0
-            || self.is_sweeping
+            || self.sweep.is_running
             || all.any(|handler| handler.next_keys.after.is_some())
     }
 
@@ -311,7 +267,7 @@ impl Scanner {
         let may_be_owned = |scan: &KeyedResult| scan.owned > 0 || scan.rows >= KEYED_ROWS.0;
         // If the next cycle continues a sweep of keyed deliveries, it needs the statement that can claim them.
         let awaits_sweep = |scan: &HandlerScan| self.handlers[scan.handler].swept_keyed.is_some();
-        let is_swept_next = self.is_sweeping && plan.pass == Pass::Normal;
+        let is_swept_next = self.sweep.is_running && plan.pass == Pass::Normal;
         checked
             && plan.continued.is_empty()
             && !result.scans().any(may_be_owned)
@@ -413,281 +369,5 @@ impl Scanner {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::postgres::scan::plan::{HandlerResult, ScanRange};
-    use relaybus::store::LANES;
-
-    const LIMIT: usize = 100;
-
-    fn at(millis: i64) -> Timestamp {
-        Timestamp::from_micros((3_600_000 + millis) * 1_000)
-    }
-
-    fn cursor(millis: i64) -> Cursor {
-        Cursor {
-            at: at(millis),
-            id: 7,
-        }
-    }
-
-    /// A result in which `count` unkeyed deliveries were claimed, the last of them due at `last`.
-    fn unkeyed(count: usize, last: i64) -> HandlerResult {
-        HandlerResult {
-            unkeyed: count,
-            last: Some(cursor(last)),
-            ..HandlerResult::default()
-        }
-    }
-
-    /// A result in which the keyed scan read only followers of a blocked key.
-    fn followers(scan: &HandlerScan) -> HandlerResult {
-        let rows = scan.keyed.map_or(0, |range| range.rows);
-        let scan = KeyedResult {
-            rows,
-            owned: rows,
-            last: cursor(0),
-            heads: 0,
-            foreign_keys: 0,
-        };
-        HandlerResult {
-            scan: Some(scan),
-            ..HandlerResult::default()
-        }
-    }
-
-    struct Turns(Scanner);
-
-    impl Turns {
-        /// A search whose first sweep has finished without finding anything.
-        fn begun(handlers: usize) -> Self {
-            let mut turns = Self(Scanner::new(handlers));
-            while turns.take(0, |_| HandlerResult::default()).1 {}
-            turns
-        }
-
-        fn plan(&mut self, now: i64) -> ScanPlan {
-            let free = (0..self.0.handlers.len()).map(|handler| Capacity {
-                handler,
-                slots: LIMIT,
-                lanes: LANES,
-            });
-            let claim = ClaimOptions {
-                limit: LIMIT,
-                now: at(now),
-                sweep: false,
-                is_partial: false,
-            };
-            self.0.plan(free.collect(), claim)
-        }
-
-        /// Runs one cycle in which `found` gives each handler's result. Returns the plan, and whether more may be due.
-        fn take(
-            &mut self,
-            now: i64,
-            found: impl Fn(&HandlerScan) -> HandlerResult,
-        ) -> (ScanPlan, bool) {
-            let plan = self.plan(now);
-            let found: Vec<HandlerResult> = plan.handlers.iter().map(found).collect();
-            let result = ScanResult {
-                unkeyed: found.iter().map(|found| found.unkeyed).sum(),
-                found,
-                ..ScanResult::default()
-            };
-            let more = self.0.record(&plan, &result);
-            (plan, more)
-        }
-
-        /// Plans the next cycle, and returns its kind and the first handler's range of unkeyed deliveries.
-        fn next(&mut self, now: i64) -> (Pass, Option<ScanRange>) {
-            let plan = self.plan(now);
-            (plan.pass, plan.handlers[0].unkeyed)
-        }
-    }
-
-    #[test]
-    fn a_full_look_is_followed_by_one_behind_its_last_row() {
-        let mut turns = Turns::begun(1);
-        assert!(turns.take(1, |_| unkeyed(LIMIT, -50)).1, "more may be due");
-        let (pass, range) = turns.next(2);
-        let from = cursor(-50);
-        assert_eq!(
-            (pass, range),
-            (Pass::Normal, Some(ScanRange { rows: LIMIT, from }))
-        );
-    }
-
-    #[test]
-    fn another_one_begins_before_every_open_transaction() {
-        let mut turns = Turns::begun(1);
-        turns
-            .0
-            .look_back_to(at(1), Some(Duration::from_millis(500)));
-        assert!(!turns.take(1, |_| unkeyed(3, -50)).1, "that was all");
-        let from = turns.next(2).1.map(|range| range.from.at);
-        assert_eq!(from, Some(at(1 - 1_500)));
-    }
-
-    #[test]
-    fn what_a_failed_turn_did_not_learn_is_asked_again() {
-        let mut turns = Turns::begun(1);
-        turns.take(1, |_| unkeyed(LIMIT, -50));
-        assert_eq!(turns.next(2), turns.next(3));
-    }
-
-    #[test]
-    fn a_sweep_begins_each_second_and_takes_turns_with_full_claims() {
-        let mut turns = Turns::begun(1);
-        let mut passes = String::new();
-        for turn in 1..=8 {
-            let plan = turns.take(turn * 250, |_| unkeyed(LIMIT, turn)).0;
-            passes.push(if plan.pass == Pass::Sweep { 's' } else { 'n' });
-        }
-        assert_eq!(passes, "nnnsnsns");
-        // The sweep continues from its own cursor, not from that of the normal cycles.
-        assert_eq!(turns.next(2_001).1.map(|range| range.from), Some(cursor(7)));
-    }
-
-    #[test]
-    fn after_a_sweep_that_failed_the_next_one_waits_twice_as_long() {
-        let mut turns = Turns::begun(1);
-        let passes = [1_001, 1_002, 2_900, 3_002, 3_003, 7_000, 7_003].map(|now| turns.next(now).0);
-        let (normal, sweep) = (Pass::Normal, Pass::Sweep);
-        assert_eq!(
-            passes,
-            [sweep, normal, normal, sweep, normal, normal, sweep]
-        );
-        for now in [20_000, 30_000] {
-            while turns.take(now, |_| HandlerResult::default()).1 {}
-        }
-        assert_eq!(turns.next(31_001).0, sweep, "one has come to its end");
-    }
-
-    #[test]
-    fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
-        let mut turns = Turns::begun(2);
-        let free = Capacity {
-            handler: 0,
-            slots: LIMIT,
-            lanes: LANES,
-        };
-        let claim = ClaimOptions {
-            limit: LIMIT,
-            now: at(1_001),
-            sweep: false,
-            is_partial: true,
-        };
-        let plan = turns.0.plan(vec![free], claim);
-        let result = ScanResult {
-            found: vec![HandlerResult::default()],
-            ..ScanResult::default()
-        };
-        assert_eq!(
-            (plan.pass, turns.0.record(&plan, &result)),
-            (Pass::Sweep, false)
-        );
-        let plan = turns.plan(1_002);
-        assert_eq!((plan.pass, plan.handlers.len()), (Pass::Sweep, 2));
-    }
-
-    #[test]
-    fn handlers_take_turns() {
-        let mut turns = Turns::begun(100);
-        let first = turns.take(1, |_| HandlerResult::default()).0.handlers;
-        let second = turns.take(2, |_| HandlerResult::default()).0.handlers;
-        assert_eq!((first.len(), second.len()), (WINDOW, WINDOW));
-        assert_eq!(second[0].handler, (first[0].handler + WINDOW) % 100);
-    }
-
-    #[test]
-    fn a_full_claim_is_followed_by_one_of_few_handlers() {
-        let mut turns = Turns::begun(100);
-        let serves_five = |first: usize| {
-            move |scan: &HandlerScan| match (scan.handler + 100 - first) % 100 {
-                0..5 => unkeyed(20, 0),
-                _ => HandlerResult::default(),
-            }
-        };
-        let first = turns.plan(1).handlers[0].handler;
-        turns.take(1, serves_five(first));
-        let next = turns.plan(2).handlers;
-        assert_eq!(next[0].handler, (first + 5) % 100, "behind those it served");
-        assert!(next.len() < 10, "{}", next.len());
-    }
-
-    #[test]
-    fn every_eighth_full_claim_looks_for_something_keyed() {
-        let mut turns = Turns::begun(1);
-        turns.take(1, |_| unkeyed(LIMIT, 0));
-        let checks =
-            |turns: &mut Turns| turns.take(2, |_| unkeyed(LIMIT, 0)).0.handlers[0].scans_keyed();
-        // Force the state in which cycles only check whether a keyed delivery is due.
-        turns.0.only_unkeyed = true;
-        let mut seen = Vec::new();
-        for _ in 0..16 {
-            seen.push(checks(&mut turns));
-            turns.0.only_unkeyed = true;
-        }
-        assert_eq!(
-            seen.iter().filter(|&&checked| checked).count(),
-            2,
-            "{seen:?}"
-        );
-    }
-
-    #[test]
-    fn behind_followers_keys_are_looked_up_until_the_next_sweep() {
-        let mut turns = Turns::begun(1);
-        let mut rows = Vec::new();
-        while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
-            let plan = turns.take(1, followers).0;
-            rows.push(plan.handlers[0].keyed.map_or(0, |range| range.rows));
-        }
-        assert_eq!(
-            rows,
-            [100, 200, 400, 800, KEYED_ROWS.1],
-            "twice as many each time"
-        );
-        let plan = turns.plan(2);
-        assert_eq!(
-            plan.handlers[0].keys.map(|lookup| lookup.after),
-            Some(i64::MIN)
-        );
-        let plan = turns.plan(1_001);
-        assert_eq!(plan.pass, Pass::Sweep);
-        let rows = plan.handlers[0].keyed.map_or(0, |range| range.rows);
-        assert!(rows > 1, "the scan is tried again");
-        // After a sweep, the key lookup resumes where it stopped instead of returning to the first key.
-        let cursors = &mut turns.0.handlers[0];
-        cursors.next_keys.after = Some(5);
-        while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
-            turns.take(1_001, followers);
-        }
-        let lookup = turns.plan(1_002).handlers[0].keys;
-        assert_eq!(lookup.map(|lookup| lookup.after), Some(5));
-    }
-
-    #[test]
-    fn a_key_that_became_free_is_claimed_wherever_the_cursor_is() {
-        let mut turns = Turns::begun(1);
-        turns.0.key_freed(0, 5, 9);
-        let plan = turns.plan(1);
-        let keys = turns.0.freed_keys(&plan, 10, |_, _| true);
-        assert_eq!(keys.iter().map(|key| key.key).collect::<Vec<_>>(), [5]);
-        assert!(
-            turns
-                .0
-                .freed_keys(&plan, 10, |_, lane| lane != 9)
-                .is_empty()
-        );
-        for key in 0..=1_024 {
-            turns.0.key_freed(0, key, 1);
-        }
-        let from = turns.plan(2).handlers[0].keyed.map(|range| range.from);
-        assert_eq!(
-            from,
-            Some(Cursor::START),
-            "too many to remember: the scan finds them"
-        );
-    }
-}
+#[path = "scanner_tests.rs"]
+mod tests;

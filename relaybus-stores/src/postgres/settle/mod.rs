@@ -161,6 +161,7 @@ impl Inner {
         }
         for row in settled.iter().filter(|row| row.held) {
             let held = session
+                .in_flight
                 .held
                 .get(&row.id)
                 .copied()
@@ -186,7 +187,7 @@ impl Inner {
     /// Returns the `ctid` of a lease's delivery, and whether the session holds it. If it does not, the `ctid` is
     /// queried.
     async fn tid_of(&self, session: &PostgresSession, lease: &Lease) -> Result<(Tid, bool)> {
-        match session.holds(lease) {
+        match session.in_flight.holds(lease) {
             Some(held) => Ok((held.tid, true)),
             None => Ok((self.look_up_tid(lease).await?, false)),
         }
@@ -209,8 +210,8 @@ impl Inner {
     ) -> Result<HashSet<i64>> {
         let failed = |error| store_error(SETTLING, error);
         settled.sort_by_key(|row| row.id);
-        let number = session.next_statement_number();
-        let running = session.running(ended);
+        let number = session.row.next_statement_number();
+        let running = session.in_flight.running(ended);
         let failure = |one: &SettledRow| Some(Failure::line(now, one.error.as_deref()?));
         let binds = Binds::default()
             .bind("owner", session.owner.as_str())
@@ -228,8 +229,8 @@ impl Inner {
             .bind("failures", column(&settled, failure));
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
-        if std::mem::replace(&mut session.in_flight_uncertain, true) {
-            // An earlier claim had an unknown outcome. This settlement clears `in_flight_uncertain`, so the next
+        if std::mem::replace(&mut session.in_flight.uncertain, true) {
+            // An earlier claim had an unknown outcome. This settlement clears `uncertain`, so the next
             // dispatch cycle would not know that it must drop the low-water marks.
             self.drop_marks(session);
         }
@@ -240,7 +241,7 @@ impl Inner {
         if !row.try_get_unchecked::<bool, _>(0).map_err(failed)? {
             return Err(self.recover_from_rejection(session).await);
         }
-        session.in_flight_uncertain = false;
+        session.in_flight.uncertain = false;
         let applied: Option<Vec<i64>> = row.try_get_unchecked(1).map_err(failed)?;
         Ok(applied.unwrap_or_default().into_iter().collect())
     }

@@ -1,0 +1,279 @@
+//! Unit tests of the rules in [`Scanner`].
+
+use relaybus::store::LANES;
+
+use super::*;
+use crate::postgres::scan::plan::{HandlerResult, ScanRange};
+
+const LIMIT: usize = 100;
+
+fn at(millis: i64) -> Timestamp {
+    Timestamp::from_micros((3_600_000 + millis) * 1_000)
+}
+
+fn cursor(millis: i64) -> Cursor {
+    Cursor {
+        at: at(millis),
+        id: 7,
+    }
+}
+
+/// A result in which `count` unkeyed deliveries were claimed, the last of them due at `last`.
+fn unkeyed(count: usize, last: i64) -> HandlerResult {
+    HandlerResult {
+        unkeyed: count,
+        last: Some(cursor(last)),
+        ..HandlerResult::default()
+    }
+}
+
+/// A result in which the keyed scan read only followers of a blocked key.
+fn followers(scan: &HandlerScan) -> HandlerResult {
+    let rows = scan.keyed.map_or(0, |range| range.rows);
+    let scan = KeyedResult {
+        rows,
+        owned: rows,
+        last: cursor(0),
+        heads: 0,
+        foreign_keys: 0,
+    };
+    HandlerResult {
+        scan: Some(scan),
+        ..HandlerResult::default()
+    }
+}
+
+struct Turns(Scanner);
+
+impl Turns {
+    /// A search whose first sweep has finished without finding anything.
+    fn begun(handlers: usize) -> Self {
+        let mut turns = Self(Scanner::new(handlers));
+        while turns.take(0, |_| HandlerResult::default()).1 {}
+        turns
+    }
+
+    fn plan(&mut self, now: i64) -> ScanPlan {
+        let free = (0..self.0.handlers.len()).map(|handler| Capacity {
+            handler,
+            slots: LIMIT,
+            lanes: LANES,
+        });
+        let claim = ClaimOptions {
+            limit: LIMIT,
+            now: at(now),
+            sweep: false,
+            is_partial: false,
+        };
+        self.0.plan(free.collect(), claim)
+    }
+
+    /// Runs one cycle in which `found` gives each handler's result. Returns the plan, and whether more may be due.
+    fn take(
+        &mut self,
+        now: i64,
+        found: impl Fn(&HandlerScan) -> HandlerResult,
+    ) -> (ScanPlan, bool) {
+        let plan = self.plan(now);
+        let found: Vec<HandlerResult> = plan.handlers.iter().map(found).collect();
+        let result = ScanResult {
+            unkeyed: found.iter().map(|found| found.unkeyed).sum(),
+            found,
+            ..ScanResult::default()
+        };
+        let more = self.0.record(&plan, &result);
+        (plan, more)
+    }
+
+    /// Plans the next cycle, and returns its kind and the first handler's range of unkeyed deliveries.
+    fn next(&mut self, now: i64) -> (Pass, Option<ScanRange>) {
+        let plan = self.plan(now);
+        (plan.pass, plan.handlers[0].unkeyed)
+    }
+}
+
+#[test]
+fn a_full_look_is_followed_by_one_behind_its_last_row() {
+    let mut turns = Turns::begun(1);
+    assert!(turns.take(1, |_| unkeyed(LIMIT, -50)).1, "more may be due");
+    let (pass, range) = turns.next(2);
+    let from = cursor(-50);
+    assert_eq!(
+        (pass, range),
+        (Pass::Normal, Some(ScanRange { rows: LIMIT, from }))
+    );
+}
+
+#[test]
+fn another_one_begins_before_every_open_transaction() {
+    let mut turns = Turns::begun(1);
+    turns
+        .0
+        .look_back_to(at(1), Some(Duration::from_millis(500)));
+    assert!(!turns.take(1, |_| unkeyed(3, -50)).1, "that was all");
+    let from = turns.next(2).1.map(|range| range.from.at);
+    assert_eq!(from, Some(at(1 - 1_500)));
+}
+
+#[test]
+fn what_a_failed_turn_did_not_learn_is_asked_again() {
+    let mut turns = Turns::begun(1);
+    turns.take(1, |_| unkeyed(LIMIT, -50));
+    assert_eq!(turns.next(2), turns.next(3));
+}
+
+#[test]
+fn a_sweep_begins_each_second_and_takes_turns_with_full_claims() {
+    let mut turns = Turns::begun(1);
+    let mut passes = String::new();
+    for turn in 1..=8 {
+        let plan = turns.take(turn * 250, |_| unkeyed(LIMIT, turn)).0;
+        passes.push(if plan.pass == Pass::Sweep { 's' } else { 'n' });
+    }
+    assert_eq!(passes, "nnnsnsns");
+    // The sweep continues from its own cursor, not from that of the normal cycles.
+    assert_eq!(turns.next(2_001).1.map(|range| range.from), Some(cursor(7)));
+}
+
+#[test]
+fn after_a_sweep_that_failed_the_next_one_waits_twice_as_long() {
+    let mut turns = Turns::begun(1);
+    let passes = [1_001, 1_002, 2_900, 3_002, 3_003, 7_000, 7_003].map(|now| turns.next(now).0);
+    let (normal, sweep) = (Pass::Normal, Pass::Sweep);
+    assert_eq!(
+        passes,
+        [sweep, normal, normal, sweep, normal, normal, sweep]
+    );
+    for now in [20_000, 30_000] {
+        while turns.take(now, |_| HandlerResult::default()).1 {}
+    }
+    assert_eq!(turns.next(31_001).0, sweep, "one has come to its end");
+}
+
+#[test]
+fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
+    let mut turns = Turns::begun(2);
+    let free = Capacity {
+        handler: 0,
+        slots: LIMIT,
+        lanes: LANES,
+    };
+    let claim = ClaimOptions {
+        limit: LIMIT,
+        now: at(1_001),
+        sweep: false,
+        is_partial: true,
+    };
+    let plan = turns.0.plan(vec![free], claim);
+    let result = ScanResult {
+        found: vec![HandlerResult::default()],
+        ..ScanResult::default()
+    };
+    assert_eq!(
+        (plan.pass, turns.0.record(&plan, &result)),
+        (Pass::Sweep, false)
+    );
+    let plan = turns.plan(1_002);
+    assert_eq!((plan.pass, plan.handlers.len()), (Pass::Sweep, 2));
+}
+
+#[test]
+fn handlers_take_turns() {
+    let mut turns = Turns::begun(100);
+    let first = turns.take(1, |_| HandlerResult::default()).0.handlers;
+    let second = turns.take(2, |_| HandlerResult::default()).0.handlers;
+    assert_eq!((first.len(), second.len()), (WINDOW, WINDOW));
+    assert_eq!(second[0].handler, (first[0].handler + WINDOW) % 100);
+}
+
+#[test]
+fn a_full_claim_is_followed_by_one_of_few_handlers() {
+    let mut turns = Turns::begun(100);
+    let serves_five = |first: usize| {
+        move |scan: &HandlerScan| match (scan.handler + 100 - first) % 100 {
+            0..5 => unkeyed(20, 0),
+            _ => HandlerResult::default(),
+        }
+    };
+    let first = turns.plan(1).handlers[0].handler;
+    turns.take(1, serves_five(first));
+    let next = turns.plan(2).handlers;
+    assert_eq!(next[0].handler, (first + 5) % 100, "behind those it served");
+    assert!(next.len() < 10, "{}", next.len());
+}
+
+#[test]
+fn every_eighth_full_claim_looks_for_something_keyed() {
+    let mut turns = Turns::begun(1);
+    turns.take(1, |_| unkeyed(LIMIT, 0));
+    let checks =
+        |turns: &mut Turns| turns.take(2, |_| unkeyed(LIMIT, 0)).0.handlers[0].scans_keyed();
+    // Force the state in which cycles only check whether a keyed delivery is due.
+    turns.0.only_unkeyed = true;
+    let mut seen = Vec::new();
+    for _ in 0..16 {
+        seen.push(checks(&mut turns));
+        turns.0.only_unkeyed = true;
+    }
+    assert_eq!(
+        seen.iter().filter(|&&checked| checked).count(),
+        2,
+        "{seen:?}"
+    );
+}
+
+#[test]
+fn behind_followers_keys_are_looked_up_until_the_next_sweep() {
+    let mut turns = Turns::begun(1);
+    let mut rows = Vec::new();
+    while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
+        let plan = turns.take(1, followers).0;
+        rows.push(plan.handlers[0].keyed.map_or(0, |range| range.rows));
+    }
+    assert_eq!(
+        rows,
+        [100, 200, 400, 800, KEYED_ROWS.1],
+        "twice as many each time"
+    );
+    let plan = turns.plan(2);
+    assert_eq!(
+        plan.handlers[0].keys.map(|lookup| lookup.after),
+        Some(i64::MIN)
+    );
+    let plan = turns.plan(1_001);
+    assert_eq!(plan.pass, Pass::Sweep);
+    let rows = plan.handlers[0].keyed.map_or(0, |range| range.rows);
+    assert!(rows > 1, "the scan is tried again");
+    // After a sweep, the key lookup resumes where it stopped instead of returning to the first key.
+    let cursors = &mut turns.0.handlers[0];
+    cursors.next_keys.after = Some(5);
+    while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {
+        turns.take(1_001, followers);
+    }
+    let lookup = turns.plan(1_002).handlers[0].keys;
+    assert_eq!(lookup.map(|lookup| lookup.after), Some(5));
+}
+
+#[test]
+fn a_key_that_became_free_is_claimed_wherever_the_cursor_is() {
+    let mut turns = Turns::begun(1);
+    turns.0.key_freed(0, 5, 9);
+    let plan = turns.plan(1);
+    let keys = turns.0.freed_keys(&plan, 10, |_, _| true);
+    assert_eq!(keys.iter().map(|key| key.key).collect::<Vec<_>>(), [5]);
+    assert!(
+        turns
+            .0
+            .freed_keys(&plan, 10, |_, lane| lane != 9)
+            .is_empty()
+    );
+    for key in 0..=1_024 {
+        turns.0.key_freed(0, key, 1);
+    }
+    let from = turns.plan(2).handlers[0].keyed.map(|range| range.from);
+    assert_eq!(
+        from,
+        Some(Cursor::START),
+        "too many to remember: the scan finds them"
+    );
+}

@@ -1,0 +1,62 @@
+//! Decides when a sweep begins, and backs off after a failed one. See rule 2 in `scanner`.
+
+use std::time::Duration;
+
+use relaybus::clock::Timestamp;
+
+use super::plan::ClaimOptions;
+
+/// The longest time between the starts of two sweeps, unless a sweep has failed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The upper limit of the interval between sweeps, which doubles after each failed sweep.
+const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Whether a session is sweeping, and when its next sweep is due.
+#[derive(Debug, Default)]
+pub(super) struct SweepSchedule {
+    /// When the last sweep began. `all_swept_at` is the same, but ignores sweeps begun by a claim for only some
+    /// handlers.
+    swept_at: Option<Timestamp>,
+    all_swept_at: Option<Timestamp>,
+    /// The longer interval between sweeps that applies from a failure until a sweep has finished.
+    backoff: Option<Duration>,
+    pub(super) is_running: bool,
+    /// Whether the last cycle was part of a sweep and has not returned a result. The next cycle treats that as a
+    /// failure.
+    pub(super) awaits_result: bool,
+}
+
+impl SweepSchedule {
+    /// Ends the running sweep if its last cycle failed, then begins a sweep if one is due. Returns whether one began.
+    pub(super) fn begin_if_due(&mut self, claim: ClaimOptions) -> bool {
+        if std::mem::take(&mut self.awaits_result) {
+            (self.is_running, self.swept_at) = (false, Some(claim.now));
+            self.all_swept_at = self.swept_at;
+            let doubled = self.backoff.unwrap_or(SWEEP_INTERVAL) * 2;
+            self.backoff = Some(doubled.min(MAX_SWEEP_INTERVAL));
+        }
+        let interval = self.backoff.unwrap_or(SWEEP_INTERVAL);
+        let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= interval;
+        let is_time = match claim.is_partial {
+            // No partial sweep during a backoff: its success would end a backoff that another handler caused.
+            true => self.backoff.is_none() && self.swept_at.is_none_or(is_over),
+            false => self.all_swept_at.is_none_or(is_over),
+        };
+        let is_wanted = claim.sweep && self.backoff.is_none();
+        let begins = !self.is_running && (is_wanted || is_time);
+        if begins {
+            self.is_running = true;
+            self.swept_at = Some(claim.now);
+            if !claim.is_partial {
+                self.all_swept_at = self.swept_at;
+            }
+        }
+        begins
+    }
+
+    /// Records the result of a sweep cycle. A sweep that has nothing more to scan is finished, which ends the backoff.
+    pub(super) fn record(&mut self, has_more: bool) {
+        self.is_running = has_more;
+        self.backoff = self.backoff.filter(|_| has_more);
+    }
+}
