@@ -10,7 +10,7 @@ pub(super) use crate::background::{
 pub(super) const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error for a server that did not respond in time, in the form of a sqlx I/O error.
-pub(super) fn timed_out<T>() -> Result<T, sqlx::Error> {
+pub(super) fn timed_out<T>() -> sqlx::Result<T> {
     Err(sqlx::Error::Io(std::io::Error::new(
         std::io::ErrorKind::TimedOut,
         "the server did not respond in time",

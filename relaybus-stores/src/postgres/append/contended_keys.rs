@@ -44,7 +44,7 @@ impl ContendedKeys {
     }
 
     /// Whether the batch has a contended key, and is therefore likely to wait for a lock.
-    pub(crate) fn contains_any(&self, batch: &AppendBatch) -> bool {
+    pub(crate) fn overlaps(&self, batch: &AppendBatch) -> bool {
         let mut slots = key_lock_ids(batch).peekable();
         if slots.peek().is_none() {
             return false;
@@ -91,20 +91,11 @@ mod tests {
     #[test]
     fn a_key_that_was_waited_for_in_vain_is_remembered_for_a_second() {
         let held = ContendedKeys::default();
-        assert!(
-            !held.contains_any(&batch(&[Some("a")], 0)),
-            "nobody waited yet"
-        );
+        assert!(!held.overlaps(&batch(&[Some("a")], 0)), "nobody waited yet");
         held.add(&batch(&[Some("a")], 0));
-        assert!(held.contains_any(&batch(&[None, Some("b"), Some("a")], 0)));
-        assert!(
-            !held.contains_any(&batch(&[None, Some("b")], 0)),
-            "of others"
-        );
-        assert!(
-            !held.contains_any(&batch(&[Some("a")], 1)),
-            "a second later"
-        );
+        assert!(held.overlaps(&batch(&[None, Some("b"), Some("a")], 0)));
+        assert!(!held.overlaps(&batch(&[None, Some("b")], 0)), "of others");
+        assert!(!held.overlaps(&batch(&[Some("a")], 1)), "a second later");
     }
 
     #[test]

@@ -131,7 +131,7 @@ impl Inner {
         for _ in 0..2 {
             // Several events that may already exist need a transaction, because adding their missing deliveries takes
             // further statements. A batch with a contended key would block a shared connection.
-            if (batch.events.len() > 1 && !fresh) || self.contended_keys.contains_any(batch) {
+            if (batch.events.len() > 1 && !fresh) || self.contended_keys.overlaps(batch) {
                 break;
             }
             sent = match self
@@ -160,7 +160,7 @@ impl Inner {
         batch: &AppendBatch,
         fresh: bool,
     ) -> Result<Sent> {
-        if self.contended_keys.contains_any(batch) {
+        if self.contended_keys.overlaps(batch) {
             return Ok(if fresh { Sent::Unsent } else { Sent::InDoubt });
         }
         // If no new connection can be opened, fall back to the pool, which may still have an open one.
@@ -176,7 +176,7 @@ impl Inner {
         // its publisher resend alone.
         others.retain(|other| {
             let other = &other.queued.batch;
-            !self.contended_keys.contains_any(other)
+            !self.contended_keys.overlaps(other)
                 && other.subscriptions_version == batch.subscriptions_version
         });
         let batches =

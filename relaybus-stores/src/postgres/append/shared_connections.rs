@@ -350,7 +350,7 @@ pub(crate) struct ConnectionPermit {
 
 impl ConnectionPermit {
     /// Takes the connection out of the permit, or opens one if the permit has none.
-    pub(crate) async fn connection(&mut self) -> Result<PgConnection, sqlx::Error> {
+    pub(crate) async fn connection(&mut self) -> sqlx::Result<PgConnection> {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
         }

@@ -89,7 +89,7 @@ impl Inner {
 }
 
 /// Parses a row of the key lookup: the key, the due time of its head, and its lane.
-fn first_of_key(row: &PgRow) -> std::result::Result<(i64, Time, i16), sqlx::Error> {
+fn first_of_key(row: &PgRow) -> sqlx::Result<(i64, Time, i16)> {
     Ok((
         row.try_get_unchecked(0)?,
         row.try_get_unchecked(1)?,

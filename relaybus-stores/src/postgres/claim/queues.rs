@@ -7,12 +7,11 @@
 //! limits still apply. Each search that finds a delivery checks the index again.
 
 use relaybus::__private::Escaped;
-use relaybus::Result;
-use relaybus::clock::Timestamp;
 use relaybus::store::queues::{
     QueueClaim, QueueEntry, QueueId, QueueRead, QueueSearch, SEARCH_STEP,
 };
 use relaybus::store::{ClaimRequest, TurnRequest};
+use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 

@@ -91,7 +91,7 @@ fn count(number: i64) -> usize {
 impl Summary {
     /// Parses the first row of a dispatch cycle's result. If the cycle claims nothing, the row has only the first
     /// `SETTLED` columns.
-    pub(crate) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
+    pub(crate) fn read(row: &PgRow) -> sqlx::Result<Self> {
         let mut summary = Self {
             done: row
                 .try_get_unchecked::<Option<Vec<i64>>, _>(0)?
@@ -115,7 +115,7 @@ impl Summary {
 }
 
 /// Parses the results of the keyed scans, which arrive as parallel arrays with one element per handler.
-fn read_scans(row: &PgRow) -> Result<Vec<(i16, KeyedResult)>, sqlx::Error> {
+fn read_scans(row: &PgRow) -> sqlx::Result<Vec<(i16, KeyedResult)>> {
     let Some(handlers) = row.try_get_unchecked::<Option<Vec<i16>>, _>(6)? else {
         return Ok(Vec::new());
     };
@@ -188,7 +188,7 @@ const DELIVERY: usize = 14;
 
 /// Returns the `ctid` and id of the delivery in `row` if `error` is a decoding error, which means that another program
 /// wrote an unreadable event. Any other error is passed on.
-pub(crate) fn unreadable_row(row: &PgRow, error: sqlx::Error) -> Result<(Tid, i64), sqlx::Error> {
+pub(crate) fn unreadable_row(row: &PgRow, error: sqlx::Error) -> sqlx::Result<(Tid, i64)> {
     if !matches!(error, sqlx::Error::ColumnDecode { .. }) {
         return Err(error);
     }
@@ -205,7 +205,7 @@ impl Picked {
         row: &PgRow,
         epoch: i64,
         name: impl Fn(i16) -> Option<HandlerId>,
-    ) -> Result<Option<Self>, sqlx::Error> {
+    ) -> sqlx::Result<Option<Self>> {
         let at = |column: usize| DELIVERY + column;
         let (run, id): (i64, i64) = (row.try_get_unchecked(at(0))?, row.try_get_unchecked(at(1))?);
         let tid: Tid = row.try_get_unchecked(at(2))?;

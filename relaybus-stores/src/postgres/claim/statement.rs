@@ -301,55 +301,34 @@ fn claim_binds(
         .iter()
         .map(|(handler, key, _)| (*handler, *key))
         .collect();
-    let busy: Vec<(i16, i64)> = session
+    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = session
         .in_flight
         .runs
         .keys()
         .copied()
         .filter(|run| !free.contains(run))
         .chain(session.paused_keys())
-        .collect();
-    let (continued, keyed_limit, scans) = (&plan.continued, plan.keyed_limit(), &plan.handlers);
+        .unzip();
+    let (keyed_limit, scans) = (plan.keyed_limit(), &plan.handlers);
+    let continued = || plan.continued.iter();
+    let on_handlers = continued().map(|key| session.handlers[key.handler].id);
+    let (on_keys, on_after): (Vec<i64>, Vec<i64>) =
+        continued().map(|key| (key.key, key.after)).unzip();
+    let slots = scans.iter().map(|scan| int(scan.slots));
     let (unkeyed_rows, unkeyed_ats, unkeyed_ids) = range_binds(scans, |scan| scan.unkeyed);
     let (keyed_rows, keyed_ats, keyed_ids) = range_binds(scans, |scan| scan.keyed);
     binds
         .bind("late", ended.late.as_slice())
         .bind("run_length", int(claim.run_length.max(1)))
         .bind("run_budget", int(run_budget(claim)))
-        .bind(
-            "busy_handlers",
-            busy.iter()
-                .map(|(handler, _)| *handler)
-                .collect::<Vec<i16>>(),
-        )
-        .bind(
-            "busy_keys",
-            busy.iter().map(|(_, key)| *key).collect::<Vec<i64>>(),
-        )
-        .bind(
-            "on_handlers",
-            continued
-                .iter()
-                .map(|key| session.handlers[key.handler].id)
-                .collect::<Vec<i16>>(),
-        )
-        .bind(
-            "on_keys",
-            continued.iter().map(|key| key.key).collect::<Vec<i64>>(),
-        )
-        .bind(
-            "on_after",
-            continued.iter().map(|key| key.after).collect::<Vec<i64>>(),
-        )
+        .bind("busy_handlers", busy_handlers)
+        .bind("busy_keys", busy_keys)
+        .bind("on_handlers", Vec::from_iter(on_handlers))
+        .bind("on_keys", on_keys)
+        .bind("on_after", on_after)
         .bind("limit", int(claim.limit))
         .bind("handlers", ids_of(session, scans))
-        .bind(
-            "slots",
-            scans
-                .iter()
-                .map(|scan| int(scan.slots))
-                .collect::<Vec<i32>>(),
-        )
+        .bind("slots", Vec::from_iter(slots))
         .bind("masks", masks_of(session, scans))
         .bind("unkeyed_rows", unkeyed_rows)
         .bind("unkeyed_at", unkeyed_ats)

@@ -186,7 +186,7 @@ async fn fetch_from(
     statement: &Statement,
     binds: Binds,
     prepare: bool,
-) -> std::result::Result<Vec<PgRow>, sqlx::Error> {
+) -> sqlx::Result<Vec<PgRow>> {
     let mut connection = pool.acquire().await?;
     let text = statement.checked_sql(&binds.1);
     let query = |binds: PgArguments| {

@@ -168,7 +168,7 @@ impl ServerLink {
         &self,
         options: &PgConnectOptions,
         found: impl FnOnce(SessionFeatures),
-    ) -> Result<(), sqlx::Error> {
+    ) -> sqlx::Result<()> {
         let probe = async {
             let (mut features, server) = probe(options).await?;
             if self.wants_prepared && !features.prepared {
@@ -210,14 +210,14 @@ fn rejects_settings(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "08P01" | "0A000"))
 }
 
-async fn connect(options: &PgConnectOptions) -> Result<PgConnection, sqlx::Error> {
+async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
     timeout(SERVER_TIMEOUT, options.connect())
         .await
         .unwrap_or_else(timed_out)
 }
 
 /// Runs the probe: detects which session features work, and what the server supports.
-async fn probe(options: &PgConnectOptions) -> Result<(SessionFeatures, Server), sqlx::Error> {
+async fn probe(options: &PgConnectOptions) -> sqlx::Result<(SessionFeatures, Server)> {
     match connect(&options.clone().options([(PROBE_SETTING, "on")])).await {
         Ok(mut connection) => {
             let mark = sqlx::raw_sql("SELECT current_setting('relaybus.arrived', true)");
@@ -282,7 +282,7 @@ fn pooler_options(options: PgConnectOptions) -> PgConnectOptions {
 }
 
 /// Whether each connection keeps a server session to itself, judged by the backend process ids of two connections.
-async fn keeps_sessions(options: &PgConnectOptions) -> Result<(bool, Server), sqlx::Error> {
+async fn keeps_sessions(options: &PgConnectOptions) -> sqlx::Result<(bool, Server)> {
     let (mut one, mut other) = (connect(options).await?, connect(options).await?);
     let server = Server::behind(&mut one).await;
     let (first, second) = (session(&mut one).await?, session(&mut other).await?);
@@ -301,7 +301,7 @@ async fn keeps_sessions(options: &PgConnectOptions) -> Result<(bool, Server), sq
     Ok((true, server))
 }
 
-async fn session(connection: &mut PgConnection) -> Result<i32, sqlx::Error> {
+async fn session(connection: &mut PgConnection) -> sqlx::Result<i32> {
     sqlx::raw_sql("SELECT pg_backend_pid()")
         .fetch_one(connection)
         .await?
@@ -309,7 +309,7 @@ async fn session(connection: &mut PgConnection) -> Result<i32, sqlx::Error> {
 }
 
 /// Whether the pooler supports prepared statements, which shows in its giving them names of its own.
-async fn names_statements(options: &PgConnectOptions) -> Result<bool, sqlx::Error> {
+async fn names_statements(options: &PgConnectOptions) -> sqlx::Result<bool> {
     let mut connection = connect(&options.clone().statement_cache_capacity(1)).await?;
     sqlx::raw_sql("BEGIN").execute(&mut connection).await?;
     let named = match sqlx::query(NAMES)

@@ -100,7 +100,7 @@ impl SessionConnection {
         &mut self,
         statement: &Statement,
         binds: Binds,
-    ) -> Result<Vec<PgRow>, sqlx::Error> {
+    ) -> sqlx::Result<Vec<PgRow>> {
         let mut connection = self.take().await?;
         let query = query(statement, binds).persistent(self.link.features().prepared);
         // Behind a pooler, startup settings do not work, so the statement runs in a transaction that sets them.
@@ -125,13 +125,13 @@ impl SessionConnection {
     }
 
     /// Runs `BEGIN`, `COMMIT` or `ROLLBACK`, and records whether a transaction is open.
-    pub(crate) async fn run(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
+    pub(crate) async fn run(&mut self, text: &'static str) -> sqlx::Result<()> {
         self.in_transaction = text.starts_with("BEGIN");
         self.set(text).await
     }
 
     /// Runs SQL without parameters, such as `SET LOCAL`, and leaves `in_transaction` unchanged.
-    pub(crate) async fn set(&mut self, text: &'static str) -> Result<(), sqlx::Error> {
+    pub(crate) async fn set(&mut self, text: &'static str) -> sqlx::Result<()> {
         let mut connection = self.take().await?;
         let result = timeout(
             self.client_timeout(),
@@ -155,7 +155,7 @@ impl SessionConnection {
         }
     }
 
-    async fn take(&mut self) -> Result<PgConnection, sqlx::Error> {
+    async fn take(&mut self) -> sqlx::Result<PgConnection> {
         if let Some(mut connection) = self.connection.take() {
             let is_trusted: bool =
                 self.in_transaction || elapsed_since(self.used_at) < TRUSTED_IDLE;
@@ -174,7 +174,7 @@ impl SessionConnection {
             .unwrap_or_else(timed_out)
     }
 
-    async fn open(&self) -> Result<PgConnection, sqlx::Error> {
+    async fn open(&self) -> sqlx::Result<PgConnection> {
         let mut connection = self.options().connect().await?;
         self.link.note_opened();
         if !self.link.features().prepared {
@@ -186,8 +186,8 @@ impl SessionConnection {
     fn give_back<T>(
         &mut self,
         connection: PgConnection,
-        result: Result<T, sqlx::Error>,
-    ) -> Result<T, sqlx::Error> {
+        result: sqlx::Result<T>,
+    ) -> sqlx::Result<T> {
         // Discard the connection if it is broken or read-only, or if its prepared statements are missing or outdated.
         let is_good = |error| {
             !self.link.inspect_error(error) && !needs_new_connection(error) && !is_stale_plan(error)

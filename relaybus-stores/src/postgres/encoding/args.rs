@@ -224,7 +224,7 @@ impl Encode<'_, Postgres> for NullTid {
 
 /// Makes sqlx cache the types `tid` and `tid[]` on this connection. Otherwise it would look them up between parsing and
 /// running an unnamed statement, and that lookup would make the server discard the statement.
-pub(crate) async fn cache_tid_types(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+pub(crate) async fn cache_tid_types(connection: &mut PgConnection) -> sqlx::Result<()> {
     sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
     let binds = Binds::default().with(NullTid("tid")).with(NullTid("tid[]"));
     let learn =

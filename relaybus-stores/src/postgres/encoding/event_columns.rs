@@ -12,7 +12,7 @@ use super::args::{Time, decode_id};
 pub(crate) fn envelope(
     row: &PgRow,
     first: usize,
-) -> Result<(Envelope<RawPayload>, Timestamp), sqlx::Error> {
+) -> sqlx::Result<(Envelope<RawPayload>, Timestamp)> {
     let at = |column: usize| first + column;
     let id = id_of(row.try_get_unchecked(at(0))?, "id")?;
     let stored_at = Timestamp::from(row.try_get_unchecked::<Time, _>(at(1))?);
@@ -47,7 +47,7 @@ pub(crate) fn envelope(
 }
 
 /// Decodes a stored id. Fails if the bytes are not in the store's format, as in a row that another program wrote.
-fn id_of(bytes: &[u8], column: &str) -> Result<String, sqlx::Error> {
+fn id_of(bytes: &[u8], column: &str) -> sqlx::Result<String> {
     decode_id(bytes).ok_or_else(|| sqlx::Error::ColumnDecode {
         index: column.to_owned(),
         source: "the stored id is not in a format that this store writes".into(),

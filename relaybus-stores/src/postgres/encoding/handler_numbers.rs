@@ -185,8 +185,7 @@ impl Inner {
             let taken = rows
                 .iter()
                 .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
-            let taken =
-                taken.collect::<std::result::Result<HashMap<i16, String>, sqlx::Error>>()?;
+            let taken = taken.collect::<sqlx::Result<HashMap<i16, String>>>()?;
             let (numbers, names) = assign_numbers(taken, wanted);
             let add = Binds::default().bind("ids", numbers).bind("names", names);
             let add = query(&text, add).persistent(prepared);

@@ -124,11 +124,7 @@ impl Inner {
 
     /// Halts the sessions that use the liveness lock `key`, if that lock is still free: releases their lanes that have
     /// no delivery in flight. Returns whether any lanes were freed.
-    async fn halt(
-        &self,
-        session: &mut PostgresSession,
-        key: i64,
-    ) -> std::result::Result<bool, sqlx::Error> {
+    async fn halt(&self, session: &mut PostgresSession, key: i64) -> sqlx::Result<bool> {
         let connection = &mut session.connection;
         connection.run(BEGIN).await?;
         let rows = connection
@@ -183,7 +179,7 @@ fn idle_lanes(
     owned: &[PgRow],
     held: &[HeldRow],
     no: i16,
-) -> std::result::Result<(Vec<i16>, Vec<Vec<u8>>), sqlx::Error> {
+) -> sqlx::Result<(Vec<i16>, Vec<Vec<u8>>)> {
     let (mut ids, mut lanes) = (Vec::new(), Vec::new());
     for row in owned {
         let id: i16 = row.try_get_unchecked(0)?;

@@ -284,10 +284,7 @@ fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<LaneO
 }
 
 /// Parses the other sessions' owners and leases from four parallel array columns, starting at the column `first`.
-pub(crate) fn others_of(
-    row: &PgRow,
-    first: usize,
-) -> std::result::Result<Vec<PeerLease>, sqlx::Error> {
+pub(crate) fn others_of(row: &PgRow, first: usize) -> sqlx::Result<Vec<PeerLease>> {
     let owners: Option<Vec<String>> = row.try_get_unchecked(first)?;
     let Some(owners) = owners else {
         return Ok(Vec::new());

@@ -137,7 +137,7 @@ impl LivenessLock {
 pub(crate) async fn lock_key(
     listener: &mut PgListener,
     statement: &Statement,
-) -> std::result::Result<LockIdentity, sqlx::Error> {
+) -> sqlx::Result<LockIdentity> {
     let row = listener
         .fetch_one(sqlx::raw_sql(AssertSqlSafe(statement.text().to_owned())))
         .await?;

@@ -64,7 +64,7 @@ pub(crate) struct LockedSession {
 }
 
 impl LockedSession {
-    pub(crate) fn read(row: &PgRow) -> std::result::Result<Self, sqlx::Error> {
+    pub(crate) fn read(row: &PgRow) -> sqlx::Result<Self> {
         Ok(Self {
             owner: row.try_get_unchecked(0)?,
             no: row.try_get_unchecked(1)?,
@@ -87,7 +87,7 @@ pub(crate) struct HeldRow {
 }
 
 impl HeldRow {
-    pub(crate) fn read(row: &PgRow) -> std::result::Result<Self, sqlx::Error> {
+    pub(crate) fn read(row: &PgRow) -> sqlx::Result<Self> {
         Ok(Self {
             id: row.try_get_unchecked(0)?,
             tid: row.try_get_unchecked(1)?,
@@ -160,7 +160,7 @@ struct HandlerLanes {
 }
 
 impl HandlerLanes {
-    fn read(row: &PgRow, no: i16) -> std::result::Result<Self, sqlx::Error> {
+    fn read(row: &PgRow, no: i16) -> sqlx::Result<Self> {
         let owners: &[u8] = row.try_get_unchecked(1)?;
         let lanes = LaneSet::owned(owners, no);
         Ok(Self {
@@ -231,7 +231,7 @@ impl Inner {
         lock: &Statement,
         binds: Binds,
         reason: &ReleaseReason<'_>,
-    ) -> std::result::Result<bool, sqlx::Error> {
+    ) -> sqlx::Result<bool> {
         connection.run(BEGIN).await?;
         let rows = connection.rows(lock, binds).await?;
         // All sessions of a process share one liveness lock, so there may be several rows. Pick one pseudo-randomly by
@@ -257,7 +257,7 @@ impl Inner {
         connection: &mut SessionConnection,
         dead: &LockedSession,
         reason: &ReleaseReason<'_>,
-    ) -> std::result::Result<bool, sqlx::Error> {
+    ) -> sqlx::Result<bool> {
         let rows = connection
             .rows(
                 &self.sql.lock_owned_lanes,
@@ -296,7 +296,7 @@ impl Inner {
         dead: &LockedSession,
         owned: &[HandlerLanes],
         reason: &ReleaseReason<'_>,
-    ) -> std::result::Result<bool, sqlx::Error> {
+    ) -> sqlx::Result<bool> {
         let ids: Vec<i16> = owned.iter().map(|owned| owned.handler).collect();
         let binds = || {
             Binds::default()
@@ -341,10 +341,7 @@ impl Inner {
 
 /// Parses the rows of `held_rows`, and keeps the deliveries in lanes that the session still owns. Any others in its
 /// in-flight list may already belong to another session.
-fn read_held(
-    rows: &[PgRow],
-    owned: &[HandlerLanes],
-) -> std::result::Result<Vec<HeldRow>, sqlx::Error> {
+fn read_held(rows: &[PgRow], owned: &[HandlerLanes]) -> sqlx::Result<Vec<HeldRow>> {
     let all: std::result::Result<Vec<HeldRow>, _> = rows.iter().map(HeldRow::read).collect();
     let is_owned = |row: &HeldRow| {
         let owned = owned.iter().find(|owned| owned.handler == row.handler);

@@ -104,7 +104,7 @@ impl Inner {
 }
 
 /// Decodes a row of the statement `list` or `list_dead` into the delivery's id, for the page's cursor, and its record.
-fn record(row: &PgRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::Error> {
+fn record(row: &PgRow) -> sqlx::Result<(i64, DeliveryRecord)> {
     let id: i64 = row.try_get("id")?;
     let event: &[u8] = row.try_get_unchecked("event_id")?;
     // An id that another program wrote may not be decodable. Show its raw bytes in that case.

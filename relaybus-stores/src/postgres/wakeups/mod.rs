@@ -445,7 +445,7 @@ impl Wakeups {
         Some(listener)
     }
 
-    async fn try_listen(&self) -> Result<(PgListener, LockIdentity), sqlx::Error> {
+    async fn try_listen(&self) -> sqlx::Result<(PgListener, LockIdentity)> {
         let pool = PgPoolOptions::new()
             .max_connections(1)
             .max_lifetime(None)

@@ -127,12 +127,12 @@ mod tests {
     use super::*;
     use crate::background::instant;
 
-    const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
+    const INTERVAL: Duration = Duration::from_millis(10);
 
     /// Publishes for handler 1 at the start, and then `later` times for handler 2, one `gap` apart. Returns the times
     /// of the notifications for handler 1.
     fn announcements(mut later: u32, gap: Duration) -> Vec<Duration> {
-        let (start, mut repeats) = (instant(), Repeats::new(NOTIFY_INTERVAL));
+        let (start, mut repeats) = (instant(), Repeats::new(INTERVAL));
         repeats.take(WakeTargets::from_text("00000001:00"), true, start);
         let (mut now, mut next, mut times) = (start, start + gap, vec![Duration::ZERO]);
         loop {
@@ -160,27 +160,20 @@ mod tests {
 
     #[test]
     fn a_commit_within_a_minute_waits_no_longer_than_its_transaction_took() {
-        for (later, gap) in [
-            (0, NOTIFY_INTERVAL),
-            (2_000, NOTIFY_INTERVAL),
-            (100, NOTIFY_INTERVAL * 700),
-        ] {
+        for (later, gap) in [(0, INTERVAL), (2_000, INTERVAL), (100, INTERVAL * 700)] {
             let times: Vec<Duration> = announcements(later, gap);
             assert!(
                 (MAX_AGE..3 * MAX_AGE).contains(&times[times.len() - 1]),
                 "{times:?}"
             );
             for pair in times.windows(2) {
-                assert!(
-                    pair[1] <= 2 * pair[0] + NOTIFY_INTERVAL,
-                    "{pair:?} of {times:?}"
-                );
+                assert!(pair[1] <= 2 * pair[0] + INTERVAL, "{pair:?} of {times:?}");
             }
         }
     }
 
     #[test]
     fn one_publish_is_repeated_only_a_few_times() {
-        assert_eq!(announcements(0, NOTIFY_INTERVAL).len(), 14);
+        assert_eq!(announcements(0, INTERVAL).len(), 14);
     }
 }
