@@ -10,7 +10,9 @@ use relaybus::admin::{
 use crate::request::{AuthorizedRequest, packed};
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{Mood, allow_unknown, button, card, delivery_state, or_dash, state};
+use crate::view::parts::{
+    Mood, allow_unknown, button, card, delivery_state, or_dash, prose, state,
+};
 use crate::view::payload::payload;
 use crate::view::tables::table;
 
@@ -59,7 +61,9 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
 fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
     let is_calm = match &found.why {
         Why::Done { actions } => actions.is_empty(),
-        Why::Running { lease_until, .. } => *lease_until > found.read_at,
+        Why::Running {
+            lease_until, since, ..
+        } => *lease_until > found.read_at && since.is_none(),
         Why::GlobalLimit { owner, .. } => owner.is_some(),
         why => *why == Why::Next { is_late: false },
     };
@@ -68,7 +72,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
     let behind = html! { p { (counted(found.behind, "event is waiting", "events are waiting")) " behind it." } };
     html! {
         section.card.why.calm[is_calm] {
-            header { (if is_calm { icons::CHECK } else { icons::WARNING }) h2 { (found.sentence) } }
+            header { (if is_calm { icons::CHECK } else { icons::WARNING }) h2 { (prose(&found.sentence)) } }
             @if let Why::Behind { first, because, ahead, .. } = &found.why {
                 ol.body.chain {
                     li.link { span.pin.retry { "1" } div {

@@ -102,7 +102,7 @@ fn totals_card(
             }
             div {
                 dt { "Waiting for a retry" } dd.warn[!retrying.is_zero()] { (retrying) }
-                dd.note { (number(failed)) " failed attempts in the last hour" }
+                dd.note { (counted(Count::Exact(failed), "failed attempt", "failed attempts")) " in the last hour" }
             }
             div {
                 dt { "Oldest due" } dd.warn[is_held] { (or_dash(oldest.map(|(at, _)| rough_span(overview.read_at.since(at))))) }

@@ -192,7 +192,7 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                         a.btn href=(request.to_retries(id)) { "View retries" } (button(request, remedy))
                     }
                     (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
-                    _ if need.kind == NeedKind::Impaired || need.command == "relaybus workers" => { a.btn href=(request.to("/workers")) { "View workers" } }
+                    _ if need.kind == NeedKind::Impaired || need.command.starts_with("relaybus workers") => { a.btn href=(request.to("/workers")) { "View workers" } }
                     _ if need.kind == NeedKind::Database => {}
                     // Only the pause of a backfill has no remedy.
                     (.., None) if need.kind == NeedKind::Paused => { a.btn href=(request.to("/actions")) { "View action" } }

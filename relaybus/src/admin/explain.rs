@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::action::Action;
 use super::deliveries::EventView;
 use super::handle::Admin;
-use super::problems::HUNG_AFTER;
+use super::problems::{HUNG_AFTER, has_crashed_workers};
 use super::records::ActionRecord;
 use super::why::Why;
 use super::workers::{Worker, claiming, owner, rejects, successor, unresponsive_owner};
@@ -145,8 +145,17 @@ impl Admin {
             why => delivery.as_ref().map(|delivery| (delivery, why)),
         };
         if let Some((head, why)) = head {
+            if has_crashed_workers(head) {
+                sentence += &format!(
+                    ". Workers crashed while they ran {}, and running it again may crash another",
+                    head.id
+                );
+                remedies.retain(|remedy| !matches!(remedy, Action::RunNow { .. }));
+            }
             if let Some(cause) = self.outside_cause(head, why, &facts).await {
                 sentence += &cause;
+                // Ending the session would interrupt healthy attempts, and leave the cause.
+                remedies.clear();
             } else if let Why::Running {
                 session,
                 since: Some(since),

@@ -67,7 +67,7 @@ impl Admin {
         Ok(())
     }
 
-    /// A poison message that is requeued or resumed crashes another worker. Only the first page is checked.
+    /// A poison message that is requeued, resumed or run early crashes another worker. Only the first page is checked.
     pub(super) async fn warn_of_crashes(&self, plan: &mut Plan) -> Result {
         let page: Page<Delivery> = match &plan.action {
             Action::Requeue { selection, .. } => self.selected(selection, None).await?,
@@ -77,6 +77,13 @@ impl Admin {
                     None => Listing::Unfinished(handler.clone()),
                 };
                 self.store()?.page(&listing, None, DEFAULT_PAGE).await?
+            }
+            Action::RunNow { delivery } => {
+                let items = self
+                    .store()?
+                    .locate_deliveries(std::slice::from_ref(delivery))
+                    .await?;
+                Page { items, next: None }
             }
             _ => return Ok(()),
         };

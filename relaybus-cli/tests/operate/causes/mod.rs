@@ -7,7 +7,7 @@ mod worker;
 use relaybus_servers::{mongodb, postgres};
 use serde_json::Value;
 
-use crate::evening::until;
+use crate::incident_drill::until;
 use site::{Site, Store};
 use worker::{OLD, WORK};
 

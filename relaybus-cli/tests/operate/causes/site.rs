@@ -14,7 +14,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, PgConnection};
 use tokio::runtime::Runtime;
 
 use super::worker::{self, Job, OLD, ROLE, WORK};
-use crate::evening::until;
+use crate::incident_drill::until;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Store {
@@ -308,7 +308,7 @@ impl Site {
     pub(super) fn follow(&self, line: &str) {
         match line.split(' ').collect::<Vec<&str>>()[1..] {
             ["status"] => {}
-            ["workers"] | ["handlers" | "explain" | "dead", _] => {
+            ["workers", ..] | ["handlers" | "explain" | "dead", _] => {
                 let printed: String = self.sh(line);
                 let suggested = printed
                     .lines()

@@ -1,5 +1,6 @@
 //! Crash loops: workers that end without a shutdown again and again, and the delivery that probably causes it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,11 +8,11 @@ use super::rank::{Cause, Problem};
 use crate::admin::action::{Action, Command};
 use crate::admin::handle::{Admin, answers};
 use crate::admin::handlers::{HandlerView, Scene};
-use crate::admin::words::{counted, time};
+use crate::admin::words::time;
 use crate::admin::workers::WorkerState;
 use crate::error::{Error, Result};
 use crate::reports::{self, ALWAYS, HOUR, MINUTE, WorkerReport};
-use crate::store::operate::{Count, Delivery, FAILURES_KEPT, Listing, PauseTarget, ReportKind};
+use crate::store::operate::{Delivery, FAILURES_KEPT, Listing, PauseTarget, ReportKind};
 
 /// How long a crash is remembered. The retries of a poison message can be hours apart.
 const REMEMBERED: Duration = HOUR.saturating_mul(3);
@@ -22,6 +23,7 @@ const LOOP_CRASHES: usize = 3;
 const LOOP_PERIOD: Duration = MINUTE.saturating_mul(5);
 /// How many of a handler's next deliveries are searched for a suspect.
 const SAMPLE: usize = 100;
+const MAX_NAMED: usize = 10;
 const MAX_ENDED_WORKERS: usize = 50;
 
 impl Admin {
@@ -106,16 +108,12 @@ impl Admin {
             detail += "None is running now. ";
         }
         let headline: String = format!("The workers of {} keep crashing", last.service);
-        let mut problem: Problem = Problem::new(Cause::Crashing, headline, detail, "workers")
+        let problem: Problem = Problem::new(Cause::Crashing, headline, detail, "workers")
             .affecting(last.handlers.keys());
-        if suspects.is_empty() {
-            problem.need.detail +=
-                "No delivery stands out as the cause: see the workers' logs and exit codes.";
-        }
-        Ok(Some(name_suspect(problem, &suspects, scene)))
+        Ok(Some(name_suspects(problem, &suspects, scene)))
     }
 
-    /// The deliveries of which the most attempts have ended in a crash.
+    /// The deliveries of which the most attempts have ended in a crash, newest first.
     async fn suspects(
         &self,
         handlers: impl Iterator<Item = &HandlerView>,
@@ -131,6 +129,7 @@ impl Admin {
             .map(crashed_attempts)
             .fold(SUSPECT_AFTER, u32::max);
         found.retain(|one| crashed_attempts(one) == most);
+        found.sort_by_key(|one| Reverse(one.stored_at));
         Ok(found)
     }
 }
@@ -146,55 +145,59 @@ fn in_a_row<'a>(crashed: impl Iterator<Item = &'a WorkerReport>) -> usize {
     crashed.filter(follows).count()
 }
 
-fn name_suspect(mut problem: Problem, suspects: &[Delivery], scene: &Scene) -> Problem {
-    let [suspect, others @ ..] = suspects else {
+fn name_suspects(mut problem: Problem, suspects: &[Delivery], scene: &Scene) -> Problem {
+    let [newest, others @ ..] = suspects else {
+        problem.need.detail +=
+            "No delivery stands out as the cause: see the workers' logs and exit codes.";
         return problem;
     };
-    let (id, handler) = (&suspect.id, suspect.id.handler());
-    problem.need.detail += &format!(
-        "The suspected cause is the delivery {id}, which was running in {} of the crashes. ",
-        crashed_attempts(suspect)
-    );
-    if let [other, ..] = others {
-        let count: String = counted(
-            Count::Exact(others.len() as u64),
-            "other delivery was",
-            "other deliveries were",
+    let (id, handler, crashes) = (&newest.id, newest.id.handler(), crashed_attempts(newest));
+    if others.is_empty() {
+        problem.need.detail += &format!(
+            "The suspected cause is the delivery {id}, which was running in {crashes} of the crashes. "
         );
-        problem.need.detail += &format!("{count} running as often, such as {}. ", other.id);
+        problem = problem.explained_by(id);
+    } else {
+        let ids: Vec<String> = suspects
+            .iter()
+            .take(MAX_NAMED)
+            .map(|one| one.id.to_string())
+            .collect();
+        problem.need.detail += &format!(
+            "The cause is probably one of {} deliveries that were running in {crashes} of the crashes, newest first: {}. ",
+            suspects.len(),
+            ids.join(", ")
+        );
+    }
+    if others.iter().any(|other| other.id.handler() != handler) {
+        problem.need.detail += "To find it, pause their handlers one at a time.";
+        return problem;
     }
     problem.need.handler = Some(handler.clone());
-    problem = problem.explained_by(id);
-    // Another suspect may be the real cause, so its key must not keep running.
-    let key = suspect.key.clone().filter(|_| others.is_empty());
-    let target = PauseTarget {
-        handler: handler.clone(),
-        key,
-    };
-    let give_up = Action::GiveUp {
-        delivery: id.clone(),
-    };
+    let key = newest.key.clone().filter(|_| others.is_empty());
     if !scene
         .pauses
         .iter()
-        .any(|pause| pause.target.covers(handler, target.key.as_ref()))
+        .any(|pause| pause.target.covers(handler, key.as_ref()))
     {
-        let what: &str = if target.key.is_some() {
-            "its key"
+        let what: &str = if key.is_some() {
+            "the key"
         } else {
-            "its handler"
+            "the handler"
         };
         problem.need.detail += &format!("Pause {what} to end the crashes.");
-        return problem.fixed_by(Action::Pause(target));
+        return problem.fixed_by(Action::Pause(PauseTarget {
+            handler: handler.clone(),
+            key,
+        }));
     }
     problem.cause = Cause::PoisonPaused;
     problem.need.headline = format!("A suspected poison message is paused in {handler}");
-    problem.need.detail += &format!(
-        "Resuming will probably crash a worker again. First fix the handler, or dead-letter the delivery with `{}`.",
-        give_up.command()
-    );
+    problem.need.detail += "Resuming will probably crash a worker again. First fix the handler, or dead-letter the delivery with `give-up`.";
     match others {
-        [] => problem.affecting([handler]).fixed_by(give_up),
+        [] => problem.affecting([handler]).fixed_by(Action::GiveUp {
+            delivery: id.clone(),
+        }),
         _ => problem
             .affecting([handler])
             .with_command(Command::new("list --handler").argument(handler)),

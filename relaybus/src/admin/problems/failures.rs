@@ -46,7 +46,10 @@ impl Admin {
             _ => {}
         }
         // The problem about dead letters describes the parked keys.
-        let retrying = view.held_keys.iter().find(|held| !held.first.is_parked);
+        let retrying = view
+            .held_keys
+            .iter()
+            .find(|held| !held.first.is_parked && view.state != HandlerState::Paused);
         problems.extend(retrying.map(|held| key_blocked(view, held, scene.now)));
         Ok(problems)
     }
@@ -60,13 +63,10 @@ impl Admin {
             dead,
         ] {
             let sample: Vec<Delivery> = self.store()?.page(&listing, None, SAMPLE).await?.items;
-            let failed = sample.into_iter().filter(|one| {
-                one.attempts > 0
-                    && one
-                        .error
-                        .as_ref()
-                        .is_some_and(|error| !error.message.contains(LEFT_TO_ANOTHER))
-            });
+            let failed = sample
+                .into_iter()
+                .filter(|one| one.attempts > 0)
+                .filter_map(with_own_error);
             if let Some(mut latest) =
                 failed.max_by_key(|one| one.failures.last().map(|failure| failure.at))
             {
@@ -172,6 +172,19 @@ impl Admin {
             .with_command(Command::new("dead").argument(handler));
         Ok(Some(problem.offering(Action::requeue(selection))))
     }
+}
+
+/// The delivery with the handler's last error. A worker that leaves a retry to another worker overwrites that error.
+fn with_own_error(mut delivery: Delivery) -> Option<Delivery> {
+    let error = delivery.error.as_mut()?;
+    if error.message.contains(LEFT_TO_ANOTHER) {
+        let own = delivery
+            .failures
+            .iter()
+            .rfind(|failure| !failure.message.contains(LEFT_TO_ANOTHER))?;
+        error.message = own.message.clone();
+    }
+    Some(delivery)
 }
 
 fn parked(view: &HandlerView) -> Option<String> {

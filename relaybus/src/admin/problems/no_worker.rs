@@ -187,9 +187,13 @@ fn workers_down(
         Some(service) => format!("No worker of {service} is running"),
         None => "No worker is running".to_owned(),
     };
+    let command: &str = match last.is_some_and(|report| report.has_stopped) {
+        true => "workers --ended",
+        false => "workers",
+    };
     let handlers = queues.iter().map(|queue| &queue.handler);
     let mut problem =
-        Problem::new(Cause::WorkersDown, headline, detail, "workers").affecting(handlers);
+        Problem::new(Cause::WorkersDown, headline, detail, command).affecting(handlers);
     problem.need.handler = (queues.len() == 1).then_some(total.handler);
     problem
 }

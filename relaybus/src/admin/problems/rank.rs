@@ -60,13 +60,20 @@ impl Cause {
                 Removed,
                 Behind,
             ],
-            Self::Crashing => &[WorkersDown, Unresponsive, Renamed, Removed, Behind],
+            Self::Crashing => &[
+                WorkersDown,
+                Unresponsive,
+                Renamed,
+                Removed,
+                Self::KeyBlocked,
+                Behind,
+            ],
             // A worker that cannot renew its lease looks gone, although it still runs.
             Self::Impaired => &[WorkersDown, Renamed, Removed],
             Self::BrokenWorker => &[Failing, Retrying],
             Self::TableLocked => &[Hung, Behind],
             // The problem of a pause suggests `resume`, which would restart the crashes.
-            Self::PoisonPaused => &[Self::Paused],
+            Self::PoisonPaused => &[Self::KeyBlocked, Self::Paused],
             Self::Unresponsive | Self::Hung => &[Behind],
             // The events that a renamed handler has missed went to its old id, so a backfill would repeat them.
             Self::Renamed | Self::Backfilling | Self::Interrupted => &[Missed],
