@@ -53,18 +53,13 @@ impl LeaseObservations {
         let margin = i64::try_from(margin.as_micros()).unwrap_or(i64::MAX);
         let mut expired = Vec::new();
         for other in others {
-            let observed = self
-                .0
-                .entry(other.owner.clone())
-                .or_insert(LeaseObservation {
-                    expires_at: other.expires_at,
-                    since: now,
-                });
+            let current = LeaseObservation {
+                expires_at: other.expires_at,
+                since: now,
+            };
+            let observed = self.0.entry(other.owner.clone()).or_insert(current);
             if observed.expires_at != other.expires_at {
-                *observed = LeaseObservation {
-                    expires_at: other.expires_at,
-                    since: now,
-                };
+                *observed = current;
             }
             if self.expiry_of(other, clock).saturating_add(margin) <= now {
                 expired.push(other.clone());
@@ -128,10 +123,8 @@ mod tests {
         for expires_at in [-1_000_000, 1_000_000] {
             let mut observations = LeaseObservations::default();
             for now in 0..31 {
-                assert!(
-                    !has_expired(&mut observations, other(expires_at, THERE), now),
-                    "at {now}"
-                );
+                let expired = has_expired(&mut observations, other(expires_at, THERE), now);
+                assert!(!expired, "at {now}");
             }
             assert!(has_expired(&mut observations, other(expires_at, THERE), 31));
         }
@@ -141,10 +134,8 @@ mod tests {
     fn a_renewal_restarts_the_observation() {
         let mut observations = LeaseObservations::default();
         for now in 0..300 {
-            assert!(
-                !has_expired(&mut observations, other(now / 10, THERE), now),
-                "at {now}"
-            );
+            let expired = has_expired(&mut observations, other(now / 10, THERE), now);
+            assert!(!expired, "at {now}");
         }
         // The last renewal was observed at second 290.
         assert!(!has_expired(&mut observations, other(29, THERE), 320));
@@ -158,10 +149,8 @@ mod tests {
             ..other(7, 0)
         };
         let mut observations = LeaseObservations::default();
-        assert!(
-            !has_expired(&mut observations, unknown(), 0)
-                && !has_expired(&mut observations, unknown(), 60)
-        );
+        assert!(!has_expired(&mut observations, unknown(), 0));
+        assert!(!has_expired(&mut observations, unknown(), 60));
         assert!(has_expired(&mut observations, unknown(), 61));
     }
 }

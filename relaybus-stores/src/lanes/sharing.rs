@@ -175,22 +175,16 @@ impl<const ALL: usize> OwnedLanes<ALL> {
             .map(|(yield_delay, full_for)| yield_delay.saturating_sub(full_for));
         let yields: bool = load.is_draining || left == Some(Duration::ZERO);
         let surplus: usize = self.active.count().saturating_sub(totals.share);
-        let owed: usize = surplus.min(
-            totals
-                .wanted
-                .saturating_sub(ownership.free + self.releasing.count()),
-        );
+        let offered: usize = ownership.free + self.releasing.count();
+        let owed: usize = surplus.min(totals.wanted.saturating_sub(offered));
         if yields {
             self.start_releasing(self.active.without(busy()), ALL, LaneSet::default());
         } else if owed > 0 {
             self.start_releasing(self.active, owed, busy());
         } else if !load.declined.is_empty() {
             let idle: LaneSet = self.active.and(load.declined).without(busy());
-            self.start_releasing(
-                idle,
-                totals.room.saturating_sub(ownership.free),
-                LaneSet::default(),
-            );
+            let room: usize = totals.room.saturating_sub(ownership.free);
+            self.start_releasing(idle, room, LaneSet::default());
         }
         let has_passed_on: bool = !load.declined.without(self.active).is_empty();
         let is_stuck: bool = has_passed_on || load.full_for >= Some(YIELD_DELAY);
@@ -387,11 +381,8 @@ mod tests {
         ];
         for (mine, peers, take) in cases {
             let mine = lanes(0..mine);
-            assert_eq!(
-                rebalance(&mut owning(mine), &ownership(mine, peers)).take,
-                take,
-                "{peers:?}"
-            );
+            let decision = rebalance(&mut owning(mine), &ownership(mine, peers));
+            assert_eq!(decision.take, take, "{peers:?}");
         }
     }
 
@@ -407,10 +398,8 @@ mod tests {
             assert_eq!(owned.active().count(), left, "{other:?}");
         }
         let mut owned = owning(lanes(0..100));
-        rebalance(
-            &mut owned,
-            &ownership(lanes(0..100), &[peer(0, true), peer(70, false)]),
-        );
+        let lopsided = ownership(lanes(0..100), &[peer(0, true), peer(70, false)]);
+        rebalance(&mut owned, &lopsided);
         assert_eq!(owned.active().count(), 100, "the free lanes are enough");
     }
 
@@ -418,11 +407,8 @@ mod tests {
     fn idle_lanes_are_released_first_and_busy_ones_once_idle() {
         let mut owned = owning(lanes(0..130));
         let busy = || lanes(1..130);
-        owned.rebalance(
-            &ownership(lanes(0..130), &[peer(126, true)]),
-            &Load::default(),
-            busy,
-        );
+        let above_share = ownership(lanes(0..130), &[peer(126, true)]);
+        owned.rebalance(&above_share, &Load::default(), busy);
         assert_eq!(owned.releasable(busy), lanes(0..1));
         owned.record_released(lanes(0..1));
         assert!(owned.releasable(busy).is_empty(), "the other one is busy");
@@ -450,11 +436,8 @@ mod tests {
     fn a_worker_below_its_share_wants_lanes() {
         let mine = lanes(0..10);
         let wants = |free: usize| {
-            rebalance(
-                &mut owning(mine),
-                &ownership(mine, &[peer(246 - free, false)]),
-            )
-            .wants
+            let peers = [peer(246 - free, false)];
+            rebalance(&mut owning(mine), &ownership(mine, &peers)).wants
         };
         assert!(wants(0) && wants(100) && !wants(118));
     }
@@ -502,13 +485,8 @@ mod tests {
                     full_for,
                     ..Load::default()
                 };
-                owned
-                    .rebalance(
-                        &ownership(mine, &[peer(128, false)]),
-                        &load,
-                        LaneSet::default,
-                    )
-                    .is_full
+                let balanced = ownership(mine, &[peer(128, false)]);
+                owned.rebalance(&balanced, &load, LaneSet::default).is_full
             });
         assert_eq!(
             reports,
@@ -528,11 +506,8 @@ mod tests {
             ..Load::default()
         };
         let mut owned = owning(mine);
-        let decision = owned.rebalance(
-            &ownership(mine, &[peer(120, false), full, full]),
-            &load,
-            LaneSet::default,
-        );
+        let crowded = ownership(mine, &[peer(120, false), full, full]);
+        let decision = owned.rebalance(&crowded, &load, LaneSet::default);
         assert_eq!(owned.releasable(LaneSet::default).count(), 9);
         assert!(decision.is_full && !decision.wants);
     }

@@ -209,10 +209,8 @@ impl<const ALL: usize> Fleet<ALL> {
 impl<const ALL: usize> Worker<ALL> {
     /// Decides which lanes to take and to release by the rules of release 0.4.0. Returns the lanes to release.
     fn rebalance_as_0_4(&mut self, ownership: &LaneOwnership, busy: LaneSet) -> LaneSet {
-        let (share, own) = (
-            ALL.div_ceil(ownership.peers.len() + 1),
-            ownership.mine.count(),
-        );
+        let share: usize = ALL.div_ceil(ownership.peers.len() + 1);
+        let own: usize = ownership.mine.count();
         let stayed_free: bool = self.free_since == Some(ownership.epoch);
         self.free_since = (ownership.free > 0).then_some(ownership.epoch);
         let max: usize = if stayed_free { ALL } else { share };
@@ -220,13 +218,8 @@ impl<const ALL: usize> Worker<ALL> {
         self.reported.wants = own + ownership.free < share;
         let gives: bool = ownership.free == 0 && ownership.peers.iter().any(|peer| peer.wants);
         let surplus: usize = if gives { own.saturating_sub(share) } else { 0 };
-        ownership
-            .mine
-            .without(busy)
-            .lanes()
-            .rev()
-            .take(surplus)
-            .collect()
+        let idle: LaneSet = ownership.mine.without(busy);
+        idle.lanes().rev().take(surplus).collect()
     }
 }
 
@@ -252,11 +245,8 @@ fn every_worker_gets_its_share_and_lanes_come_to_rest() {
         let counts: Vec<usize> = (0..workers)
             .map(|index| fleet.lanes_of(index).count())
             .collect();
-        assert_eq!(
-            (fleet.epoch, counts.iter().sum()),
-            (epoch, ALL),
-            "{counts:?}"
-        );
+        let owned: usize = counts.iter().sum();
+        assert_eq!((fleet.epoch, owned), (epoch, ALL), "{counts:?}");
         assert!(
             previous > 0 || counts.iter().all(|&count| count >= ALL / workers),
             "{counts:?}"
@@ -355,16 +345,10 @@ fn lanes_do_not_move_while_all_workers_are_full() {
             let (epoch, started) = (fleet.epoch, fleet.waits.len());
             fleet.run(40_000);
             let case: String = format!("{previous} of {workers}, {lasts} ms, {has_yielded}");
-            assert_eq!(
-                fleet.epoch,
-                if has_yielded { epoch } else { balanced },
-                "{case}"
-            );
-            assert_eq!(
-                (fleet.waits.len() - started) as u64,
-                workers as u64 * 40_000 / lasts,
-                "{case}"
-            );
+            let expected = if has_yielded { epoch } else { balanced };
+            assert_eq!(fleet.epoch, expected, "{case}");
+            let calls = (fleet.waits.len() - started) as u64;
+            assert_eq!(calls, workers as u64 * 40_000 / lasts, "{case}");
         }
     }
 }

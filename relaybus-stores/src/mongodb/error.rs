@@ -10,6 +10,7 @@ use mongodb::bson::{self, Document};
 pub(super) use mongodb::error::Error as DriverError;
 use mongodb::error::{ErrorKind, TRANSIENT_TRANSACTION_ERROR, WriteFailure};
 use relaybus::Error;
+use relaybus::store::StoreFault;
 use serde::Deserialize;
 
 /// Extracts the MongoDB driver's error, including its error labels, from a relaybus error.
@@ -84,10 +85,7 @@ pub(super) fn is_aborted(error: &DriverError) -> bool {
 }
 
 /// Classifies a driver error by its message, because a wrapper such as `anyhow::Error` leaves nothing else of it.
-pub(super) fn fault_from_message(
-    error: &dyn std::error::Error,
-) -> Option<relaybus::store::StoreFault> {
-    use relaybus::store::StoreFault;
+pub(super) fn fault_from_message(error: &dyn std::error::Error) -> Option<StoreFault> {
     let message: String = error.to_string();
     let (kind, rest) = message.strip_prefix("Kind: ")?.split_once(", labels: {")?;
     let has_code = |code: &i32| kind.contains(&format!("Error code {code} "));

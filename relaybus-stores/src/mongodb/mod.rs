@@ -328,11 +328,8 @@ impl EventStore for MongoStore {
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        let server = self
-            .inner
-            .options
-            .change_streams
-            .then_some(&self.inner.server);
+        let inner = &self.inner;
+        let server = inner.options.change_streams.then_some(&inner.server);
         Ok(Some(self.inner.wakeups.watch(server, wake).await))
     }
 
@@ -346,11 +343,8 @@ impl EventStore for MongoStore {
         self.inner.wakeups.close();
         self.inner.transactions.handler_sessions.clear();
         if self.owns_client {
-            timeout(
-                CLOSE_TIMEOUT,
-                self.client().clone().shutdown().into_future(),
-            )
-            .await;
+            let shutdown = self.client().clone().shutdown();
+            timeout(CLOSE_TIMEOUT, shutdown.into_future()).await;
         }
         self.force_close();
         Ok(())
@@ -362,13 +356,8 @@ impl EventStore for MongoStore {
         self.inner.server.close();
         self.inner.transactions.handler_sessions.clear();
         if self.owns_client {
-            detach(
-                self.client()
-                    .clone()
-                    .shutdown()
-                    .immediate(true)
-                    .into_future(),
-            );
+            let shutdown = self.client().clone().shutdown().immediate(true);
+            detach(shutdown.into_future());
         }
     }
 }

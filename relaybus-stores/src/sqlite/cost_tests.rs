@@ -78,11 +78,8 @@ async fn an_event_costs_four_statements_to_publish_and_to_handle() {
     // Two calls with four statements per event: `BEGIN`; the completion with the state check and `COMMIT`. One claim
     // covers many events, so the division rounds the claims away.
     let (calls, statements): (usize, usize) = SENT.take();
-    assert_eq!(
-        (calls / EVENTS, statements / EVENTS),
-        (2, 4),
-        "{calls}, {statements}"
-    );
+    let per_event = (calls / EVENTS, statements / EVENTS);
+    assert_eq!(per_event, (2, 4), "{calls}, {statements}");
 }
 
 #[cfg(target_os = "linux")]
@@ -169,10 +166,8 @@ async fn a_backlog_takes_breaks_only_beside_other_connections() {
     use sqlx::{ConnectOptions, Connection, Executor};
     let always: bool = !crate::machine::IS_LINUX;
     let (_folder, bus) = bus().await;
-    let (store, peer) = (
-        bus.store(),
-        SqliteStore::open(bus.store().path()).await.unwrap(),
-    );
+    let store = bus.store();
+    let peer = SqliteStore::open(store.path()).await.unwrap();
     publish(&bus, 1, 1).await;
     bus.drain().await.unwrap();
     peer.reader()
@@ -193,14 +188,10 @@ async fn a_backlog_takes_breaks_only_beside_other_connections() {
         own.execute("BEGIN IMMEDIATE").await.unwrap();
         assert!(takes_break(store).await);
         if publishes {
-            bus.publish(
-                &mut own,
-                Note {
-                    text: String::new(),
-                },
-            )
-            .await
-            .unwrap();
+            let note = Note {
+                text: String::new(),
+            };
+            bus.publish(&mut own, note).await.unwrap();
         }
         own.close().await.unwrap();
         // After a publish, the marker file stays locked although the connection is closed. A worker in another

@@ -183,11 +183,8 @@ impl SqliteStore {
     /// # Cancel safety
     /// Dropping the future does not leak any resources.
     pub async fn reader(&self) -> Result<PoolConnection<sqlx::Sqlite>> {
-        self.inner
-            .application_readers
-            .acquire()
-            .await
-            .map_err(|error| self.inner.error("open a connection", error))
+        let opened = self.inner.application_readers.acquire().await;
+        opened.map_err(|error| self.inner.error("open a connection", error))
     }
 
     /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database

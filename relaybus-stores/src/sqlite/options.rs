@@ -138,12 +138,8 @@ impl SqliteStoreBuilder {
         if valid {
             return Ok(());
         }
-        let shown: String = self
-            .prefix
-            .chars()
-            .filter(|c| !c.is_control())
-            .take(64)
-            .collect();
+        let printable = self.prefix.chars().filter(|c| !c.is_control());
+        let shown: String = printable.take(64).collect();
         Err(Error::configuration(format!(
             "`{shown}` is not a valid table prefix: use 1 to {MAX_PREFIX} lowercase letters, digits and `_`, not starting with a digit or `sqlite_`"
         )))

@@ -401,14 +401,8 @@ mod tests {
                 .map(|index| CallPosition::of(index, calls))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(frames(1), [CallPosition::Whole]);
-        assert_eq!(
-            frames(3),
-            [
-                CallPosition::First,
-                CallPosition::Middle,
-                CallPosition::Last
-            ]
-        );
+        use CallPosition::{First, Last, Middle, Whole};
+        assert_eq!(frames(1), [Whole]);
+        assert_eq!(frames(3), [First, Middle, Last]);
     }
 }

@@ -87,11 +87,8 @@ impl Listener {
         let mut listed = lock(&self.lanes);
         for (index, (handler, lanes)) in owned.enumerate() {
             if index == listed.len() {
-                listed.push((
-                    handler.clone(),
-                    hash_of(handler.as_str()),
-                    LaneSet::default(),
-                ));
+                let hash = hash_of(handler.as_str());
+                listed.push((handler.clone(), hash, LaneSet::default()));
             }
             let before = std::mem::replace(&mut listed[index].2, *lanes);
             if before != *lanes && !lanes.without(before).is_empty() {

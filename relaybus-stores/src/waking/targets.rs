@@ -142,9 +142,8 @@ mod tests {
         let targets = WakeTargets::from_text("00000001ffffffff:00ff");
         assert_eq!(targets.to_text(), "00000001ffffffff:00ff");
         let intersects = |handler, lane| targets.intersects(handler, [lane].into_iter().collect());
-        assert!(
-            intersects(1, 255) && intersects(u32::MAX, 0) && !intersects(2, 0) && !intersects(1, 1)
-        );
+        assert!(intersects(1, 255) && intersects(u32::MAX, 0));
+        assert!(!intersects(2, 0) && !intersects(1, 1));
     }
 
     #[test]

@@ -61,13 +61,10 @@ impl InsertBatcher {
             .unzip();
         let failure = server.commands(STORING).insert(&documents).await.err();
         for (index, caller) in callers.into_iter().enumerate() {
-            drop(
-                caller.send(
-                    failure
-                        .as_ref()
-                        .map_or(Ok(true), |error| result_at(error, index)),
-                ),
-            );
+            let result = failure
+                .as_ref()
+                .map_or(Ok(true), |error| result_at(error, index));
+            drop(caller.send(result));
         }
     }
 }

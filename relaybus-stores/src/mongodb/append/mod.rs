@@ -88,12 +88,10 @@ impl Inner {
                 .has_partial_publish
                 .store(was_partial, Ordering::Relaxed);
         }
-        state.has_due.fetch_or(
-            result
-                .as_ref()
-                .is_ok_and(|appended| has_due(batch, appended)),
-            Ordering::Relaxed,
-        );
+        let is_due = result
+            .as_ref()
+            .is_ok_and(|appended| has_due(batch, appended));
+        state.has_due.fetch_or(is_due, Ordering::Relaxed);
         let appended = result?;
         self.check_subscriptions(batch, Some(&appended)).await?;
         Ok(appended)
@@ -214,20 +212,11 @@ impl Inner {
         // Every server response sets the session's operation time, so a session without one has sent no command yet. A
         // reused handler session already has one, so its transaction is never restarted here.
         let is_first = session.operation_time().is_none();
-        let (mut backoff, mut check) = (
-            Backoff::new(state.budget.unwrap_or(TIMEOUT)),
-            DuplicateCheck::SuppliedIds,
-        );
+        let mut backoff = Backoff::new(state.budget.unwrap_or(TIMEOUT));
+        let mut check = DuplicateCheck::SuppliedIds;
         loop {
-            let error = match self
-                .write(
-                    self.server.commands(STORING).inside(session),
-                    batch,
-                    now,
-                    check,
-                )
-                .await
-            {
+            let commands = self.server.commands(STORING).inside(session);
+            let error = match self.write(commands, batch, now, check).await {
                 Err(error) if is_first => error,
                 result => return result,
             };

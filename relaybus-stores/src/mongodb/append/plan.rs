@@ -148,10 +148,8 @@ impl<'b> Plan<'b> {
 
     /// Converts a time from the publisher's clock to the clock of the storage time, in microseconds.
     fn by_store_clock(&self, at: Timestamp) -> i64 {
-        let shift = self
-            .now
-            .as_micros()
-            .saturating_sub(self.publisher_time.as_micros());
+        let now = self.now.as_micros();
+        let shift = now.saturating_sub(self.publisher_time.as_micros());
         at.as_micros().saturating_add(shift)
     }
 

@@ -81,12 +81,11 @@ impl Inner {
             let held: Vec<Bson> = handler.held.leases().map(id_of).collect();
             let mut filter = doc! { "h": id.as_str(), "l": { "$in": handler.active_buckets() }, "_id": { "$nin": held } };
             filter.extend(waits.clone());
-            queries.push(
-                self.server
-                    .query(filter)
-                    .top(MAX_CORRECTED, doc! { due: 1 })
-                    .then(doc! { "$project": { due: 1 } }),
-            );
+            let earliest = self
+                .server
+                .query(filter)
+                .top(MAX_CORRECTED, doc! { due: 1 });
+            queries.push(earliest.then(doc! { "$project": { due: 1 } }));
         }
         queries
     }

@@ -118,21 +118,15 @@ impl Inner {
             && request.completed.is_empty()
             && request.finished.is_empty()
             && !sweeps;
-        let beats: bool = sweeps
-            && session
-                .heartbeat
-                .as_ref()
-                .is_some_and(|beat| beat.is_due(request.steady));
+        let heartbeat = session.heartbeat.as_ref();
+        let beats: bool = sweeps && heartbeat.is_some_and(|beat| beat.is_due(request.steady));
         let renew: Option<Timestamp> = request
             .renew
             .or(beats.then(|| request.steady.after(session.lease)));
         // Writes are slow just after an election, so a cycle that has already renewed the lease does not write again
         // only to renew it.
-        if !held.is_empty()
-            || session.document.is_dirty
-            || renew.is_some() && !has_renewed
-            || is_bare
-        {
+        let must_renew = renew.is_some() && !has_renewed;
+        if !held.is_empty() || session.document.is_dirty || must_renew || is_bare {
             self.write_session(session, &held, Vec::new(), renew)
                 .await?;
         }
@@ -140,11 +134,8 @@ impl Inner {
             heartbeat.sent(request.steady);
             turn.renewed = request.renew.is_none();
         }
-        let lanes: HashSet<u8> = held
-            .iter()
-            .flat_map(|run| &run.leases)
-            .map(|lease| lease.token.lane)
-            .collect();
+        let leases = held.iter().flat_map(|run| &run.leases);
+        let lanes: HashSet<u8> = leases.map(|lease| lease.token.lane).collect();
         turn.lanes = lanes.len();
         held.into_iter().for_each(|run| hold(session, run));
         let requested = limits
@@ -201,10 +192,9 @@ impl Inner {
         } else if !took {
             return Ok(scanned);
         }
-        session
-            .handlers
-            .values_mut()
-            .for_each(|handler| handler.scanner = Scanner::default());
+        for handler in session.handlers.values_mut() {
+            handler.scanner = Scanner::default();
+        }
         self.scan(session, limits, Vec::new()).await
     }
 

@@ -105,8 +105,6 @@ pub(super) fn entry_in(document: &RawDocument) -> Option<QueueEntry> {
         .get_str("q")
         .map(QueueId::stored)
         .unwrap_or_default();
-    Some(QueueEntry::new(
-        queue,
-        Timestamp::from_micros(number_at(document, "u")?),
-    ))
+    let due = Timestamp::from_micros(number_at(document, "u")?);
+    Some(QueueEntry::new(queue, due))
 }

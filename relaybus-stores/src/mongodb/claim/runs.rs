@@ -49,11 +49,8 @@ impl Inner {
             .iter()
             .map(|query| self.runs_of(query))
             .collect();
-        let result = self
-            .commands(session, "claim deliveries")
-            .in_one_snapshot()
-            .fetch(queries)
-            .await?;
+        let commands = self.commands(session, "claim deliveries");
+        let result = commands.in_one_snapshot().fetch(queries).await?;
         let mut read = HashMap::<(HandlerId, OrderingKey), Vec<Row>>::new();
         for row in rows(result)? {
             if let Some(name) = row.handler.clone().zip(row.key.clone()) {

@@ -108,16 +108,12 @@ impl Inner {
             .enumerate()
             .filter(|(_, search)| search.after.is_none());
         queries.extend(oldest.map(|(index, search)| self.oldest_queued(search, index, limits.now)));
-        queries.extend(
-            groups
-                .iter()
-                .map(|group| self.unkeyed(session, group, limits.now)),
-        );
-        queries.extend(
-            keyed
-                .chunks(MAX_HANDLERS_PER_QUERY)
-                .map(|ids| self.keyed_query(session, ids, limits.now)),
-        );
+        for group in &groups {
+            queries.push(self.unkeyed(session, group, limits.now));
+        }
+        for ids in keyed.chunks(MAX_HANDLERS_PER_QUERY) {
+            queries.push(self.keyed_query(session, ids, limits.now));
+        }
         let mut commands = self.commands(session, "claim deliveries");
         let (mut scanned, mut keys, sent) = (Scanned::default(), Vec::new(), instant());
         scanned.found.resize(limits.searches.len(), Vec::new());
@@ -169,12 +165,8 @@ impl Inner {
             if let Some(SessionHandler { scanner, .. }) = session.handlers.get_mut(id)
                 && (limits.sweeps || scanner.needs_keys(limits.runs_of(id)))
             {
-                head_scans.extend(
-                    scanner
-                        .head_cursor
-                        .as_ref()
-                        .map(|after| (id, self.heads_query(id, after))),
-                );
+                let cursor = scanner.head_cursor.as_ref();
+                head_scans.extend(cursor.map(|after| (id, self.heads_query(id, after))));
             }
         }
         let (scanning, pages): (Vec<_>, _) = head_scans.into_iter().unzip();
@@ -391,15 +383,13 @@ impl ScannedKey {
                 .filter(|&end| self.last == end && self.rows <= run.leases.len());
         } else if self.due <= limits.now && handler.buckets.active().has(self.bucket) {
             let is_long = self.rows > limits.run_length;
-            handler.scanner.offer(
-                Candidate {
-                    key: self.key,
-                    due: self.due,
-                    is_long,
-                    is_continued: false,
-                },
-                limits.now,
-            );
+            let candidate = Candidate {
+                key: self.key,
+                due: self.due,
+                is_long,
+                is_continued: false,
+            };
+            handler.scanner.offer(candidate, limits.now);
         }
     }
 }

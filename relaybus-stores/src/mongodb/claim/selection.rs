@@ -146,10 +146,6 @@ fn missing<'f>(found: &'f [CandidateRun], events: &Events) -> HashSet<&'f EventI
 fn claimed(row: &Row, epoch: i64, events: &Events) -> Option<Claimed> {
     let lease = row.lease(epoch)?;
     let (event, stored_at) = events.get(&lease.event_id)?;
-    Some(Claimed::new(
-        lease,
-        Arc::clone(event),
-        row.attempts,
-        *stored_at,
-    ))
+    let event = Arc::clone(event);
+    Some(Claimed::new(lease, event, row.attempts, *stored_at))
 }

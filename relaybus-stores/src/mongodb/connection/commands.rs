@@ -122,23 +122,15 @@ impl<'a> Commands<'a> {
         let (server, client_timeout) = (self.server, self.client_timeout());
         if let Some(session) = self.transaction.as_deref_mut() {
             let sent = server.command(command).session(session);
-            return server
-                .call(self.operation, client_timeout, async {
-                    check_write_errors(sent.await?)
-                })
-                .await;
+            let checked = async { check_write_errors(sent.await?) };
+            return server.call(self.operation, client_timeout, checked).await;
         }
         command.insert("maxTimeMS", self.millis());
-        command.insert(
-            "writeConcern",
-            doc! { "w": "majority", "wtimeout": self.millis() },
-        );
+        let concern = doc! { "w": "majority", "wtimeout": self.millis() };
+        command.insert("writeConcern", concern);
         let sent = server.command(command);
-        let result = server
-            .call(self.operation, client_timeout, async {
-                check_write_errors(sent.await?)
-            })
-            .await?;
+        let checked = async { check_write_errors(sent.await?) };
+        let result = server.call(self.operation, client_timeout, checked).await?;
         server.record_write_time(result.get_timestamp("operationTime").ok());
         Ok(result)
     }
@@ -149,10 +141,8 @@ impl<'a> Commands<'a> {
         if documents.is_empty() {
             return Ok(());
         }
-        let (insert, client_timeout) = (
-            self.server.outbox.insert_many(documents),
-            self.client_timeout(),
-        );
+        let insert = self.server.outbox.insert_many(documents);
+        let client_timeout = self.client_timeout();
         let is_ordered = self.can_afford_order();
         let insert = match self.transaction.as_deref_mut() {
             Some(session) => insert.ordered(is_ordered).session(session),
@@ -224,10 +214,8 @@ impl<'a> Commands<'a> {
     /// Reads the outbox documents with these ids, without their payloads and headers. Ids that do not exist are
     /// skipped.
     pub(crate) async fn row_states(&mut self, ids: Vec<Bson>) -> Result<Vec<Row>> {
-        rows(
-            self.by_ids(self.server.outbox.name(), ids, doc! { "p": 0, "hd": 0 })
-                .await?,
-        )
+        let outbox = self.server.outbox.name();
+        rows(self.by_ids(outbox, ids, doc! { "p": 0, "hd": 0 }).await?)
     }
 
     pub(crate) async fn by_ids(
@@ -303,11 +291,8 @@ impl<'a> Commands<'a> {
 
     async fn read(&mut self, command: Document) -> Result<Vec<RawDocumentBuf>> {
         let (server, client_timeout) = (self.server, self.client_timeout());
-        let all = all_of(
-            server,
-            self.as_read(command),
-            self.transaction.as_deref_mut(),
-        );
+        let read = self.as_read(command);
+        let all = all_of(server, read, self.transaction.as_deref_mut());
         server
             .call(self.operation, client_timeout, all.boxed())
             .await

@@ -102,10 +102,8 @@ impl Server {
             Ok((sent, self.call("reach MongoDB", TIMEOUT * 2, hello).await?))
         })
         .await?;
-        self.is_sharded.store(
-            hello.get_str("msg").ok() == Some("isdbgrid"),
-            Ordering::Relaxed,
-        );
+        let is_sharded = hello.get_str("msg").ok() == Some("isdbgrid");
+        self.is_sharded.store(is_sharded, Ordering::Relaxed);
         if !hello.contains_key("setName") && !self.is_sharded() {
             return Err(Error::configuration(
                 "the MongoDB server is standalone, but transactions require a replica set: start it with `mongod --replSet rs0` and run `rs.initiate()` once; a single member is enough",

@@ -163,13 +163,8 @@ impl Transactions {
         if is_of_handler && let Some(session) = self.handler_sessions.take() {
             return Ok(session);
         }
-        let session: ClientSession = self
-            .server
-            .db
-            .client()
-            .start_session()
-            .await
-            .map_err(not_begun)?;
+        let client = self.server.db.client();
+        let session: ClientSession = client.start_session().await.map_err(not_begun)?;
         if is_of_handler {
             self.handler_sessions
                 .register(&self.server, session.id().clone())

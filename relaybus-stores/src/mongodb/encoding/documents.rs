@@ -77,12 +77,10 @@ pub(crate) fn queue_fields(headers: &Headers) -> (Option<QueueId>, Option<String
     }
     let scheduling = Scheduling::of(headers);
     let queue = (scheduling != Scheduling::default()).then(|| QueueId::new(&scheduling));
-    (
-        queue,
-        scheduling
-            .tenant
-            .filter(|_| scheduling.priority == Priority::High),
-    )
+    let tenant = scheduling
+        .tenant
+        .filter(|_| scheduling.priority == Priority::High);
+    (queue, tenant)
 }
 
 /// Converts a time into an event position, the number that orders stored events. Each microsecond has 256 positions,
@@ -267,14 +265,8 @@ impl Row {
         };
         let position = (self.position << 1) | i64::from(self.is_separate());
         let due_at = Timestamp::from_micros(self.due);
-        Some(Lease::new(
-            event,
-            self.handler.clone()?,
-            self.key.clone(),
-            position,
-            due_at,
-            token,
-        ))
+        let (handler, key) = (self.handler.clone()?, self.key.clone());
+        Some(Lease::new(event, handler, key, position, due_at, token))
     }
 
     /// Returns the fields that distinguish this event from a different event with the same id, or `None` if the query
@@ -314,11 +306,8 @@ impl Row {
 /// Reads a 32-bit or 64-bit BSON integer. Both are accepted, because copying a document in a MongoDB shell can narrow
 /// its 64-bit integers.
 pub(crate) fn number<N: TryFrom<i64>>(value: RawBsonRef<'_>) -> Option<N> {
-    value
-        .as_i64()
-        .or(value.as_i32().map(i64::from))?
-        .try_into()
-        .ok()
+    let number = value.as_i64().or(value.as_i32().map(i64::from))?;
+    number.try_into().ok()
 }
 
 pub(crate) fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
@@ -341,10 +330,8 @@ pub(crate) fn handlers_in(array: RawBsonRef<'_>) -> Vec<HandlerId> {
 
 fn failure_in(failure: RawBsonRef<'_>) -> Option<(i64, String)> {
     let failure = failure.as_document()?;
-    Some((
-        number_at(failure, "c")?,
-        failure.get_str("m").ok()?.to_owned(),
-    ))
+    let code = number_at(failure, "c")?;
+    Some((code, failure.get_str("m").ok()?.to_owned()))
 }
 
 fn event_in(id: RawBsonRef<'_>) -> Option<EventId> {

@@ -94,11 +94,8 @@ impl SessionDocument {
     /// reads the listed deliveries and omits those whose claim has ended since.
     pub(crate) async fn in_flight(&self, commands: &mut Commands<'_>) -> Result<Vec<InFlight>> {
         let ids = self.listed().map(|(id, _)| id.clone()).collect();
-        let rows = commands
-            .row_states(ids)
-            .await?
-            .into_iter()
-            .filter(Row::is_unfinished);
+        let states = commands.row_states(ids).await?;
+        let rows = states.into_iter().filter(Row::is_unfinished);
         let mut rows: HashMap<String, Row> =
             rows.map(|row| (format!("{:?}", row.id), row)).collect();
         let mut held = Vec::new();

@@ -64,13 +64,12 @@ impl Inner {
             // Take the lowest free buckets for every handler, because handlers with the same buckets can share a query.
             let take: LaneSet = free.lanes().take(decision.take).collect();
             taken.extend(take.lanes().map(|bucket| Bson::from(bucket_id(id, bucket))));
-            after.push(
-                handler
-                    .mine
-                    .lanes()
-                    .chain(take.lanes())
-                    .collect::<LaneSet>(),
-            );
+            let owned_after: LaneSet = handler
+                .mine
+                .lanes()
+                .chain(take.lanes())
+                .collect::<LaneSet>();
+            after.push(owned_after);
         }
         if taken.is_empty() {
             return Ok(false);
@@ -124,16 +123,14 @@ fn bucket_ownership(
             slots: Slots::reported(is_full, other.holds_deliveries),
         });
     }
-    (
-        LaneOwnership {
-            mine,
-            free: free.count(),
-            epoch,
-            peers,
-            siblings,
-        },
-        free,
-    )
+    let ownership = LaneOwnership {
+        mine,
+        free: free.count(),
+        epoch,
+        peers,
+        siblings,
+    };
+    (ownership, free)
 }
 
 impl MongoSession {

@@ -65,14 +65,8 @@ impl Inner {
             if let Some(limit) = heartbeat.stated_limit() {
                 document.insert("sl", limit);
             }
-            document.insert(
-                "tx",
-                request
-                    .transactional
-                    .iter()
-                    .map(HandlerId::as_str)
-                    .collect::<Vec<_>>(),
-            );
+            let transactional = request.transactional.iter().map(HandlerId::as_str);
+            document.insert("tx", transactional.collect::<Vec<_>>());
         }
         let mut registry = self.transactions.handler_sessions.registry.lock().await;
         if !request.transactional.is_empty() {
@@ -89,13 +83,9 @@ impl Inner {
             .for_each(Heartbeat::warn_about_probation);
         // The session exists now and may own buckets, so do not fail if acquiring them fails. The first dispatch cycle
         // recovers as it does after an interrupted cycle.
+        let first_turn = TurnRequest::new(request.now);
         session.was_interrupted = self
-            .rebalance(
-                &mut session,
-                &others,
-                &TurnRequest::new(request.now),
-                &mut None,
-            )
+            .rebalance(&mut session, &others, &first_turn, &mut None)
             .await
             .is_err();
         Ok(session)

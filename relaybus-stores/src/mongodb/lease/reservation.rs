@@ -47,13 +47,10 @@ impl Inner {
         if session.reserved.is_empty() && session.heartbeat.is_some() && !session.has_global_limit {
             let held = session.handlers.values().flat_map(|own| own.held.leases());
             let ids: Vec<Bson> = held.map(id_of).collect();
+            let fields = doc! { "h": 1, "ro": 1, "ra": 1 };
             let found: Vec<RawDocumentBuf> = self
                 .commands(session, FINISHING)
-                .by_ids(
-                    self.server.outbox.name(),
-                    ids,
-                    doc! { "h": 1, "ro": 1, "ra": 1 },
-                )
+                .by_ids(self.server.outbox.name(), ids, fields)
                 .await?;
             let mut reserved: HashMap<DeliveryId, i64> = HashMap::new();
             for document in found {
@@ -100,14 +97,10 @@ impl Inner {
         began: Instant,
         completed: Vec<Settled>,
     ) -> Result<Turn> {
-        let expires_at: Timestamp = request
-            .renew
-            .unwrap_or(session.expires_at)
-            .max(session.expires_at);
-        let due: Timestamp = request
-            .now
-            .after(expires_at.since(request.steady))
-            .after(self.options.takeover_margin);
+        let renewed: Timestamp = request.renew.unwrap_or(session.expires_at);
+        let expires_at: Timestamp = renewed.max(session.expires_at);
+        let lease_ends: Timestamp = request.now.after(expires_at.since(request.steady));
+        let due: Timestamp = lease_ends.after(self.options.takeover_margin);
         let mut changes: Vec<(Document, Document)> = Vec::new();
         for run in session.runs() {
             let reserved = run

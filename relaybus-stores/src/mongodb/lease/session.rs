@@ -251,10 +251,8 @@ impl MongoSession {
     /// name, because the unique index would treat two empty arrays as duplicates.
     pub(crate) fn bucket_ids(&self) -> Vec<Bson> {
         let bucket_ids = self.handlers.iter().flat_map(|(id, handler)| {
-            handler
-                .mine
-                .lanes()
-                .map(|bucket| bucket_id(id, bucket).into())
+            let buckets = handler.mine.lanes();
+            buckets.map(|bucket| bucket_id(id, bucket).into())
         });
         std::iter::once(self.owner.as_str().into())
             .chain(bucket_ids)
@@ -287,11 +285,9 @@ impl MongoSession {
                 ),
             }
         }
-        groups.extend(
-            singles
-                .into_iter()
-                .map(|(claims, ids)| doc! { "c": claims, "i": ids }),
-        );
+        for (claims, ids) in singles {
+            groups.push(doc! { "c": claims, "i": ids });
+        }
         groups
     }
 }

@@ -166,18 +166,12 @@ impl Inner {
             let sharing = doc! { "_id": { "$nin": dead }, "ss": &ids[0] };
             let sharing =
                 Query::on(&self.server.sessions, sharing).then(doc! { "$project": { "_id": 1 } });
-            if !self
-                .commands(by, KILLING)
-                .fetch(vec![sharing])
-                .await?
-                .is_empty()
-            {
+            let shared = self.commands(by, KILLING).fetch(vec![sharing]).await?;
+            if !shared.is_empty() {
                 return Ok(());
             }
-            let kill = self
-                .server
-                .command(doc! { "killSessions": ids })
-                .into_future();
+            let command = doc! { "killSessions": ids };
+            let kill = self.server.command(command).into_future();
             self.server
                 .call(KILLING, by.timeout(), kill)
                 .await

@@ -27,17 +27,11 @@ impl Inner {
     ) -> Result<usize> {
         let named = letters.iter().map(|(letter, _)| letter).collect();
         let mut changes = Vec::new();
-        for (row, (letter, due_at)) in self
-            .unchanged(commands, named)
-            .await?
-            .into_iter()
-            .zip(letters)
-        {
+        let unchanged = self.unchanged(commands, named).await?;
+        for (row, (letter, due_at)) in unchanged.into_iter().zip(letters) {
             if let Some(row) = row.filter(is_dead) {
-                changes.push((
-                    doc! { "_id": &row.id },
-                    requeue_update(letter.id.event_id(), &row, *due_at, now),
-                ));
+                let update = requeue_update(letter.id.event_id(), &row, *due_at, now);
+                changes.push((doc! { "_id": &row.id }, update));
             }
         }
         commands.update(changes).await
@@ -60,11 +54,8 @@ impl Inner {
         delivery: &Delivery,
         now: Timestamp,
     ) -> Result<usize> {
-        let Some(row) = self
-            .pending(commands, delivery)
-            .await?
-            .filter(|row| row.due > now.as_micros())
-        else {
+        let pending = self.pending(commands, delivery).await?;
+        let Some(row) = pending.filter(|row| row.due > now.as_micros()) else {
             return Ok(0);
         };
         let due = doc! { due_field(row.key.as_ref()): now.as_micros() };
@@ -84,12 +75,8 @@ impl Inner {
         let Some(row) = self.pending(commands, delivery).await? else {
             return Ok(0);
         };
-        let change = dead_letter_update(
-            delivery.id.handler(),
-            due_field(row.key.as_ref()),
-            error,
-            now,
-        );
+        let due = due_field(row.key.as_ref());
+        let change = dead_letter_update(delivery.id.handler(), due, error, now);
         commands
             .update(vec![(doc! { "_id": row.id }, change)])
             .await
@@ -166,10 +153,8 @@ impl Inner {
     ) -> Result<Vec<Option<Row>>> {
         let mut ids = Vec::new();
         for Delivery { id, .. } in &deliveries {
-            ids.extend([
-                event_id(id.event_id()),
-                separate_id(id.event_id(), id.handler()),
-            ]);
+            let separate = separate_id(id.event_id(), id.handler());
+            ids.extend([event_id(id.event_id()), separate]);
         }
         let found = commands.row_states(ids).await?;
         let holders = self.holders_of(commands, &found).await?;

@@ -52,11 +52,8 @@ impl Inner {
                 if !hidden.is_empty() {
                     query = query.then(doc! { "$unset": hidden.to_vec() });
                 }
-                for document in self
-                    .admin_commands()
-                    .fetch_hinted(index_range.index, query)
-                    .await?
-                {
+                let mut commands = self.admin_commands();
+                for document in commands.fetch_hinted(index_range.index, query).await? {
                     left = left.saturating_sub(1);
                     let (cursor, row) = index_range.read(&document)?;
                     if Some(&cursor) > after.as_ref() {

@@ -104,10 +104,8 @@ impl Inner {
         let each = open
             .map(|&error_id| count(error_id, error_id, max))
             .collect();
-        counts.append(&mut by_group(
-            self.admin_commands().fetch(each).await?,
-            "count",
-        ));
+        let counted = self.admin_commands().fetch(each).await?;
+        counts.append(&mut by_group(counted, "count"));
         Ok(counts)
     }
 

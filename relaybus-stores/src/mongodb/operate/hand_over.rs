@@ -52,10 +52,8 @@ impl Inner {
         let (mut had, mut changes) = (HashSet::new(), Vec::new());
         for known in commands.row_states(ids).await? {
             if !known.is_separate() {
-                changes.push((
-                    doc! { "_id": &known.id },
-                    hand_over_update(&known, from, to),
-                ));
+                let update = hand_over_update(&known, from, to);
+                changes.push((doc! { "_id": &known.id }, update));
             }
             if known.is_separate() || known.handlers.contains(to) {
                 had.extend(known.event_id);

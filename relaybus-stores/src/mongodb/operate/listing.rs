@@ -36,11 +36,8 @@ impl Inner {
         let processing = self.processing().await?;
         let mut commands = self.server.commands(LISTING);
         let mut found = Vec::new();
-        for row in rows(
-            commands
-                .fetch(self.listed(query, limit, &processing))
-                .await?,
-        )? {
+        let queries = self.listed(query, limit, &processing);
+        for row in rows(commands.fetch(queries).await?)? {
             found.extend(
                 record(row, &processing)
                     .filter(|(_, one)| query.status.is_none_or(|status| status == one.status)),
@@ -155,24 +152,15 @@ impl Inner {
 
 fn conditions(query: &DeliveryQuery, state: Document) -> Vec<Document> {
     let mut all = vec![state];
-    all.extend(
-        query
-            .handler
-            .as_ref()
-            .map(|handler| doc! { "h": handler.as_str() }),
-    );
-    all.extend(
-        query
-            .event_type
-            .as_ref()
-            .map(|name| doc! { "t": name.as_str() }),
-    );
-    all.extend(
-        query
-            .key
-            .as_ref()
-            .map(|key| doc! { "$or": [{ "k": key.as_str() }, { "ko": key.as_str() }] }),
-    );
+    if let Some(handler) = &query.handler {
+        all.push(doc! { "h": handler.as_str() });
+    }
+    if let Some(name) = &query.event_type {
+        all.push(doc! { "t": name.as_str() });
+    }
+    if let Some(key) = &query.key {
+        all.push(doc! { "$or": [{ "k": key.as_str() }, { "ko": key.as_str() }] });
+    }
     if let Some(DeliveryCursor { position, handler }) = &query.after {
         all.push(doc! { "$or": [{ "n": { "$gt": position } }, { "n": position, "h": { "$gt": handler.as_str() } }] });
     }
@@ -200,11 +188,9 @@ fn record(row: Row, processing: &Processing) -> Option<(DeliveryCursor, Delivery
     record.attempts = row.attempts;
     record.ended_at = row.died_at.or(row.completed_at);
     record.last_error = row.error;
-    Some((
-        DeliveryCursor {
-            position: row.position,
-            handler: row.handler?,
-        },
-        record,
-    ))
+    let cursor = DeliveryCursor {
+        position: row.position,
+        handler: row.handler?,
+    };
+    Some((cursor, record))
 }

@@ -33,11 +33,8 @@ impl Inner {
         found.retain(Row::is_unfinished);
         for row in &mut found {
             row.stored_at = Some(event.stored_at);
-            event
-                .envelope
-                .event_type
-                .as_str()
-                .clone_into(&mut row.event_type);
+            let event_type = event.envelope.event_type.as_str();
+            event_type.clone_into(&mut row.event_type);
         }
         let deliveries = self.deliveries(found).await?;
         Ok(Some(Located { event, deliveries }))

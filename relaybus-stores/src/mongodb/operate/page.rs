@@ -119,12 +119,8 @@ fn index_ranges(listing: &Listing) -> Vec<IndexRange> {
 fn delivery(row: Row, holders: &Holders) -> Option<Delivery> {
     let (id, session) = (row.delivery_id()?, holders.of(&row));
     let (due_at, is_parked) = (row.shown_due_at(), row.is_parked());
-    let mut delivery = Delivery::new(
-        id,
-        EventType::stored(row.event_type),
-        due_at,
-        row.stored_at.unwrap_or(due_at),
-    );
+    let event_type = EventType::stored(row.event_type);
+    let mut delivery = Delivery::new(id, event_type, due_at, row.stored_at.unwrap_or(due_at));
     delivery.status = match (row.died_at, session) {
         (Some(_), _) => DeliveryStatus::Dead,
         (None, Some(_)) => DeliveryStatus::Processing,

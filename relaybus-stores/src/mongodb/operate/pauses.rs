@@ -13,10 +13,8 @@ use crate::mongodb::lease::paused::target_in;
 
 impl Inner {
     pub(super) async fn read_pauses(&self) -> Result<Vec<Pause>> {
-        let all = self
-            .admin_commands()
-            .fetch(vec![Query::on(&self.server.pauses, doc! {})])
-            .await?;
+        let query = Query::on(&self.server.pauses, doc! {});
+        let all = self.admin_commands().fetch(vec![query]).await?;
         let pauses = all.iter().filter_map(|pause| {
             let text = |name| pause.get_str(name).unwrap_or_default().to_owned();
             Some(Pause {

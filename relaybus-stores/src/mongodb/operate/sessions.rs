@@ -92,12 +92,8 @@ impl Inner {
         let mut held = Vec::new();
         for peer in self.peers(commands).await? {
             if handler.is_none_or(|handler| peer.handlers.contains(handler)) {
-                held.extend(
-                    peer.in_flight(commands)
-                        .await?
-                        .into_iter()
-                        .map(|one| one.row),
-                );
+                let in_flight = peer.in_flight(commands).await?;
+                held.extend(in_flight.into_iter().map(|one| one.row));
             }
         }
         held.retain(|row| handler.is_none() || row.handler.as_ref() == handler);

@@ -156,10 +156,8 @@ impl Inner {
         before: Option<u64>,
         limit: usize,
     ) -> Result<Vec<Record>> {
-        let found = self
-            .admin_commands()
-            .fetch(vec![self.last_records(before, limit.max(1))])
-            .await?;
+        let query = self.last_records(before, limit.max(1));
+        let found = self.admin_commands().fetch(vec![query]).await?;
         Ok(found.iter().take(limit).map(|one| record_in(one)).collect())
     }
 

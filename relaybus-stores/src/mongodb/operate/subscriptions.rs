@@ -30,12 +30,8 @@ impl SubscriptionStore for Inner {
     fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
         Box::pin(async {
             let all = Query::on(&self.server.meta, doc! { "_id": { "$type": "object" } });
-            match self
-                .server
-                .commands("read the subscriptions")
-                .fetch(vec![all])
-                .await
-            {
+            let mut commands = self.server.commands("read the subscriptions");
+            match commands.fetch(vec![all]).await {
                 Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
                 Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(Vec::new()),
                 Err(error) => Err(error),

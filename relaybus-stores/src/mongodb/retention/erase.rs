@@ -77,11 +77,8 @@ impl Inner {
             .top(PAGE, doc! { "at": 1, "n": 1 });
         let fields =
             doc! { "at": 1, "n": 1, "erased": { "$eq": ["$hd", { "$literal": ERASED_HEADERS }] } };
-        let found = self
-            .server
-            .commands(ERASING)
-            .fetch(vec![query.then(doc! { "$project": fields })])
-            .await?;
+        let projected = query.then(doc! { "$project": fields });
+        let found = self.server.commands(ERASING).fetch(vec![projected]).await?;
         let erased: Vec<bool> = found
             .iter()
             .map(|event| event.get_bool("erased").unwrap_or(false))

@@ -76,11 +76,8 @@ impl Inner {
             .server
             .query(doc! { "x": &old, "l": null })
             .top(limit, doc! { "x": 1 });
-        let dead = rows(
-            commands
-                .fetch(vec![query.then(doc! { "$project": { "_id": 1 } })])
-                .await?,
-        )?;
+        let only_ids = query.then(doc! { "$project": { "_id": 1 } });
+        let dead = rows(commands.fetch(vec![only_ids]).await?)?;
         purged.more = dead.len() == limit;
         let (mut changes, mut deletes) = (Vec::new(), Vec::new());
         for row in dead {
@@ -110,11 +107,8 @@ impl Inner {
             .query(filter)
             .top(limit, doc! { "at": 1, "n": 1 });
         let fields = doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1 };
-        rows(
-            commands
-                .fetch(vec![query.then(doc! { "$project": fields })])
-                .await?,
-        )
+        let projected = query.then(doc! { "$project": fields });
+        rows(commands.fetch(vec![projected]).await?)
     }
 
     async fn purge_events(
@@ -156,10 +150,8 @@ impl Inner {
             deletes
                 .push(doc! { "_id": { "$in": ids }, "at": &old, "hs": { "$size": long(count) }, "g": hand_overs });
         }
-        purged.events = commands
-            .delete(deletes)
-            .await?
-            .saturating_sub(separate.len()) as u64;
+        let deleted = commands.delete(deletes).await?;
+        purged.events = deleted.saturating_sub(separate.len()) as u64;
         Ok(())
     }
 }

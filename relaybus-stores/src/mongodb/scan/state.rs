@@ -63,15 +63,13 @@ impl Scanner {
 
     /// Queues a key again after its run has ended, because it may have more deliveries.
     pub(crate) fn continue_key(&mut self, key: OrderingKey, due: i64) {
-        self.offer(
-            Candidate {
-                key,
-                due,
-                is_long: true,
-                is_continued: true,
-            },
-            i64::MAX,
-        );
+        let candidate = Candidate {
+            key,
+            due,
+            is_long: true,
+            is_continued: true,
+        };
+        self.offer(candidate, i64::MAX);
     }
 
     pub(crate) fn sweep(&mut self) {
@@ -95,10 +93,8 @@ impl Scanner {
     }
 
     pub(crate) fn offer(&mut self, candidate: Candidate, now: i64) {
-        let is_blocked = self
-            .blocked
-            .get(&candidate.key)
-            .is_some_and(|&until| until > now);
+        let blocked_until = self.blocked.get(&candidate.key);
+        let is_blocked = blocked_until.is_some_and(|&until| until > now);
         if !is_blocked && self.queued.insert(candidate.key.clone()) {
             self.queue.push_back(candidate);
         }

@@ -52,10 +52,8 @@ impl Inner {
             Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": { "rv": 1 } });
         let sessions = self.server.commands(READING).fetch(vec![query]).await?;
         let recorded = sessions.iter().filter_map(|session| {
-            Some((
-                session.get_str("_id").ok()?.to_owned(),
-                number_at(session, "rv")?,
-            ))
+            let owner = session.get_str("_id").ok()?.to_owned();
+            Some((owner, number_at(session, "rv")?))
         });
         Ok(recorded.collect())
     }

@@ -55,11 +55,8 @@ impl Inner {
         if !server.is_sharded() {
             return None;
         }
-        let catalog = server
-            .db
-            .client()
-            .database("config")
-            .collection::<Document>("collections");
+        let config = server.db.client().database("config");
+        let catalog = config.collection::<Document>("collections");
         let found = catalog.find_one(doc! { "_id": format!("{}.{collection}", server.db.name()) });
         let found = found.selection_criteria(PRIMARY).into_future();
         match server.call("read a shard key", TIMEOUT, found).await {

@@ -334,10 +334,7 @@ fn share_a_key(leases: &[&Lease]) -> bool {
 
 async fn unfinished(commands: &mut Commands<'_>, leases: &[&Lease]) -> Result<HashSet<DeliveryId>> {
     let ids = leases.iter().map(|lease| id_of(lease)).collect();
-    let rows = commands
-        .row_states(ids)
-        .await?
-        .into_iter()
-        .filter(Row::is_unfinished);
+    let states = commands.row_states(ids).await?;
+    let rows = states.into_iter().filter(Row::is_unfinished);
     Ok(rows.filter_map(|row| row.delivery_id()).collect())
 }

@@ -50,12 +50,8 @@ impl Inner {
     /// Lists the stored rate limits for an operator. If scheduling is off, the operator's database user may lack access
     /// to this collection, so an authorization error yields an empty list.
     pub(crate) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
-        match self
-            .server
-            .commands("list rate limits")
-            .fetch(vec![self.all_rate_limits()])
-            .await
-        {
+        let mut commands = self.server.commands("list rate limits");
+        match commands.fetch(vec![self.all_rate_limits()]).await {
             Ok(found) => Ok(found.iter().filter_map(|one| rate_limit_in(one)).collect()),
             Err(error) if !self.options.scheduling && code_in(&error) == Some(UNAUTHORIZED) => {
                 Ok(Vec::new())
@@ -71,12 +67,8 @@ impl Inner {
         handler: &HandlerId,
     ) -> Result<usize> {
         // Check outside the transaction first, because an authorization error inside it would abort it.
-        if !self
-            .list_rate_limits()
-            .await?
-            .iter()
-            .any(|limit| limit.handler == *handler)
-        {
+        let limits = self.list_rate_limits().await?;
+        if !limits.iter().any(|limit| limit.handler == *handler) {
             return Ok(0);
         }
         let all = doc! { "q": { "_id.h": handler.as_str() }, "limit": 0 };

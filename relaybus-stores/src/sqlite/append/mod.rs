@@ -82,12 +82,8 @@ fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
     let chunks: Vec<Chunk<'_>> = chunks(&batch.events).collect();
     let mut calls = Vec::with_capacity(chunks.len());
     for (index, chunk) in chunks.iter().enumerate() {
-        calls.push(call_of(
-            sql,
-            chunk,
-            batch,
-            CallPosition::of(index, chunks.len()),
-        ));
+        let position = CallPosition::of(index, chunks.len());
+        calls.push(call_of(sql, chunk, batch, position));
     }
     calls
 }
@@ -173,10 +169,8 @@ impl Inner {
     /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false
     /// for the batch. Returns `None` if nothing was written because the batch needs [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
-        let results = self
-            .writer
-            .run(Role::Foreground, calls_alone(&self.sql, batch))
-            .await;
+        let calls = calls_alone(&self.sql, batch);
+        let results = self.writer.run(Role::Foreground, calls).await;
         let results = results.map_err(|error| self.append_error(error))?;
         let mut appended = Appended::default();
         for (chunk, outcomes) in chunks(&batch.events).zip(&results) {
@@ -273,20 +267,14 @@ fn known_call(
     let [begin, commit] = position.parts();
     let mut binds = Binds::with_capacity(BINDS_PER_EVENT + 4);
     binds.push("version", batch.subscriptions_version);
-    bind_event(
-        &mut binds,
-        &mut HandlerLists::default(),
-        event,
-        batch.now.as_micros(),
-    );
+    let now = batch.now.as_micros();
+    bind_event(&mut binds, &mut HandlerLists::default(), event, now);
     let others = event.other_names.iter().map(EventType::as_str);
     binds.push("other_names", json_list(others));
     binds.push("alias", alias.map(|alias| encode_id(alias.as_str())));
     binds.push("erased", ERASED_HEADERS);
-    Call::new(
-        &sql.variant("receive", &[begin, ("rows", 1), commit]),
-        binds,
-    )
+    let statement = sql.variant("receive", &[begin, ("rows", 1), commit]);
+    Call::new(&statement, binds)
 }
 
 /// Caches the JSON encoding of the most recent handler list, because the events of a batch usually share one list.
@@ -317,20 +305,14 @@ fn bind_event(binds: &mut Binds, lists: &mut HandlerLists, event: &NewEvent, now
         (occurred_at != now).then_some(occurred_at),
     );
     binds.push("rows.type", envelope.event_type.as_str());
-    binds.push(
-        "rows.source",
-        (!envelope.source.is_empty()).then_some(&*envelope.source),
-    );
+    let source = (!envelope.source.is_empty()).then_some(&*envelope.source);
+    binds.push("rows.source", source);
     binds.push("rows.key", envelope.key.as_ref().map(|key| key.as_str()));
     let own = *envelope.correlation_id == *envelope.id.as_str();
-    binds.push(
-        "rows.correlation",
-        (!own).then(|| encode_id(&envelope.correlation_id)),
-    );
-    binds.push(
-        "rows.causation",
-        envelope.causation_id.as_ref().map(|id| encode_id(id)),
-    );
+    let correlation = (!own).then(|| encode_id(&envelope.correlation_id));
+    binds.push("rows.correlation", correlation);
+    let causation = envelope.causation_id.as_ref().map(|id| encode_id(id));
+    binds.push("rows.causation", causation);
     binds.push("rows.payload", envelope.payload.as_str());
     binds.push("rows.headers", envelope.headers.as_json());
     binds.push("rows.handlers", lists.text(&event.handlers));

@@ -39,19 +39,16 @@ impl Inner {
 }
 
 fn entry(row: &SqliteRow) -> sqlx::Result<QueueEntry> {
-    Ok(QueueEntry::new(
-        QueueId::stored(row.try_get(0)?),
-        Timestamp::from_micros(row.try_get(1)?),
-    ))
+    let queue = QueueId::stored(row.try_get(0)?);
+    let due_at = Timestamp::from_micros(row.try_get(1)?);
+    Ok(QueueEntry::new(queue, due_at))
 }
 
 /// Adds the binds of `queued_candidates`. The statement has `padded` queue reads, and the unused ones are padded.
 pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padded: usize) {
     binds.push("handler", claim.handler.as_str());
-    binds.push(
-        "skipped",
-        json_list(claim.skipped_tenants.iter().map(String::as_str)),
-    );
+    let skipped = json_list(claim.skipped_tenants.iter().map(String::as_str));
+    binds.push("skipped", skipped);
     binds.push("paused", paused);
     for index in 0..padded {
         let read = claim.reads.get(index);
@@ -62,10 +59,8 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
             .filter(|read| read.queue.priority() == Priority::High)
             .and_then(|read| read.after);
         binds.push("reads.queue", read.map(|read| read.queue.as_str()));
-        binds.push(
-            "reads.from",
-            cursor.map_or(i64::MIN, |(due_at, _)| due_at.as_micros()),
-        );
+        let from = cursor.map_or(i64::MIN, |(due_at, _)| due_at.as_micros());
+        binds.push("reads.from", from);
         binds.push("reads.limit", read.map_or(0, |read| integer(read.limit)));
     }
 }

@@ -84,10 +84,8 @@ impl<'r> Unpacker<'r> {
         }
         let numbers = self.numbers()?;
         let mut parts = [None; 9];
-        let (headers, payload) = (
-            length(numbers[13])?.unwrap_or(0),
-            length(numbers[14])?.unwrap_or(0),
-        );
+        let headers = length(numbers[13])?.unwrap_or(0);
+        let payload = length(numbers[14])?.unwrap_or(0);
         let whole = headers.saturating_add(payload) <= self.cap;
         for (part, number) in parts.iter_mut().zip([0, 5, 6, 9, 10, 11, 12, 13, 14]) {
             if number < 13 || whole {
@@ -112,11 +110,8 @@ impl<'r> Unpacker<'r> {
     }
 
     fn numbers(&mut self) -> Result<[Option<i64>; NUMBERS], Malformed> {
-        let end = self
-            .rest
-            .iter()
-            .position(|&byte| byte == b':')
-            .ok_or(Malformed)?;
+        let colon = self.rest.iter().position(|&byte| byte == b':');
+        let end = colon.ok_or(Malformed)?;
         let mut numbers = [None; NUMBERS];
         let text = std::str::from_utf8(&self.rest[..end]).map_err(|_| Malformed)?;
         let mut fields = text.split([',']);
@@ -307,10 +302,8 @@ mod tests {
         bytes.extend(packed(None, b"{}", 7));
         let mut unpacker = Unpacker::new(&bytes, 100);
         let first = unpacker.next().unwrap().unwrap().unwrap();
-        assert_eq!(
-            (first.position, first.claims, first.due_at.as_micros()),
-            (5, 2, 10)
-        );
+        let fields = (first.position, first.claims, first.due_at.as_micros());
+        assert_eq!(fields, (5, 2, 10));
         assert_eq!(first.body.as_ref().unwrap().1.as_str(), "{\"a\":\"\0:,\"}");
         let claimed = first.claimed(9, None);
         assert_eq!((claimed.event.id.as_str(), claimed.attempts), (ID, 3));

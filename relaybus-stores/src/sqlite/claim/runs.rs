@@ -40,10 +40,8 @@ impl Claim {
     /// head. It may then park its key, so later deliveries must not overtake it.
     fn end_run_before(&mut self, unreadable: UnreadableRow) {
         let Some(key) = unreadable.key else { return };
-        let name = (
-            HandlerId::stored(unreadable.handler),
-            OrderingKey::stored(key),
-        );
+        let handler = HandlerId::stored(unreadable.handler);
+        let name = (handler, OrderingKey::stored(key));
         if let Some(run) = self.followers.get_mut(&name) {
             run.retain(|follower| follower.position < unreadable.position);
         }
@@ -64,14 +62,12 @@ impl Inner {
                     .deliveries
                     .get(index + 1)
                     .map(|next| next.lease.position);
-                held.insert(
-                    held_key(&claimed.lease),
-                    Held {
-                        claim: (claimed.lease.due_at, claimed.lease.token.claims),
-                        stored_at: claimed.stored_at,
-                        next,
-                    },
-                );
+                let entry = Held {
+                    claim: (claimed.lease.due_at, claimed.lease.token.claims),
+                    stored_at: claimed.stored_at,
+                    next,
+                };
+                held.insert(held_key(&claimed.lease), entry);
             }
         }
     }
@@ -135,9 +131,8 @@ impl Inner {
     ) -> Result<()> {
         let fitting_heads = heads_within_budget(&claim.heads, &mut bytes);
         if fitting_heads < claim.heads.len() {
-            let rows: Vec<RowToRelease> = claim
-                .heads
-                .drain(fitting_heads..)
+            let surplus = claim.heads.drain(fitting_heads..);
+            let rows: Vec<RowToRelease> = surplus
                 .map(|head| row_to_release(&head, session.id))
                 .collect();
             self.release(&rows, ReleaseReason::Unstarted, now).await?;

@@ -122,12 +122,8 @@ impl<'a> ClaimPlan<'a> {
             binds.push("follower_bytes", integer(self.follower_cap()));
         }
         if let Some(claim) = self.queues {
-            return queues::bind(
-                binds,
-                claim,
-                self.paused_keys.first().cloned().flatten(),
-                padded,
-            );
+            let paused_keys = self.paused_keys.first().cloned().flatten();
+            return queues::bind(binds, claim, paused_keys, padded);
         }
         let limited = self.limited();
         for index in 0..padded {
@@ -203,14 +199,12 @@ pub(crate) fn probe(
     let is_first = session.paused.is_none();
     if handlers.is_empty() {
         let sql = &inner.sql.fixed;
-        return Call::new(
-            if is_first {
-                &sql.is_alive_first
-            } else {
-                &sql.is_alive
-            },
-            binds,
-        );
+        let statement = if is_first {
+            &sql.is_alive_first
+        } else {
+            &sql.is_alive
+        };
+        return Call::new(statement, binds);
     }
     let padded = padded_len(handlers.len());
     let paused = paused_keys(session, handlers);
@@ -273,21 +267,15 @@ pub(crate) fn bind_completions(
         binds.push("done.seq", lease.position);
         binds.push("done.claims", lease.token.claims);
         binds.push("done.key", lease.key.as_ref().map(|key| key.as_str()));
-        binds.push(
-            "done.next",
-            match done.part {
-                RunPart::Last => None,
-                RunPart::Continues => Some(known.and_then(|known| known.next).unwrap_or(0)),
-            },
-        );
+        let next = match done.part {
+            RunPart::Last => None,
+            RunPart::Continues => Some(known.and_then(|known| known.next).unwrap_or(0)),
+        };
+        binds.push("done.next", next);
         // Have the trigger record the completion time for the purge if the event is older than `purge::SLACK`. If the
         // event's age is unknown here, the trigger checks it.
-        binds.push(
-            "done.late",
-            known
-                .is_none_or(|known| known.stored_at.as_micros() < latest)
-                .then_some(latest),
-        );
+        let is_late = known.is_none_or(|known| known.stored_at.as_micros() < latest);
+        binds.push("done.late", is_late.then_some(latest));
     }
 }
 
@@ -309,14 +297,6 @@ mod tests {
         let sizes: std::collections::BTreeSet<usize> = (0..=512).map(super::padded_len).collect();
         assert!(sizes.len() < 20, "{sizes:?}");
         assert!((0..=512).all(|items| super::padded_len(items) >= items));
-        assert_eq!(
-            [
-                super::padded_len(0),
-                super::padded_len(1),
-                super::padded_len(10),
-                super::padded_len(200)
-            ],
-            [0, 1, 12, 256]
-        );
+        assert_eq!([0, 1, 10, 200].map(super::padded_len), [0, 1, 12, 256]);
     }
 }

@@ -13,10 +13,8 @@ pub(crate) fn beside(database: &Path, suffix: &str) -> PathBuf {
 
 /// The name of the threads on which sqlx runs the stores' connections to this file. Linux keeps 15 bytes of it.
 pub(crate) fn thread_name(path: &Path) -> String {
-    format!(
-        "relaybus-{:06x}",
-        stable_hash(&path.to_string_lossy()) >> 40
-    )
+    let hash = stable_hash(&path.to_string_lossy());
+    format!("relaybus-{:06x}", hash >> 40)
 }
 
 /// Whether this process may write to the file. Opening it to find out would release SQLite's locks.

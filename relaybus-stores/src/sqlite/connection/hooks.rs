@@ -104,9 +104,8 @@ impl CommitGuard {
         }
         self.hooks.permitted.store(self.number, SeqCst);
         let ended: sqlx::Result<T> = commit.await;
-        let is_unused: bool = self
-            .hooks
-            .permitted
+        let permitted = &self.hooks.permitted;
+        let is_unused: bool = permitted
             .compare_exchange(self.number, 0, SeqCst, SeqCst)
             .is_ok();
         ended.map(|result| (!is_unused || !self.may_be_rolled_back()).then_some(result))

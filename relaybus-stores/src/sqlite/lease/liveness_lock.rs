@@ -108,10 +108,8 @@ impl LivenessLocks {
 
     /// Whether the process of this session is certainly alive, because it holds its liveness lock.
     pub(crate) fn is_alive(&self, owner: &str) -> bool {
-        matches!(
-            self.try_lock_file(owner),
-            Some(Err(TryLockError::WouldBlock))
-        )
+        let attempt = self.try_lock_file(owner);
+        matches!(attempt, Some(Err(TryLockError::WouldBlock)))
     }
 
     /// Whether the session holds its liveness lock, or was opened without one, so that its state is unknown.
@@ -165,22 +163,17 @@ mod tests {
     #[test]
     fn a_session_is_dead_when_its_file_is_there_and_not_locked() {
         let folder = tempfile::tempdir().unwrap();
-        let liveness_locks = LivenessLocks::new(&folder.path().join("bus.db"));
-        let is_known = |liveness_locks: &LivenessLocks| {
-            liveness_locks.is_dead(OWNER) || liveness_locks.is_alive(OWNER)
-        };
-        assert!(!is_known(&liveness_locks), "it has no file");
-        let lock = liveness_locks.acquire(OWNER).unwrap();
-        assert!(liveness_locks.is_alive(OWNER) && !liveness_locks.is_dead(OWNER));
-        assert!(
-            liveness_locks.acquire(OWNER).is_none(),
-            "a name is used once"
-        );
+        let locks = LivenessLocks::new(&folder.path().join("bus.db"));
+        let is_known = |locks: &LivenessLocks| locks.is_dead(OWNER) || locks.is_alive(OWNER);
+        assert!(!is_known(&locks), "it has no file");
+        let lock = locks.acquire(OWNER).unwrap();
+        assert!(locks.is_alive(OWNER) && !locks.is_dead(OWNER));
+        assert!(locks.acquire(OWNER).is_none(), "a name is used once");
         let path = lock.path.clone();
         drop(lock);
-        assert!(liveness_locks.is_dead(OWNER), "its process has ended");
-        liveness_locks.remove(OWNER);
-        assert!(!path.exists() && !liveness_locks.is_dead(OWNER));
+        assert!(locks.is_dead(OWNER), "its process has ended");
+        locks.remove(OWNER);
+        assert!(!path.exists() && !locks.is_dead(OWNER));
         for owner in [
             "worker-1",
             "",
@@ -188,7 +181,7 @@ mod tests {
             "../../0123456789abcdef0123456789",
         ] {
             assert!(
-                liveness_locks.acquire(owner).is_none(),
+                locks.acquire(owner).is_none(),
                 "`{owner}` has no random part"
             );
         }

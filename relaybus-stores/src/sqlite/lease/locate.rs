@@ -12,10 +12,8 @@ impl Inner {
     /// Determines why a write for `lease` matched no row: `Gone` if the delivery was completed or deleted, and `Lost`
     /// if it still exists but this claim has ended.
     pub(crate) async fn gone_or_lost(&self, lease: &Lease) -> Result<Settled> {
-        Ok(self
-            .locate(lease)
-            .await?
-            .map_or(Settled::Gone, |_| Settled::Lost))
+        let found = self.locate(lease).await?;
+        Ok(found.map_or(Settled::Gone, |_| Settled::Lost))
     }
 
     /// Returns the state of a lease after a commit with an unknown outcome. That commit may still be in progress, so

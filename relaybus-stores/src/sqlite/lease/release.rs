@@ -110,10 +110,9 @@ impl Inner {
                 .with("followers", row.followers);
             calls.push(Call::new(&sql.mark_followers, binds));
         }
-        calls.extend(
-            rows.chunks(ROWS_PER_CALL)
-                .map(|rows| self.release_call(rows, reason, now)),
-        );
+        for rows in rows.chunks(ROWS_PER_CALL) {
+            calls.push(self.release_call(rows, reason, now));
+        }
         let keyed: Vec<(&str, &str)> = rows
             .iter()
             .filter_map(|row| Some((row.handler.as_str(), row.key.as_deref()?)))

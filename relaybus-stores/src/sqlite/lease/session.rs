@@ -96,11 +96,8 @@ impl Inner {
         session: &'s mut SqliteSession,
     ) -> Result<&'s mut SqliteConnection> {
         if session.connection.is_none() {
-            let opened = self
-                .reader_options
-                .connect()
-                .await
-                .map_err(|error| self.error("open a connection", error))?;
+            let opened = self.reader_options.connect().await;
+            let opened = opened.map_err(|error| self.error("open a connection", error))?;
             session.connection = Some(opened);
         }
         session

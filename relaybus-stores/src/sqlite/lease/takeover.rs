@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use relaybus::store::{AfterCrash, TurnRequest};
+use relaybus::store::{AfterCrash, Turn, TurnRequest};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -16,7 +16,6 @@ use crate::sqlite::connection::call::rows;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 use crate::sqlite::settle::rate_limits::rate_limit;
-use relaybus::store::Turn;
 
 /// How long a lease must have been expired before a takeover. All processes on one file share a monotonic clock, so the
 /// margin only has to cover the time between reading that clock and writing.
@@ -114,11 +113,8 @@ impl Inner {
     /// worker's sweep.
     pub(crate) async fn take_over_ended(&self, handler: &HandlerId, now: Timestamp) -> Result<()> {
         let binds = Binds::default().with("from", handler.as_str());
-        for row in rows(
-            &self
-                .read(&self.sql.operate.sessions_of_handler, binds)
-                .await?,
-        ) {
+        let statement = &self.sql.operate.sessions_of_handler;
+        for row in rows(&self.read(statement, binds).await?) {
             let dead = DeadSession {
                 id: self.column(row.try_get(0))?,
                 owner: self.column(row.try_get(1))?,

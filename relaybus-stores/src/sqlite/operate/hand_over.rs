@@ -30,10 +30,8 @@ pub(super) async fn hand_over(
         return Ok(Some(0));
     }
     let sql = &store.sql.operate;
-    let sessions = Call::new(
-        &sql.sessions_of_handler,
-        Binds::default().with("from", from.as_str()),
-    );
+    let of_handler = Binds::default().with("from", from.as_str());
+    let sessions = Call::new(&sql.sessions_of_handler, of_handler);
     if first_row(&run(connection, sessions).await?).is_some() {
         return Ok(None);
     }

@@ -148,12 +148,8 @@ fn record(row: &SqliteRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::E
     let lane = lane_of(order_key.as_deref().unwrap_or(&event_id));
     let id = DeliveryId::new(HandlerId::stored(handler), EventId::stored(event_id));
     let due_at = Timestamp::from_micros(due_at);
-    let mut record = DeliveryRecord::new(
-        id,
-        EventType::stored(event_type),
-        due_at,
-        Timestamp::from_micros(created_at),
-    );
+    let created_at = Timestamp::from_micros(created_at);
+    let mut record = DeliveryRecord::new(id, EventType::stored(event_type), due_at, created_at);
     record.key = key.map(OrderingKey::stored);
     record.status = match status {
         0 => DeliveryStatus::Pending,

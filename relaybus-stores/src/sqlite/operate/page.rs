@@ -59,12 +59,10 @@ async fn page_by_error_group(
     // Fetch two extra error groups: the first may be exhausted by the previous page, and the last shows whether another
     // page follows.
     let wanted = limit.saturating_add(2);
-    let binds = range_binds(
-        range,
-        after.as_ref().map_or(i32::MIN, |after| after.error_id),
-    )
-    .with("most", integer(COUNTED))
-    .with("limit", integer(wanted));
+    let first_group = after.as_ref().map_or(i32::MIN, |after| after.error_id);
+    let binds = range_binds(range, first_group)
+        .with("most", integer(COUNTED))
+        .with("limit", integer(wanted));
     let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
     let error_groups: Vec<(i32, bool)> = store.fetch(&sql.dead_error_groups, binds, read).await?;
     let end = (range.died.end().as_micros(), i64::MAX);

@@ -49,19 +49,13 @@ impl SubscriptionStore for Inner {
     }
 
     fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(self.change_all(
-            RENEWING,
-            &self.sql.operate.confirm_subscriptions,
-            subscriptions,
-        ))
+        let statement = &self.sql.operate.confirm_subscriptions;
+        Box::pin(self.change_all(RENEWING, statement, subscriptions))
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(self.change_all(
-            CHANGING,
-            &self.sql.operate.remove_subscriptions,
-            subscriptions,
-        ))
+        let statement = &self.sql.operate.remove_subscriptions;
+        Box::pin(self.change_all(CHANGING, statement, subscriptions))
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {

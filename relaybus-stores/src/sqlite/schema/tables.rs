@@ -45,13 +45,12 @@ pub(crate) async fn read_objects(
     rows(&outcomes)
         .iter()
         .map(|row| {
-            Ok((
-                row.try_get(0)?,
-                Object {
-                    kind: row.try_get(1)?,
-                    definition: row.try_get(2)?,
-                },
-            ))
+            let name = row.try_get(0)?;
+            let object = Object {
+                kind: row.try_get(1)?,
+                definition: row.try_get(2)?,
+            };
+            Ok((name, object))
         })
         .collect()
 }
@@ -62,11 +61,8 @@ pub(crate) async fn expected(sql: &Sql) -> Result<Objects, sqlx::Error> {
         .in_memory(true)
         .disable_statement_logging();
     let mut connection = options.connect().await?;
-    connection
-        .execute(sqlx::raw_sql(AssertSqlSafe(
-            sql.setup.schema.text().to_owned(),
-        )))
-        .await?;
+    let schema = AssertSqlSafe(sql.setup.schema.text().to_owned());
+    connection.execute(sqlx::raw_sql(schema)).await?;
     let objects = read_objects(&mut connection, sql).await?;
     connection.close().await?;
     Ok(objects)
@@ -79,11 +75,8 @@ pub(crate) fn accept_additions(found: &Objects, expected: &mut Objects) {
         let Some(theirs) = found.get(name).filter(|theirs| theirs.kind == ours.kind) else {
             continue;
         };
-        if ours.kind != "table"
-            || theirs
-                .definition
-                .starts_with(&format!("{}, ", ours.definition))
-        {
+        let extended = format!("{}, ", ours.definition);
+        if ours.kind != "table" || theirs.definition.starts_with(&extended) {
             ours.definition.clone_from(&theirs.definition);
         }
     }

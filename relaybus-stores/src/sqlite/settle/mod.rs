@@ -182,10 +182,8 @@ impl Inner {
         let [begin, commit] = position.parts();
         let keys = ("keys", usize::from(row.key.is_some()));
         let parks = ("parks", usize::from(row.parks && row.key.is_some()));
-        Call::new(
-            &self.sql.variant(text, &[begin, keys, parks, commit]),
-            binds,
-        )
+        let statement = self.sql.variant(text, &[begin, keys, parks, commit]);
+        Call::new(&statement, binds)
     }
 
     /// Dead-letters deliveries whose stored event cannot be decoded. No attempt is counted, because no handler ran.

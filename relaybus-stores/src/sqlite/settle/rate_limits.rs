@@ -40,20 +40,13 @@ impl Inner {
     /// Lists the rate limits for an admin query. It checks that the table exists, because an admin tool may open the
     /// file without knowing whether scheduling is enabled.
     pub(crate) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
-        let table = self.fetch(
-            &self.sql.fixed.has_rate_limits,
-            Binds::default(),
-            |_| Ok(()),
-        );
+        let has_table = &self.sql.fixed.has_rate_limits;
+        let table = self.fetch(has_table, Binds::default(), |_| Ok(()));
         if table.await?.is_empty() {
             return Ok(Vec::new());
         }
-        self.fetch(
-            &self.sql.queues.all_rate_limits,
-            Binds::default(),
-            rate_limit,
-        )
-        .await
+        let statement = &self.sql.queues.all_rate_limits;
+        self.fetch(statement, Binds::default(), rate_limit).await
     }
 
     /// Deletes a handler's rate limits, and returns how many it had.
@@ -62,29 +55,20 @@ impl Inner {
         connection: &mut SqliteConnection,
         handler: &HandlerId,
     ) -> sqlx::Result<u64> {
-        let table = run(
-            connection,
-            Call::new(&self.sql.fixed.has_rate_limits, Binds::default()),
-        )
-        .await?;
+        let has_table = Call::new(&self.sql.fixed.has_rate_limits, Binds::default());
+        let table = run(connection, has_table).await?;
         if rows(&table).is_empty() {
             return Ok(0);
         }
         let binds = Binds::default().with("handler", handler.as_str());
-        let outcomes = run(
-            connection,
-            Call::new(&self.sql.queues.end_rate_limits, binds),
-        )
-        .await?;
+        let end = Call::new(&self.sql.queues.end_rate_limits, binds);
+        let outcomes = run(connection, end).await?;
         Ok(changes(&outcomes, 0))
     }
 }
 
 pub(crate) fn rate_limit(row: &SqliteRow) -> sqlx::Result<RateLimit> {
     let until = Timestamp::from_micros(row.try_get(2)?);
-    Ok(RateLimit::new(
-        HandlerId::stored(row.try_get(0)?),
-        row.try_get(1)?,
-        until,
-    ))
+    let handler = HandlerId::stored(row.try_get(0)?);
+    Ok(RateLimit::new(handler, row.try_get(1)?, until))
 }

@@ -162,10 +162,8 @@ impl ForeignCommits {
             .await
             .ok()?;
         let row = rows(&outcomes).first()?;
-        let (greatest, handed_back): (i64, i64) = (
-            row.try_get_unchecked(0).ok()?,
-            row.try_get_unchecked(1).ok()?,
-        );
+        let greatest: i64 = row.try_get_unchecked(0).ok()?;
+        let handed_back: i64 = row.try_get_unchecked(1).ok()?;
         // Load the counter after reading the file, so that it includes every event of this store that the read saw.
         let others = greatest - self.own.events.load(Ordering::Acquire);
         Some(CommitCounters {

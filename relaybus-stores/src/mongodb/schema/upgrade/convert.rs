@@ -63,10 +63,8 @@ fn convert(
     let mut handlers = field(old.0, "handlers")
         .map(handlers_in)
         .unwrap_or_default();
-    let (mut stored_at, mut completed_at) = (
-        old.optional("createdAt", time)?,
-        old.optional("completedAt", time)?,
-    );
+    let mut stored_at = old.optional("createdAt", time)?;
+    let mut completed_at = old.optional("completedAt", time)?;
     let mut documents = Vec::new();
     for delivery in elements(old.required("deliveries", Some)?) {
         let delivery = OldDocument(delivery.as_document().ok_or("deliveries")?);
@@ -116,10 +114,8 @@ fn envelope(old: OldDocument<'_>) -> Read<Document> {
 }
 
 fn state(old: OldDocument<'_>, event: &EventId, key: Option<&OrderingKey>) -> Read<Document> {
-    let (created_at, attempts) = (
-        old.required("createdAt", time)?,
-        old.required("attempts", count)?,
-    );
+    let created_at = old.required("createdAt", time)?;
+    let attempts = old.required("attempts", count)?;
     let changed_at = old.optional("updatedAt", time)?.unwrap_or(created_at);
     let bucket = i32::from(bucket_of(lane(event, key)));
     let mut state = match old.required("status", text)?.as_str() {

@@ -108,11 +108,8 @@ impl Inner {
         let mut found = commands
             .by_ids(&self.server.keys, vec![marker_id()], doc! {})
             .await?;
-        found
-            .pop()
-            .unwrap_or_default()
-            .try_into()
-            .map_err(malformed)
+        let document = found.pop().unwrap_or_default();
+        document.try_into().map_err(malformed)
     }
 
     async fn copy_batch(&self) -> Result<()> {
