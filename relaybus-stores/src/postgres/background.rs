@@ -1,5 +1,7 @@
-//! The timeout for connecting to the server, and re-exports of the task and timer helpers that all stores share.
+//! The timeout for connecting to the server, a mutex helper, and re-exports of the task and timer helpers that all
+//! stores share.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(super) use crate::background::{
@@ -15,4 +17,9 @@ pub(super) fn timed_out<T>() -> sqlx::Result<T> {
         std::io::ErrorKind::TimedOut,
         "the server did not respond in time",
     )))
+}
+
+/// Locks `mutex`, even if a thread panicked while holding it.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

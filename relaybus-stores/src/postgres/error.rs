@@ -23,10 +23,7 @@ pub fn is_serialization_failure(error: &sqlx::Error) -> bool {
 
 /// The error's five-character SQLSTATE, if the error came from the server.
 pub(super) fn sqlstate(error: &sqlx::Error) -> Option<String> {
-    error
-        .as_database_error()?
-        .code()
-        .map(std::borrow::Cow::into_owned)
+    Some(error.as_database_error()?.code()?.into_owned())
 }
 
 /// Whether the connection must be replaced, because it is lost or read-only.

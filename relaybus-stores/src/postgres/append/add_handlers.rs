@@ -49,11 +49,8 @@ impl Inner {
             .run(&self.sql.lock_known, &values, &columns, self.prepared())
             .await
             .map_err(failed)?;
-        let mut existing: HashMap<Vec<u8>, ExistingEvent> = result
-            .rows
-            .into_iter()
-            .filter_map(ExistingEvent::read)
-            .collect();
+        let existing = result.rows.into_iter().filter_map(ExistingEvent::read);
+        let mut existing: HashMap<Vec<u8>, ExistingEvent> = existing.collect();
         let mut added = NewDeliveries::default();
         let mut taken: Vec<usize> = Vec::new();
         for &index in known {

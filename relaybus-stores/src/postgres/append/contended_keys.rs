@@ -5,12 +5,13 @@
 //! out on a key, the key is remembered for a short time.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use relaybus::clock::Timestamp;
 use relaybus::store::AppendBatch;
 
+use crate::postgres::background::lock;
 use crate::postgres::encoding::args::{key_hash, key_lock_id};
 
 /// How long a key counts as contended after a publish has timed out waiting for its lock.
@@ -25,7 +26,7 @@ pub(crate) struct ContendedKeys(Mutex<HashMap<i32, Timestamp>>);
 impl ContendedKeys {
     /// Records the batch's keys as contended, after a statement with only this batch has hit its lock timeout.
     pub(crate) fn add(&self, batch: &AppendBatch) {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = lock(&self.0);
         if held.len() >= PRUNE_THRESHOLD {
             held.retain(|_, until| *until > batch.now);
         }
@@ -35,7 +36,7 @@ impl ContendedKeys {
     /// Forgets the batch's keys after the batch has obtained their locks, which shows that the blocking transaction has
     /// ended.
     pub(crate) fn remove(&self, batch: &AppendBatch) {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = lock(&self.0);
         if !held.is_empty() {
             for slot in key_lock_ids(batch) {
                 held.remove(&slot);
@@ -49,18 +50,15 @@ impl ContendedKeys {
         if slots.peek().is_none() {
             return false;
         }
-        let held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = lock(&self.0);
         !held.is_empty()
             && slots.any(|slot| held.get(&slot).is_some_and(|until| *until > batch.now))
     }
 }
 
 fn key_lock_ids(batch: &AppendBatch) -> impl Iterator<Item = i32> {
-    batch
-        .events
-        .iter()
-        .filter_map(|event| event.order_key())
-        .map(|key| key_lock_id(key_hash(key.as_str())))
+    let keys = batch.events.iter().filter_map(|event| event.order_key());
+    keys.map(|key| key_lock_id(key_hash(key.as_str())))
 }
 
 #[cfg(test)]

@@ -184,12 +184,9 @@ impl Inner {
         let events: Vec<&NewEvent> = batches().flat_map(|batch| &batch.events).collect();
         let names = self.stored_ids_of(&events, None).await?;
         let of = batches().flat_map(|batch| std::iter::repeat_n(batch, batch.events.len()));
-        let mut rows: Vec<Row<'_>> = events
-            .iter()
-            .zip(&names)
-            .zip(of)
-            .map(|((event, names), batch)| Row::new(event, names, batch))
-            .collect();
+        let all = events.iter().zip(&names).zip(of);
+        let rows = all.map(|((event, names), batch)| Row::new(event, names, batch));
+        let mut rows: Vec<Row<'_>> = rows.collect();
         // A statement uses one clock for all its rows: the publishers' times if any row requires that, else the
         // server's.
         let uses_publisher_clock = rows.iter().any(|row| row.uses_publisher_clock);

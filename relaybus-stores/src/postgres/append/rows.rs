@@ -15,11 +15,8 @@ use crate::waking::WakeTargets;
 
 /// The advisory lock numbers of a batch's ordering keys, sorted and without duplicates.
 pub(crate) fn key_lock_ids(rows: &[Row<'_>]) -> Vec<i32> {
-    let mut slots: Vec<i32> = rows
-        .iter()
-        .filter_map(Row::order_key)
-        .map(|key| key_lock_id(key_hash(key)))
-        .collect();
+    let keys = rows.iter().filter_map(Row::order_key);
+    let mut slots: Vec<i32> = keys.map(|key| key_lock_id(key_hash(key))).collect();
     slots.sort_unstable();
     slots.dedup();
     slots
@@ -89,12 +86,9 @@ impl<'e> Row<'e> {
 
     /// Creates one row for each event of a batch.
     pub(crate) fn all(batch: &'e AppendBatch, names: &'e [StoredIds]) -> Vec<Self> {
-        batch
-            .events
-            .iter()
-            .zip(names)
-            .map(|(event, names)| Self::new(event, names, batch))
-            .collect()
+        let events = batch.events.iter().zip(names);
+        let rows = events.map(|(event, names)| Self::new(event, names, batch));
+        rows.collect()
     }
 
     pub(crate) fn id_text(&self) -> &'e str {
@@ -148,11 +142,8 @@ impl<'e> Row<'e> {
     }
 
     fn causation(&self) -> Option<Vec<u8>> {
-        self.event
-            .envelope
-            .causation_id
-            .as_ref()
-            .map(|id| encode_id(id))
+        let cause = self.event.envelope.causation_id.as_ref();
+        cause.map(|id| encode_id(id))
     }
 
     fn headers(&self) -> Option<Cow<'e, str>> {
@@ -167,11 +158,8 @@ impl<'e> Row<'e> {
     /// The bytes of the payload and headers, or 0 for a small event. See `size` in `sql/append.sql`.
     fn size(&self) -> i32 {
         let envelope = &self.event.envelope;
-        let bytes = envelope
-            .payload
-            .as_str()
-            .len()
-            .saturating_add(envelope.headers.as_json().len());
+        let (payload, headers) = (envelope.payload.as_str(), envelope.headers.as_json());
+        let bytes = payload.len().saturating_add(headers.len());
         if bytes > SMALL_BYTES {
             i32::try_from(bytes).unwrap_or(i32::MAX)
         } else {

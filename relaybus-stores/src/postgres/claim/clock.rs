@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use relaybus::{Result, store::TurnRequest};
 
-use crate::postgres::encoding::args::{Binds, Time};
+use crate::postgres::encoding::args::Time;
 use crate::postgres::encoding::decode::first_or_default;
 use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
@@ -60,8 +60,8 @@ impl Inner {
             }
         }
         let in_flight = session.in_flight.held.keys().copied();
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
+        let binds = session
+            .binds()
             .bind("turn", number)
             .bind("handlers", handlers)
             .bind("masks", masks)

@@ -25,10 +25,8 @@ impl Inner {
         plan: &mut ScanPlan,
     ) -> Result<Vec<ContinuedKey>> {
         if plan.pass == Pass::Sweep {
-            session
-                .in_flight
-                .unswept
-                .extend(session.in_flight.runs.keys());
+            let in_flight = &mut session.in_flight;
+            in_flight.unswept.extend(in_flight.runs.keys());
         }
         let mut keys = ended_keys(session, ended, plan);
         for scan in &mut plan.handlers {
@@ -70,11 +68,9 @@ impl Inner {
             let is_owned = u8::try_from(lane).is_ok_and(|lane| own.lanes.active().has(lane));
             let is_paused = paused.contains(&(own.id, key));
             // Exclude keys that stay in flight. Counting them as found would make the dispatcher claim in a busy loop.
-            let stays = session.in_flight.runs.contains_key(&(own.id, key))
-                && !ended
-                    .keys
-                    .iter()
-                    .any(|ends| (ends.0, ends.1) == (own.id, key));
+            let run = (own.id, key);
+            let stays = session.in_flight.runs.contains_key(&run)
+                && !ended.keys.iter().any(|ends| (ends.0, ends.1) == run);
             if is_owned && !is_paused && !stays && at <= Time::from(now) {
                 keys.push(ContinuedKey {
                     handler: scan.handler,

@@ -161,16 +161,10 @@ impl Inner {
         if self.builder.margin == Duration::MAX {
             return Ok(());
         }
-        let lives = |owner: &str| {
-            request
-                .living
-                .iter()
-                .any(|name| name == session_name(owner))
-        };
-        session
-            .takeover
-            .expired
-            .retain(|other| !lives(&other.owner));
+        let living = &request.living;
+        let lives = |owner: &str| living.iter().any(|name| name == session_name(owner));
+        let expired = &mut session.takeover.expired;
+        expired.retain(|other| !lives(&other.owner));
         let halted = self.halt_lockless(session, &missing).await?;
         let mut taken = 0;
         if session.takeover.is_due() {
@@ -219,12 +213,10 @@ impl Inner {
                 continue;
             };
             let Some(key) = held.key else { continue };
-            let rest = session
-                .in_flight
-                .others_in_run(held, completed.lease.position)
-                .filter(|id| !done.contains(id));
+            let position = completed.lease.position;
+            let rest = session.in_flight.others_in_run(held, position);
             let dropped = ended.dropped.len();
-            ended.dropped.extend(rest);
+            ended.dropped.extend(rest.filter(|id| !done.contains(id)));
             if completed.part == RunPart::Last || ended.dropped.len() == dropped {
                 keys.insert((held.handler, key), held.sequence);
             } else {
@@ -259,10 +251,9 @@ impl Inner {
         let mut unseen = summary.picks != picked.len();
         let mut parked: Vec<Parked> = Vec::new();
         if !unreadable.is_empty() {
-            parked.extend(
-                self.dead_letter_unreadable(session, &unreadable, request.now)
-                    .await?,
-            );
+            parked = self
+                .dead_letter_unreadable(session, &unreadable, request.now)
+                .await?;
         }
         if summary.picks != picked.len() + unreadable.len() {
             parked.extend(self.dead_letter_orphaned(session, request.now).await?);
@@ -299,22 +290,14 @@ impl Inner {
         // event was missing or unreadable, or their key turned out to be blocked.
         session.in_flight.uncertain = unseen;
         let mut turn = Turn::new(outcomes, runs_of(session, picked), false);
-        turn.lanes = turn
-            .runs
-            .iter()
-            .map(|run| run.deliveries[0].lease.token.lane)
-            .collect::<HashSet<_>>()
-            .len();
-        turn.taken_over = std::mem::take(&mut session.takeover.taken_over);
-        let next_grace_end = session
-            .takeover
-            .missing_locks
-            .next_grace_end()
-            .filter(|_| !session.takeover.is_backing_off());
-        turn.look_again = next_grace_end
-            .into_iter()
-            .chain(session.lanes.recheck_in.take())
-            .min();
+        let lane_of = |run: &Run| run.deliveries[0].lease.token.lane;
+        turn.lanes = turn.runs.iter().map(lane_of).collect::<HashSet<_>>().len();
+        let takeover = &mut session.takeover;
+        turn.taken_over = std::mem::take(&mut takeover.taken_over);
+        let grace_end = takeover.missing_locks.next_grace_end();
+        let grace_end = grace_end.filter(|_| !takeover.is_backing_off());
+        let recheck_in = session.lanes.recheck_in.take();
+        turn.look_again = grace_end.into_iter().chain(recheck_in).min();
         turn.store_time = session.server_time.take();
         turn.paused = std::mem::take(&mut session.pauses_changed).then(|| session.paused.targets());
         Ok(turn)

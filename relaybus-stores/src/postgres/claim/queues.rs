@@ -160,18 +160,12 @@ fn entries(
 /// Returns the low-water mark of the handler at `index`: no delivery in its queues is due before this time.
 fn mark_of(session: &PostgresSession, index: usize) -> Timestamp {
     let of = |marks: &LowWaterMarks| marks.of(session.handlers[index].id);
-    session
-        .vacuum
-        .marks
-        .as_ref()
-        .and_then(of)
-        .map_or(NO_MARK, |mark| mark.unkeyed)
+    let mark = session.vacuum.marks.as_ref().and_then(of);
+    mark.map_or(NO_MARK, |mark| mark.unkeyed)
 }
 
 fn entry(row: &PgRow) -> sqlx::Result<QueueEntry> {
     let due_at: Time = row.try_get_unchecked(1)?;
-    Ok(QueueEntry::new(
-        QueueId::stored(row.try_get(0)?),
-        due_at.into(),
-    ))
+    let queue = QueueId::stored(row.try_get(0)?);
+    Ok(QueueEntry::new(queue, due_at.into()))
 }

@@ -92,10 +92,9 @@ impl Summary {
     /// Parses the first row of a dispatch cycle's result. If the cycle claims nothing, the row has only the first
     /// `SETTLED` columns.
     pub(crate) fn read(row: &PgRow) -> sqlx::Result<Self> {
+        let done: Option<Vec<i64>> = row.try_get_unchecked(0)?;
         let mut summary = Self {
-            done: row
-                .try_get_unchecked::<Option<Vec<i64>>, _>(0)?
-                .unwrap_or_default(),
+            done: done.unwrap_or_default(),
             statement_number: row.try_get_unchecked(1)?,
             recorded: row.try_get_unchecked(2)?,
             ..Self::default()
@@ -162,10 +161,8 @@ impl Summary {
                 found.has_new_key |= !continued.contains(&(plan.handlers[index].handler, key));
             } else {
                 found.unkeyed += 1;
-                found.last = found.last.max(Some(Cursor {
-                    at: one.held.due_at.into(),
-                    id: one.id,
-                }));
+                let cursor = Cursor::new(one.held.due_at.into(), one.id);
+                found.last = found.last.max(Some(cursor));
             }
             last_run = Some(one.run);
         }
@@ -192,10 +189,8 @@ pub(crate) fn unreadable_row(row: &PgRow, error: sqlx::Error) -> sqlx::Result<(T
     if !matches!(error, sqlx::Error::ColumnDecode { .. }) {
         return Err(error);
     }
-    Ok((
-        row.try_get_unchecked(DELIVERY + 2)?,
-        row.try_get_unchecked(DELIVERY + 1)?,
-    ))
+    let tid: Tid = row.try_get_unchecked(DELIVERY + 2)?;
+    Ok((tid, row.try_get_unchecked(DELIVERY + 1)?))
 }
 
 impl Picked {
@@ -228,14 +223,8 @@ impl Picked {
         };
         // An event can have a key without being ordered by it. Its deliveries then have no key, and nor has the lease.
         let order_key = event.key.clone().filter(|_| key.is_some());
-        let lease = Lease::new(
-            event.id.clone(),
-            handler,
-            order_key,
-            id,
-            available_at.into(),
-            token,
-        );
+        let due_at = available_at.into();
+        let lease = Lease::new(event.id.clone(), handler, order_key, id, due_at, token);
         let held = Held {
             tid,
             handler: number,

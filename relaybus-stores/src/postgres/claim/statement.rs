@@ -41,15 +41,9 @@ impl Inner {
         request: &TurnRequest<'_>,
         ended: &Completions,
     ) -> Result<TurnResult> {
-        let (summary, _) = self
-            .send_turn(
-                session,
-                request,
-                ended,
-                &self.sql.settle_turn,
-                |_, binds| binds.bind("late", ended.late.as_slice()),
-            )
-            .await?;
+        let text = &self.sql.settle_turn;
+        let binds = |_: &PostgresSession, binds: Binds| binds.bind("late", ended.late.as_slice());
+        let (summary, _) = self.send_turn(session, request, ended, text, binds).await?;
         Ok(TurnResult {
             summary,
             ..TurnResult::default()
@@ -204,19 +198,12 @@ fn held_after_cursors(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i
         .filter_map(|scan| Some((session.handlers[scan.handler].id, scan.unkeyed?.from)))
         .collect();
     let is_after_cursor = |id: i64, held: &Held| {
-        let cursor = Cursor {
-            at: held.due_at.into(),
-            id,
-        };
+        let cursor = Cursor::new(held.due_at.into(), id);
         from.get(&held.handler).is_some_and(|from| cursor > *from)
     };
-    session
-        .in_flight
-        .held
-        .iter()
-        .filter(|(id, held)| is_after_cursor(**id, held))
-        .map(|(id, _)| *id)
-        .collect()
+    let held = session.in_flight.held.iter();
+    let after = held.filter(|(id, held)| is_after_cursor(**id, held));
+    after.map(|(id, _)| *id).collect()
 }
 
 /// Builds the array binds for the unkeyed or the keyed scan, with one element per handler: the row limits, the cursors'
@@ -238,17 +225,13 @@ fn range_binds(
 }
 
 fn ids_of(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i16> {
-    scans
-        .iter()
-        .map(|scan| session.handlers[scan.handler].id)
-        .collect()
+    let handlers = scans.iter().map(|scan| &session.handlers[scan.handler]);
+    handlers.map(|own| own.id).collect()
 }
 
 fn masks_of<'s>(session: &'s PostgresSession, scans: &[HandlerScan]) -> Vec<&'s [u8]> {
-    scans
-        .iter()
-        .map(|scan| session.handlers[scan.handler].lanes.active().bytes())
-        .collect()
+    let handlers = scans.iter().map(|scan| &session.handlers[scan.handler]);
+    handlers.map(|own| own.lanes.active().bytes()).collect()
 }
 
 fn unkeyed_binds(
@@ -259,11 +242,8 @@ fn unkeyed_binds(
 ) -> Binds {
     let scans = &plan.handlers;
     let (rows, ats, ids) = range_binds(scans, |scan| scan.unkeyed);
-    let keyed: Vec<HandlerScan> = scans
-        .iter()
-        .filter(|scan| scan.scans_keyed())
-        .copied()
-        .collect();
+    let keyed = scans.iter().filter(|scan| scan.scans_keyed());
+    let keyed: Vec<HandlerScan> = keyed.copied().collect();
     let (_, keyed_ats, keyed_ids) = range_binds(&keyed, |scan| scan.keyed);
     binds
         .bind("own", held_after_cursors(session, scans))
@@ -296,19 +276,12 @@ fn claim_binds(
     claim: &ClaimRequest<'_>,
     plan: &ScanPlan,
 ) -> Binds {
-    let free: HashSet<(i16, i64)> = ended
-        .keys
-        .iter()
-        .map(|(handler, key, _)| (*handler, *key))
-        .collect();
-    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = session
-        .in_flight
-        .runs
-        .keys()
-        .copied()
-        .filter(|run| !free.contains(run))
-        .chain(session.paused_keys())
-        .unzip();
+    let free = ended.keys.iter().map(|&(handler, key, _)| (handler, key));
+    let free: HashSet<(i16, i64)> = free.collect();
+    let runs = session.in_flight.runs.keys().copied();
+    let busy = runs.filter(|run| !free.contains(run));
+    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) =
+        busy.chain(session.paused_keys()).unzip();
     let (keyed_limit, scans) = (plan.keyed_limit(), &plan.handlers);
     let continued = || plan.continued.iter();
     let on_handlers = continued().map(|key| session.handlers[key.handler].id);
@@ -353,8 +326,8 @@ fn common_binds(
     // Until the response arrives, the row's in-flight list may differ from `session.in_flight.held`.
     session.in_flight.uncertain = true;
     let number = session.row.next_statement_number();
-    let binds = Binds::default()
-        .bind("owner", session.owner.as_str())
+    let binds = session
+        .binds()
         .bind("now", Time::from(request.now))
         .bind("turn", number)
         .bind("running", session.in_flight.running(&ending))

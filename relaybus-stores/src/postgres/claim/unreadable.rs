@@ -53,11 +53,8 @@ impl Inner {
         let binds = dead_letter_binds(session, UNREADABLE, now)
             .bind("at", at)
             .bind("ids", ids);
-        let (statement, binds) = session.dead_lettering(
-            &self.sql.dead_letter_unreadable,
-            &self.sql.park_unreadable,
-            binds,
-        );
+        let (plain, parking) = (&self.sql.dead_letter_unreadable, &self.sql.park_unreadable);
+        let (statement, binds) = session.dead_lettering(plain, parking, binds);
         parked_in(&session.query(TURN, statement, binds).await?)
     }
 
@@ -68,11 +65,8 @@ impl Inner {
         now: Timestamp,
     ) -> Result<Vec<Parked>> {
         let binds = dead_letter_binds(session, ORPHANED, now).bind("owner", session.owner.as_str());
-        let (statement, binds) = session.dead_lettering(
-            &self.sql.dead_letter_orphaned,
-            &self.sql.park_orphaned,
-            binds,
-        );
+        let (plain, parking) = (&self.sql.dead_letter_orphaned, &self.sql.park_orphaned);
+        let (statement, binds) = session.dead_lettering(plain, parking, binds);
         parked_in(&session.query(TURN, statement, binds).await?)
     }
 }

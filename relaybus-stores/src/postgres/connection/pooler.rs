@@ -122,10 +122,8 @@ impl ServerLink {
     }
 
     pub(crate) fn server(&self) -> Server {
-        self.found
-            .get()
-            .map(|(_, server)| *server)
-            .unwrap_or_default()
+        let found = self.found.get();
+        found.map(|(_, server)| *server).unwrap_or_default()
     }
 
     /// Counts a new connection. Call this before sending anything on it. Connections to a pooler in transaction mode

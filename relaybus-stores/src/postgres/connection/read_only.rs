@@ -19,7 +19,7 @@
 //! pooler in transaction mode, the server sessions belong to the pooler, so closing a connection would not help.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool};
@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 
 use super::login::CurrentOptions;
 use super::pooler::ServerLink;
-use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, sleep, timeout};
+use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, lock, sleep, timeout};
 use crate::postgres::error::sqlstate;
 
 /// The minimum interval between two checks for read-only connections.
@@ -51,19 +51,13 @@ pub(crate) struct ReadOnly {
 impl ReadOnly {
     /// Makes the store's own pools replace their present connections, because one of them may have been left read-only.
     pub(crate) fn retire_connections(&self) {
-        *self
-            .retired_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(instant());
+        *lock(&self.retired_at) = Some(instant());
         self.request_check();
     }
 
     /// Whether a connection of this age was opened before the last `retire_connections`, and so must be replaced.
     pub(crate) fn is_retired(&self, age: Duration) -> bool {
-        let retired_at = self
-            .retired_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let retired_at = lock(&self.retired_at);
         retired_at.is_some_and(|at| age >= elapsed_since(at))
     }
 

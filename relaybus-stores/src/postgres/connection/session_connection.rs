@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
-use sqlx::{AssertSqlSafe, ConnectOptions};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 
 use super::login::CurrentOptions;
 use super::pooler::{ServerLink, adapt_options};
@@ -133,12 +133,10 @@ impl SessionConnection {
     /// Runs SQL without parameters, such as `SET LOCAL`, and leaves `in_transaction` unchanged.
     pub(crate) async fn set(&mut self, text: &'static str) -> sqlx::Result<()> {
         let mut connection = self.take().await?;
-        let result = timeout(
-            self.client_timeout(),
-            sqlx::raw_sql(text).execute(&mut connection),
-        )
-        .await
-        .unwrap_or_else(timed_out);
+        let running = sqlx::raw_sql(text).execute(&mut connection);
+        let result = timeout(self.client_timeout(), running)
+            .await
+            .unwrap_or_else(timed_out);
         self.give_back(connection, result).map(|_| ())
     }
 
@@ -151,7 +149,7 @@ impl SessionConnection {
     /// Closes the connection gracefully, so that the server does not log a lost client.
     pub(crate) async fn close(self) {
         if let Some(connection) = self.connection {
-            let _ = timeout(SERVER_TIMEOUT, sqlx::Connection::close(connection)).await;
+            let _ = timeout(SERVER_TIMEOUT, connection.close()).await;
         }
     }
 
@@ -161,7 +159,7 @@ impl SessionConnection {
                 self.in_transaction || elapsed_since(self.used_at) < TRUSTED_IDLE;
             if is_trusted
                 || matches!(
-                    timeout(SERVER_TIMEOUT, sqlx::Connection::ping(&mut connection)).await,
+                    timeout(SERVER_TIMEOUT, connection.ping()).await,
                     Some(Ok(()))
                 )
             {

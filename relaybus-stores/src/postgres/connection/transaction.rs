@@ -121,11 +121,8 @@ impl Inner {
             );
             (self.begin_on_pool(begin.clone(), false).await?, begin)
         };
-        let chain = self
-            .builder
-            .chains
-            .unwrap_or(self.owns_pool)
-            .then_some(chain);
+        let chains = self.builder.chains.unwrap_or(self.owns_pool);
+        let chain = chains.then_some(chain);
         Ok(PgTransaction {
             pooled,
             kept: Arc::clone(&self.kept),

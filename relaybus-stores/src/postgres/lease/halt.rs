@@ -39,13 +39,11 @@ impl Inner {
         const WRITING: &str = "update the session's liveness lock";
         let failed = |error| store_error(WRITING, error);
         for _ in 0..ATTEMPTS {
-            let (lock, number) = (
-                self.wakeups.liveness_lock.identity(),
-                session.row.next_statement_number(),
-            );
+            let lock = self.wakeups.liveness_lock.identity();
+            let number = session.row.next_statement_number();
             session.row.status_uncertain = true;
-            let binds = Binds::default()
-                .bind("owner", session.owner.as_str())
+            let binds = session
+                .binds()
                 .bind("renamed", session.row.renamed.as_deref())
                 .bind("turn", number)
                 .bind("wants", wants)
@@ -57,11 +55,9 @@ impl Inner {
             let row = rows.first().ok_or(Error::SessionLost)?;
             if let Some(owner) = row.try_get_unchecked(1).map_err(failed)? {
                 (session.owner, session.no) = (owner, row.try_get_unchecked(2).map_err(failed)?);
-                (
-                    session.row.lock,
-                    session.lanes.wants,
-                    session.row.status_uncertain,
-                ) = (lock, wants, false);
+                session.row.lock = lock;
+                session.lanes.wants = wants;
+                session.row.status_uncertain = false;
                 if session.row.renamed.take().is_some() {
                     self.record_session_revision(session).await;
                 }
@@ -102,6 +98,7 @@ impl Inner {
         session: &mut PostgresSession,
         missing: &[i64],
     ) -> Result<bool> {
+        const SUSPENDING: &str = "suspend a session that lost its liveness lock";
         let (mut freed, began) = (false, instant());
         for key in session.takeover.missing_locks.update(missing) {
             if elapsed_since(began) > TAKEOVER_TIMEOUT {
@@ -112,10 +109,7 @@ impl Inner {
                 Err(error) => {
                     // Closing the connection rolls back the open transaction.
                     session.connection.disconnect();
-                    return Err(store_error(
-                        "suspend a session that lost its liveness lock",
-                        error,
-                    ));
+                    return Err(store_error(SUSPENDING, error));
                 }
             }
         }
@@ -127,48 +121,33 @@ impl Inner {
     async fn halt(&self, session: &mut PostgresSession, key: i64) -> sqlx::Result<bool> {
         let connection = &mut session.connection;
         connection.run(BEGIN).await?;
-        let rows = connection
-            .rows(&self.sql.lock_lockless, Binds::default().bind("life", key))
-            .await?;
+        let binds = Binds::default().bind("life", key);
+        let rows = connection.rows(&self.sql.lock_lockless, binds).await?;
         let mut freed = false;
         // There may be several rows, because all sessions of a process share one lock key.
         for row in &rows {
             let dead = LockedSession::read(row)?;
-            let owned = connection
-                .rows(
-                    &self.sql.lock_owned_lanes,
-                    Binds::default().bind("no", dead.no),
-                )
-                .await?;
-            let ids: std::result::Result<Vec<i16>, _> =
+            let binds = Binds::default().bind("no", dead.no);
+            let owned = connection.rows(&self.sql.lock_owned_lanes, binds).await?;
+            let ids: sqlx::Result<Vec<i16>> =
                 owned.iter().map(|row| row.try_get_unchecked(0)).collect();
             let binds = Binds::default()
                 .bind("handlers", ids?)
                 .bind("scan_to", dead.scan_to)
                 .bind("in_flight", dead.in_flight.as_slice());
             let held = connection.rows(&self.sql.count_held, binds).await?;
-            let held: std::result::Result<Vec<HeldRow>, _> =
-                held.iter().map(HeldRow::read).collect();
+            let held: sqlx::Result<Vec<HeldRow>> = held.iter().map(HeldRow::read).collect();
             let (ids, lanes) = idle_lanes(&owned, &held?, dead.no)?;
             if !ids.is_empty() {
                 freed = true;
-                connection
-                    .rows(
-                        &self.sql.free_lanes,
-                        Binds::default().bind("handlers", ids).bind("owners", lanes),
-                    )
-                    .await?;
-                connection
-                    .rows(
-                        &self.sql.halt,
-                        Binds::default().bind("owner", dead.owner.as_str()),
-                    )
-                    .await?;
+                let binds = Binds::default().bind("handlers", ids).bind("owners", lanes);
+                connection.rows(&self.sql.free_lanes, binds).await?;
+                let binds = Binds::default().bind("owner", dead.owner.as_str());
+                connection.rows(&self.sql.halt, binds).await?;
             }
         }
-        connection
-            .run(if freed { "COMMIT" } else { "ROLLBACK" })
-            .await?;
+        let end = if freed { "COMMIT" } else { "ROLLBACK" };
+        connection.run(end).await?;
         Ok(freed)
     }
 }

@@ -15,7 +15,6 @@
 //! - The lock order is the session's own row, then handlers by number, then deliveries. A transaction that has
 //!   locked a handler's row never waits for a session's row.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use relaybus::store::TurnRequest;
@@ -28,7 +27,8 @@ use super::session::PostgresSession;
 use crate::lanes::LaneSet;
 use crate::lanes::expired_leases::PeerLease;
 use crate::lanes::sharing::{Decision, LaneOwnership, Load};
-use crate::postgres::encoding::args::{Binds, Time, clock_number};
+use crate::postgres::background::lock;
+use crate::postgres::encoding::args::{Time, clock_number};
 use crate::postgres::encoding::decode::first_or_default;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
@@ -57,10 +57,8 @@ impl Move {
     /// Returns the lane owners after session `no` has applied this change.
     fn after(&self, no: i16) -> Vec<u8> {
         let before: &[u8] = &self.table.owners;
-        let mut owners: Vec<u8> = self
-            .release
-            .and(LaneSet::owned(before, no))
-            .freed_in(before);
+        let released = self.release.and(LaneSet::owned(before, no));
+        let mut owners: Vec<u8> = released.freed_in(before);
         let free = owners.iter_mut().zip(before).filter(|(_, was)| **was == 0);
         for (owner, _) in free.take(self.take) {
             *owner = u8::try_from(no).unwrap_or(0);
@@ -88,29 +86,25 @@ impl Inner {
         for table in tables {
             let (own, in_flight) = (&mut session.handlers[table.index], &session.in_flight);
             let mut counts: [usize; 256] = [0; 256];
-            table
-                .owners
-                .iter()
-                .for_each(|&no| counts[usize::from(no)] += 1);
+            for &no in &table.owners {
+                counts[usize::from(no)] += 1;
+            }
+            let peers = reports.iter().filter_map(|one| one.peer(own.id, &counts));
             let ownership: LaneOwnership = LaneOwnership {
                 mine: LaneSet::owned(&table.owners, session.no),
                 free: counts[0],
                 epoch: table.epoch,
-                peers: reports
-                    .iter()
-                    .filter_map(|one| one.peer(own.id, &counts))
-                    .collect(),
+                peers: peers.collect(),
                 siblings: session.lanes.siblings,
             };
             let (id, load) = (own.id, Load::of(request, &own.name, |lane| lane));
-            let decision: Decision = own
-                .lanes
-                .rebalance(&ownership, &load, || in_flight.busy_lanes(id));
+            let busy = || in_flight.busy_lanes(id);
+            let decision: Decision = own.lanes.rebalance(&ownership, &load, busy);
             // Release no lanes while the session's row may list in-flight deliveries that `held` lacks.
             let release: LaneSet = if session.in_flight.uncertain {
                 LaneSet::default()
             } else {
-                own.lanes.releasable(|| in_flight.busy_lanes(id))
+                own.lanes.releasable(busy)
             };
             if decision.has_new {
                 session.scanner.restart_scans(table.index);
@@ -158,19 +152,12 @@ impl Inner {
         steady: Timestamp,
     ) -> Result<(Vec<LaneOwners>, Vec<Report>, Vec<i64>)> {
         let failed = |error| store_error(SHARING, error);
-        let expired: Vec<&str> = session
-            .takeover
-            .expired
-            .iter()
-            .map(|other| other.owner.as_str())
-            .collect();
-        let mark: Timestamp = session
-            .vacuum
-            .marks
-            .as_ref()
-            .map_or(NO_MARK, LowWaterMarks::sessions);
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
+        let expired = &session.takeover.expired;
+        let expired: Vec<&str> = expired.iter().map(|other| other.owner.as_str()).collect();
+        let marks = session.vacuum.marks.as_ref();
+        let mark: Timestamp = marks.map_or(NO_MARK, LowWaterMarks::sessions);
+        let binds = session
+            .binds()
             .bind("ended", expired)
             .bind("sessions_mark", Time::from(mark))
             .bind("earlier_xid", session.vacuum.horizon.due_check());
@@ -204,16 +191,8 @@ impl Inner {
 
     /// Returns the sessions among `others` whose lease has expired.
     pub(crate) fn expired_of(&self, others: &[PeerLease], steady: Timestamp) -> Vec<PeerLease> {
-        let mut lease_observations = self
-            .lease_observations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        lease_observations.observe(
-            others,
-            clock_number().into(),
-            steady.as_micros(),
-            self.builder.margin,
-        )
+        let (clock, margin) = (clock_number().into(), self.builder.margin);
+        lock(&self.lease_observations).observe(others, clock, steady.as_micros(), margin)
     }
 
     async fn move_lanes(&self, session: &mut PostgresSession, mut moves: Vec<Move>) -> Result<()> {
@@ -223,15 +202,13 @@ impl Inner {
             if moves.is_empty() {
                 break;
             }
-            let ids: Vec<i16> = moves
-                .iter()
-                .map(|one| session.handlers[one.table.index].id)
-                .collect();
+            let handler_of = |one: &Move| session.handlers[one.table.index].id;
+            let ids: Vec<i16> = moves.iter().map(handler_of).collect();
             let before: Vec<&[u8]> = moves.iter().map(|one| &one.table.owners[..]).collect();
             let after: Vec<Vec<u8>> = moves.iter().map(|one| one.after(session.no)).collect();
             let number: i64 = session.row.next_statement_number();
-            let binds = Binds::default()
-                .bind("owner", session.owner.as_str())
+            let binds = session
+                .binds()
                 .bind("turn", number)
                 .bind("handlers", ids.as_slice())
                 .bind("before", before)
@@ -247,16 +224,13 @@ impl Inner {
                 let Some(at) = ids.iter().position(|&one| Some(one) == id) else {
                     continue;
                 };
-                let Move {
-                    table,
-                    release,
-                    take,
-                } = &mut moves[at];
+                let one = &mut moves[at];
+                let table = &mut one.table;
                 table.owners = row.try_get_unchecked(2).map_err(failed)?;
                 if row.try_get_unchecked(3).map_err(failed)? {
                     let lanes = &mut session.handlers[table.index].lanes;
-                    lanes.record_released(std::mem::take(release));
-                    if std::mem::take(take) > 0 {
+                    lanes.record_released(std::mem::take(&mut one.release));
+                    if std::mem::take(&mut one.take) > 0 {
                         lanes.record_taken(LaneSet::owned(&table.owners, session.no));
                         session.scanner.restart_scans(table.index);
                     }
@@ -292,18 +266,14 @@ pub(crate) fn others_of(row: &PgRow, first: usize) -> sqlx::Result<Vec<PeerLease
     let ends: Vec<i64> = row.try_get_unchecked(first + 1)?;
     let leases: Vec<i64> = row.try_get_unchecked(first + 2)?;
     let clocks: Vec<i64> = row.try_get_unchecked(first + 3)?;
-    let all = owners
-        .into_iter()
-        .zip(ends)
-        .zip(leases.into_iter().zip(clocks));
-    Ok(all
-        .map(|((owner, ends), (lease, clock))| PeerLease {
-            owner,
-            expires_at: ends,
-            lease,
-            clock,
-        })
-        .collect())
+    let all = owners.into_iter().zip(ends).zip(leases).zip(clocks);
+    let peers = all.map(|(((owner, expires_at), lease), clock)| PeerLease {
+        owner,
+        expires_at,
+        lease,
+        clock,
+    });
+    Ok(peers.collect())
 }
 
 /// Whether `move_lanes` passed its fencing check: the session's row existed and had a lower statement number.

@@ -108,10 +108,8 @@ impl LivenessLock {
     /// a lock from before a restart cannot cause a takeover.
     pub(crate) fn acquired(&self, identity: LockIdentity) {
         let mut state = self.lock();
-        let restarted = state
-            .start
-            .replace(identity.start)
-            .is_some_and(|start| start != identity.start);
+        let previous = state.start.replace(identity.start);
+        let restarted = previous.is_some_and(|start| start != identity.start);
         state.identity = Some(identity);
         if restarted {
             state.alarms.iter().for_each(LeaseAlarm::calm);
@@ -156,11 +154,8 @@ impl MissingLocks {
     /// Replaces the set of missing locks with the result of the latest check. Returns the keys that are newly missing.
     pub(crate) fn update(&mut self, keys: &[i64]) -> Vec<i64> {
         self.0.retain(|key, _| keys.contains(key));
-        let mut new: Vec<i64> = keys
-            .iter()
-            .copied()
-            .filter(|key| !self.0.contains_key(key))
-            .collect();
+        let is_new = |key: &i64| !self.0.contains_key(key);
+        let mut new: Vec<i64> = keys.iter().copied().filter(is_new).collect();
         // A key can appear several times, because all sessions of a process share it.
         new.sort_unstable();
         new.dedup();

@@ -94,11 +94,9 @@ impl Inner {
         session.lanes.uncertain = self.share_lanes(&mut session, &first_turn).await.is_err();
         // Ignore an error here: returning it would drop the session, which would keep its lanes until its lease
         // expires.
-        let newest = self
-            .stored_later(&mut session, request.now)
-            .await
-            .unwrap_or_default();
-        (session.clock.last, session.clock.newest) = (Some(request.now), newest);
+        let newest = self.stored_later(&mut session, request.now).await;
+        session.clock.last = Some(request.now);
+        session.clock.newest = newest.unwrap_or_default();
         Ok(session)
     }
 
@@ -137,28 +135,21 @@ impl Inner {
     ) -> Result<()> {
         let failed = |error| store_error(OPENING, error);
         let ids: Vec<i16> = report::list(session);
+        let (now, steady) = (request.now, request.steady);
         // Leases are measured in monotonic time. This offset keeps the stored expiry close to the server's wall-clock
         // time, for operators and for workers of older releases, which compare the expiry with that clock.
-        session.row.clock_offset = request
-            .now
-            .as_micros()
-            .saturating_sub(request.steady.as_micros());
+        session.row.clock_offset = now.as_micros().saturating_sub(steady.as_micros());
+        let lease_millis = i32::try_from(request.lease.as_millis()).unwrap_or(i32::MAX);
         for _ in 0..NUMBER_ATTEMPTS {
             session.row.lock = self.wakeups.liveness_lock.identity();
-            let binds = Binds::default()
-                .bind("owner", session.owner.as_str())
-                .bind(
-                    "expiry",
-                    session.row.expiry(request.steady.after(request.lease)),
-                )
+            let binds = session
+                .binds()
+                .bind("expiry", session.row.expiry(steady.after(request.lease)))
                 .bind("handlers", ids.as_slice())
                 .bind("life", session.row.lock.map(|lock| lock.key))
                 .bind("clock", clock_number())
                 .bind("ahead", session.row.clock_offset)
-                .bind(
-                    "lease",
-                    i32::try_from(request.lease.as_millis()).unwrap_or(i32::MAX),
-                );
+                .bind("lease", lease_millis);
             let rows = session
                 .query(OPENING, &self.sql.insert_session, binds)
                 .await?;
@@ -172,8 +163,8 @@ impl Inner {
                 .await?;
             let free: i64 = first_or_default(OPENING, &rows, 0)?;
             if free == 0 {
-                let others = Binds::default().bind("owner", session.owner.as_str());
-                let rows = session.query(OPENING, &self.sql.others, others).await?;
+                let binds = session.binds();
+                let rows = session.query(OPENING, &self.sql.others, binds).await?;
                 let others = rows
                     .first()
                     .map_or(Ok(Vec::new()), |row| others_of(row, 0))
@@ -220,17 +211,15 @@ impl Inner {
         }
         let number = session.row.next_statement_number();
         session.connection.run(BEGIN).await.map_err(failed)?;
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
-            .bind("turn", number);
+        let binds = session.binds().bind("turn", number);
         let rows = session.query(CLOSING, &self.sql.lock_own, binds).await?;
         if let Some(row) = rows.first() {
             let mut own = LockedSession::read(row).map_err(failed)?;
             if !session.in_flight.uncertain {
                 // The row may still list deliveries that have finished since it was written. On a table without the
                 // primary key, searching for them would scan all due deliveries.
-                own.in_flight
-                    .retain(|id| session.in_flight.held.contains_key(id));
+                let held = &session.in_flight.held;
+                own.in_flight.retain(|id| held.contains_key(id));
             }
             self.free(&mut session.connection, &own, &ReleaseReason::closed(now))
                 .await

@@ -47,8 +47,8 @@ impl Inner {
         }
         let turn: i64 = session.row.next_statement_number();
         let renamed: String = format!("{}{SUFFIX}{turn})", session_name(&session.owner));
-        let binds: Binds = Binds::default()
-            .bind("owner", session.owner.as_str())
+        let binds: Binds = session
+            .binds()
             .bind("turn", turn)
             .bind("no", session.no)
             .bind("renamed", renamed.as_str());

@@ -41,10 +41,8 @@ impl Report {
 /// Builds the value of the column `handlers` in the session's row.
 pub(super) fn list(session: &PostgresSession) -> Vec<i16> {
     let handlers = session.handlers.iter().map(|own| own.id);
-    handlers
-        .chain([SEPARATOR])
-        .chain(session.lanes.full.iter().copied())
-        .collect()
+    let full = session.lanes.full.iter().copied();
+    handlers.chain([SEPARATOR]).chain(full).collect()
 }
 
 /// Parses the other sessions' reports from a row of the statement `shares`, starting at the column `first`.

@@ -92,11 +92,8 @@ impl PostgresSession {
         connection: SessionConnection,
         handlers: Vec<SessionHandler>,
     ) -> Self {
-        let by_name = handlers
-            .iter()
-            .enumerate()
-            .map(|(index, own)| (own.name.clone(), index))
-            .collect();
+        let names = handlers.iter().map(|own| own.name.clone());
+        let by_name = names.zip(0..).collect();
         Self {
             owner,
             no: 0,
@@ -130,6 +127,11 @@ impl PostgresSession {
     ) -> Result<Vec<PgRow>> {
         let rows = self.connection.rows(statement, binds).await;
         rows.map_err(|error| store_error(what, error))
+    }
+
+    /// Starts the parameters of a statement with `owner`, which identifies the session's row.
+    pub(crate) fn binds(&self) -> Binds {
+        Binds::default().bind("owner", self.owner.as_str())
     }
 
     /// Records that another worker halted this session because its liveness lock was missing. The session adopts the
@@ -178,12 +180,10 @@ impl PostgresSession {
             if let Some(index) = self.index_of_number(held.handler) {
                 self.scanner.key_claimed(index, key);
             }
-            let run: &mut VecDeque<i64> =
-                self.in_flight.runs.entry((held.handler, key)).or_default();
+            let run_key = (held.handler, key);
+            let run: &mut VecDeque<i64> = self.in_flight.runs.entry(run_key).or_default();
             if run.is_empty() && self.vacuum.marks.is_some() {
-                self.vacuum
-                    .key_marks
-                    .claimed((held.handler, key), held.sequence);
+                self.vacuum.key_marks.claimed(run_key, held.sequence);
             }
             run.push_back(id);
         }
@@ -234,28 +234,21 @@ pub(crate) struct InFlight {
 impl InFlight {
     /// Returns the in-flight delivery of this lease, if the session holds it under the same fencing token.
     pub(crate) fn holds(&self, lease: &Lease) -> Option<&Held> {
-        self.held
-            .get(&lease.position)
-            .filter(|held| held.claims == lease.token.claims)
+        let held = self.held.get(&lease.position);
+        held.filter(|held| held.claims == lease.token.claims)
     }
 
     /// Returns the ids of the other in-flight deliveries in the run of the delivery `id`.
     pub(crate) fn others_in_run(&self, held: &Held, id: i64) -> impl Iterator<Item = i64> {
         let run = held.key.and_then(|key| self.runs.get(&(held.handler, key)));
-        run.into_iter()
-            .flatten()
-            .copied()
-            .filter(move |&other| other != id)
+        let ids = run.into_iter().flatten().copied();
+        ids.filter(move |&other| other != id)
     }
 
     /// Returns the sorted ids of the in-flight deliveries, except those in `ending`.
     pub(crate) fn running(&self, ending: &HashSet<i64>) -> Vec<i64> {
-        let mut running: Vec<i64> = self
-            .held
-            .keys()
-            .copied()
-            .filter(|id| !ending.contains(id))
-            .collect();
+        let held = self.held.keys().copied();
+        let mut running: Vec<i64> = held.filter(|id| !ending.contains(id)).collect();
         running.sort_unstable();
         running
     }
@@ -287,9 +280,8 @@ pub(crate) struct RowState {
 impl RowState {
     /// Converts a lease expiry in monotonic time to the value of the column `lease_expires_at`.
     pub(crate) fn expiry(&self, at: Timestamp) -> Time {
-        Time::from(Timestamp::from_micros(
-            at.as_micros().saturating_add(self.clock_offset),
-        ))
+        let micros = at.as_micros().saturating_add(self.clock_offset);
+        Time::from(Timestamp::from_micros(micros))
     }
 
     /// Allocates the next statement number. The session's row rejects statements whose number is not above its own.
@@ -355,8 +347,6 @@ pub(crate) struct VacuumState {
 
 /// Returns a lease's values for the columns `key` (the hash of its ordering key) and `claims` (its fencing counter).
 pub(crate) fn columns_of(lease: &Lease) -> (Option<i64>, i32) {
-    (
-        lease.key.as_ref().map(|key| key_hash(key.as_str())),
-        claims_column(lease.token.claims),
-    )
+    let key = lease.key.as_ref().map(|key| key_hash(key.as_str()));
+    (key, claims_column(lease.token.claims))
 }

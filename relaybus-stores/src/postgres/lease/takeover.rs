@@ -99,9 +99,7 @@ impl HeldRow {
             claims: row.try_get_unchecked(7)?,
         })
     }
-}
 
-impl HeldRow {
     /// Returns the delivery's handler and key, if it has a key, and its sequence number.
     fn in_its_key(&self) -> (Option<(i16, i64)>, i64) {
         (self.key.map(|key| (self.handler, key)), self.sequence)
@@ -123,10 +121,8 @@ impl<'a> ReleaseReason<'a> {
     }
 
     pub(crate) fn crashed(waits: &'a AfterCrash, now: Timestamp) -> Self {
-        Self {
-            crash: Some(waits),
-            now,
-        }
+        let crash = Some(waits);
+        Self { crash, now }
     }
 
     /// The attempts to add to a delivery that may have started, and its new due time if it has one.
@@ -140,12 +136,8 @@ impl<'a> ReleaseReason<'a> {
         let rules: &AfterCrash = self
             .crash
             .filter(|rules| rules.counts(handler, attempts, row.claims.into(), held))?;
-        Some((
-            1,
-            rules
-                .due_at(handler, attempts.saturating_add(1), self.now)
-                .map(Time::from),
-        ))
+        let due_at = rules.due_at(handler, attempts.saturating_add(1), self.now);
+        Some((1, due_at.map(Time::from)))
     }
 }
 
@@ -244,9 +236,8 @@ impl Inner {
             }
             None => false,
         };
-        connection
-            .run(if freed { "COMMIT" } else { "ROLLBACK" })
-            .await?;
+        let end = if freed { "COMMIT" } else { "ROLLBACK" };
+        connection.run(end).await?;
         Ok(freed)
     }
 
@@ -258,12 +249,8 @@ impl Inner {
         dead: &LockedSession,
         reason: &ReleaseReason<'_>,
     ) -> sqlx::Result<bool> {
-        let rows = connection
-            .rows(
-                &self.sql.lock_owned_lanes,
-                Binds::default().bind("no", dead.no),
-            )
-            .await?;
+        let binds = Binds::default().bind("no", dead.no);
+        let rows = connection.rows(&self.sql.lock_owned_lanes, binds).await?;
         let owned = rows.iter().map(|row| HandlerLanes::read(row, dead.no));
         let owned = owned.collect::<std::result::Result<Vec<_>, _>>()?;
         if !owned.is_empty() {
@@ -274,10 +261,8 @@ impl Inner {
             {
                 return Ok(false);
             }
-            let (ids, owners): (Vec<i16>, Vec<Vec<u8>>) = owned
-                .into_iter()
-                .map(|owned| (owned.handler, owned.others))
-                .unzip();
+            let freed = owned.into_iter().map(|owned| (owned.handler, owned.others));
+            let (ids, owners): (Vec<i16>, Vec<Vec<u8>>) = freed.unzip();
             let binds = Binds::default()
                 .bind("handlers", ids)
                 .bind("owners", owners);
@@ -322,12 +307,9 @@ impl Inner {
                 .find(|owned| started && owned.handler == row.handler)?;
             reason.charge(&owned.name, row, held.len())
         };
-        let (charges, dues): (Vec<i32>, Vec<Option<Time>>) = held
-            .iter()
-            .zip(started)
-            .map(charge)
-            .map(Option::unwrap_or_default)
-            .unzip();
+        let charged = held.iter().zip(started).map(charge);
+        let (charges, dues): (Vec<i32>, Vec<Option<Time>>) =
+            charged.map(Option::unwrap_or_default).unzip();
         let binds = Binds::default()
             .bind("at", held.iter().map(|row| row.tid).collect::<Vec<Tid>>())
             .bind("ids", held.iter().map(|row| row.id).collect::<Vec<i64>>())

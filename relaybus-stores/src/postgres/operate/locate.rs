@@ -29,11 +29,8 @@ pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>
     let Some(event) = events::search(store, search, 1).await?.items.pop() else {
         return Ok(None);
     };
-    let key: Option<i64> = event
-        .envelope
-        .key
-        .as_ref()
-        .map(|key| key_hash(key.as_str()));
+    let key = event.envelope.key.as_ref();
+    let key: Option<i64> = key.map(|key| key_hash(key.as_str()));
     let binds = event_binds(vec![(encode_id(id.as_str()), key)]);
     let query = AdminQuery::new(LOOKING, &store.sql.deliveries_of, binds);
     let deliveries = query.fetch(store, rows::delivery).await?;

@@ -57,10 +57,8 @@ fn statement<'s>(
         Listing::Dead(range) => {
             let end = (*range.died.end(), i64::MAX);
             let last = after.map_or(end, |_| last.min(end));
-            (
-                &sql.page_dead,
-                bind_after(range_binds(range, cursor.error_id), last),
-            )
+            let binds = range_binds(range, cursor.error_id);
+            (&sql.page_dead, bind_after(binds, last))
         }
         Listing::DeadInOrder(range) => {
             let binds = range_binds(range, i32::MIN).bind("sequence", cursor.sequence);

@@ -74,11 +74,8 @@ impl Inner {
             let rows = session
                 .connection
                 .rows(&self.sql.all_pauses, Binds::default());
-            paused = rows
-                .await?
-                .iter()
-                .map(target)
-                .collect::<sqlx::Result<_>>()?;
+            let rows = rows.await?;
+            paused = rows.iter().map(target).collect::<sqlx::Result<_>>()?;
         }
         let earlier = std::mem::take(&mut session.paused);
         for resumed in paused.resumed_since(&earlier) {

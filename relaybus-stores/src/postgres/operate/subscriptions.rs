@@ -178,10 +178,8 @@ impl Inner {
             .map(|one| one.handler.clone())
             .collect();
         let numbers = self.handler_numbers(names.iter()).await?;
-        let handlers: Vec<i16> = names
-            .iter()
-            .filter_map(|name| numbers.get(name).copied())
-            .collect();
+        let handlers = names.iter().filter_map(|name| numbers.get(name));
+        let handlers: Vec<i16> = handlers.copied().collect();
         let types: Vec<&str> = subscriptions
             .iter()
             .map(|one| one.event_type.as_str())

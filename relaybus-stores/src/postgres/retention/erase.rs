@@ -13,7 +13,7 @@
 //! 0.1.0 or a manual `UPDATE` has delayed. The store therefore checks for those once per pass over all events, and
 //! falls back to scanning if it finds one.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use relaybus::event::EventId;
 use relaybus::store::operate::Page;
@@ -21,7 +21,7 @@ use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 use relaybus::{Error, Result};
 use sqlx::Row;
 
-use crate::postgres::background::run_to_completion;
+use crate::postgres::background::{lock, run_to_completion};
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash, query};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
@@ -34,11 +34,8 @@ const PAGE: usize = 2_000;
 
 impl Inner {
     pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        let ids: Vec<Vec<u8>> = request
-            .events
-            .iter()
-            .map(|id| encode_id(id.as_str()))
-            .collect();
+        let events = &request.events;
+        let ids: Vec<Vec<u8>> = events.iter().map(|id| encode_id(id.as_str())).collect();
         let (pool, prepared) = (self.internal_pool().await?.clone(), self.prepared());
         let by_lookup: bool = self.erases_by_lookup().await?;
         let lock: Statement = self.sql.lock_unerased.clone();
@@ -108,9 +105,7 @@ impl Inner {
     }
 
     fn lookup_finds_all(&self) -> MutexGuard<'_, Option<bool>> {
-        self.lookup_finds_all
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.lookup_finds_all)
     }
 
     pub(crate) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {

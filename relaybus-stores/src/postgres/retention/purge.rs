@@ -16,15 +16,13 @@
 //! - *Another purge is faster.* The row is locked or deleted. If an event with the same id is stored again, its row has
 //!   another version.
 
-use std::sync::PoisonError;
-
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::postgres::PgRow;
 use sqlx::{Executor, PgPool};
 
 use super::candidates::{Candidates, MAX_CANDIDATES};
-use crate::postgres::background::run_to_completion;
+use crate::postgres::background::{lock, run_to_completion};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, query};
 use crate::postgres::error::store_error;
@@ -76,14 +74,13 @@ impl Inner {
             Some(found) => found,
             None => {
                 connection.set(SEARCHING).await?;
-                let search =
-                    connection.rows(&self.sql.purge_candidates, search_binds(before, slack));
+                let binds = search_binds(before, slack);
+                let search = connection.rows(&self.sql.purge_candidates, binds);
                 Candidates::read(before, &search.await?)?
             }
         };
-        let deleted: Vec<PgRow> = connection
-            .rows(&self.sql.purge_delete, found.next_batch(rows))
-            .await?;
+        let batch: Binds = found.next_batch(rows);
+        let deleted: Vec<PgRow> = connection.rows(&self.sql.purge_delete, batch).await?;
         let (events, _) = found.deleted(&deleted)?;
         Ok((dead + events, self.suspend_purge(found) || dead == rows))
     }
@@ -109,10 +106,8 @@ impl Inner {
             let binds = Binds::default()
                 .bind("before", Time::from(before))
                 .bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
-            let deleted = self
-                .fetch(PURGING, &self.sql.purge_dead, binds)
-                .await?
-                .len();
+            let deleted = self.fetch(PURGING, &self.sql.purge_dead, binds).await?;
+            let deleted = deleted.len();
             purged.dead += deleted as u64;
             if deleted < rows {
                 return Ok(());
@@ -166,10 +161,7 @@ impl Inner {
 
     /// Takes the expired events that an earlier call found but did not delete, if that call had the same cutoff.
     fn resume_purge(&self, before: Timestamp) -> Option<Candidates> {
-        let mut kept = self
-            .purge_candidates
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut kept = lock(&self.purge_candidates);
         kept.take().filter(|found| found.before == before)
     }
 
@@ -178,10 +170,7 @@ impl Inner {
         let has_more: bool = found.has_more();
         if !found.is_empty() {
             found.is_partial = true;
-            *self
-                .purge_candidates
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(found);
+            *lock(&self.purge_candidates) = Some(found);
         }
         has_more
     }

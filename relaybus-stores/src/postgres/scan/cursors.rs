@@ -116,11 +116,9 @@ impl Cursors {
                 Some(self.next_keys.after.unwrap_or(i64::MIN)),
             ),
         };
+        let unscheduled = (!self.is_scheduled).then_some(self.unkeyed);
         let (unkeyed, keyed) = match pass {
-            Pass::Normal => (
-                (!self.is_scheduled).then_some(self.unkeyed),
-                Some(self.keyed),
-            ),
+            Pass::Normal => (unscheduled, Some(self.keyed)),
             Pass::Sweep => (self.swept_unkeyed, self.swept_keyed),
         };
         let mark =

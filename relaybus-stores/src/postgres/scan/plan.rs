@@ -16,15 +16,13 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    pub(crate) const START: Self = Self {
-        at: Timestamp::from_micros(i64::MIN),
-        id: 0,
-    };
+    pub(crate) const fn new(at: Timestamp, id: i64) -> Self {
+        Self { at, id }
+    }
+
+    pub(crate) const START: Self = Self::new(Timestamp::from_micros(i64::MIN), 0);
     /// The position after every delivery.
-    pub(crate) const END: Self = Self {
-        at: Timestamp::MAX,
-        id: i64::MAX,
-    };
+    pub(crate) const END: Self = Self::new(Timestamp::MAX, i64::MAX);
 
     /// The position just before all deliveries that are due at `at`.
     pub(crate) const fn before(at: Timestamp) -> Self {

@@ -215,10 +215,8 @@ impl Scanner {
         let advanced = self.advance_rotation(plan, result, &cycle);
         self.last_claim_was_full = result.runs() >= plan.limit;
         self.last = plan.pass;
-        let mut all = plan
-            .handlers
-            .iter()
-            .map(|scan| &self.handlers[scan.handler]);
+        let cursors_of = |scan: &HandlerScan| &self.handlers[scan.handler];
+        let mut all = plan.handlers.iter().map(cursors_of);
         match plan.pass {
             Pass::Normal => {
                 self.unseen = plan.unseen + plan.handlers.len() - advanced;
@@ -278,10 +276,7 @@ impl Scanner {
     /// open transaction. A delivery that commits later either lies after this cursor or is found by the next sweep.
     fn caught_up_cursor(&self, now: Timestamp) -> Cursor {
         let from = self.open_since.unwrap_or_else(|| now.before(LOOK_BACK));
-        Cursor {
-            at: from.min(now),
-            id: 0,
-        }
+        Cursor::new(from.min(now), 0)
     }
 
     /// Records the age of the oldest open transaction, or `None` if it is unknown. It determines how far back scans
@@ -354,10 +349,8 @@ impl Scanner {
         self.freed
             .retain(|&(handler, _), (lane, _)| is_owned(handler, *lane));
         let is_planned = |wanted: usize| plan.handlers.iter().any(|scan| scan.handler == wanted);
-        let keys = self
-            .freed
-            .keys()
-            .filter(|(handler, _)| is_planned(*handler));
+        let freed = self.freed.keys();
+        let keys = freed.filter(|(handler, _)| is_planned(*handler));
         keys.take(limit.min(MAX_KEYS))
             .map(|&(handler, key)| ContinuedKey {
                 handler,

@@ -12,10 +12,7 @@ fn at(millis: i64) -> Timestamp {
 }
 
 fn cursor(millis: i64) -> Cursor {
-    Cursor {
-        at: at(millis),
-        id: 7,
-    }
+    Cursor::new(at(millis), 7)
 }
 
 /// A result in which `count` unkeyed deliveries were claimed, the last of them due at `last`.
@@ -98,18 +95,15 @@ fn a_full_look_is_followed_by_one_behind_its_last_row() {
     assert!(turns.take(1, |_| unkeyed(LIMIT, -50)).1, "more may be due");
     let (pass, range) = turns.next(2);
     let from = cursor(-50);
-    assert_eq!(
-        (pass, range),
-        (Pass::Normal, Some(ScanRange { rows: LIMIT, from }))
-    );
+    assert_eq!(pass, Pass::Normal);
+    assert_eq!(range, Some(ScanRange { rows: LIMIT, from }));
 }
 
 #[test]
 fn another_one_begins_before_every_open_transaction() {
     let mut turns = Turns::begun(1);
-    turns
-        .0
-        .look_back_to(at(1), Some(Duration::from_millis(500)));
+    let open_for = Duration::from_millis(500);
+    turns.0.look_back_to(at(1), Some(open_for));
     assert!(!turns.take(1, |_| unkeyed(3, -50)).1, "that was all");
     let from = turns.next(2).1.map(|range| range.from.at);
     assert_eq!(from, Some(at(1 - 1_500)));
@@ -140,10 +134,8 @@ fn after_a_sweep_that_failed_the_next_one_waits_twice_as_long() {
     let mut turns = Turns::begun(1);
     let passes = [1_001, 1_002, 2_900, 3_002, 3_003, 7_000, 7_003].map(|now| turns.next(now).0);
     let (normal, sweep) = (Pass::Normal, Pass::Sweep);
-    assert_eq!(
-        passes,
-        [sweep, normal, normal, sweep, normal, normal, sweep]
-    );
+    let expected = [sweep, normal, normal, sweep, normal, normal, sweep];
+    assert_eq!(passes, expected);
     for now in [20_000, 30_000] {
         while turns.take(now, |_| HandlerResult::default()).1 {}
     }
@@ -169,10 +161,8 @@ fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
         found: vec![HandlerResult::default()],
         ..ScanResult::default()
     };
-    assert_eq!(
-        (plan.pass, turns.0.record(&plan, &result)),
-        (Pass::Sweep, false)
-    );
+    assert_eq!(plan.pass, Pass::Sweep);
+    assert!(!turns.0.record(&plan, &result));
     let plan = turns.plan(1_002);
     assert_eq!((plan.pass, plan.handlers.len()), (Pass::Sweep, 2));
 }
@@ -215,11 +205,8 @@ fn every_eighth_full_claim_looks_for_something_keyed() {
         seen.push(checks(&mut turns));
         turns.0.only_unkeyed = true;
     }
-    assert_eq!(
-        seen.iter().filter(|&&checked| checked).count(),
-        2,
-        "{seen:?}"
-    );
+    let count = seen.iter().filter(|&&checked| checked).count();
+    assert_eq!(count, 2, "{seen:?}");
 }
 
 #[test]
@@ -230,16 +217,10 @@ fn behind_followers_keys_are_looked_up_until_the_next_sweep() {
         let plan = turns.take(1, followers).0;
         rows.push(plan.handlers[0].keyed.map_or(0, |range| range.rows));
     }
-    assert_eq!(
-        rows,
-        [100, 200, 400, 800, KEYED_ROWS.1],
-        "twice as many each time"
-    );
-    let plan = turns.plan(2);
-    assert_eq!(
-        plan.handlers[0].keys.map(|lookup| lookup.after),
-        Some(i64::MIN)
-    );
+    let expected = [100, 200, 400, 800, KEYED_ROWS.1];
+    assert_eq!(rows, expected, "twice as many each time");
+    let lookup = turns.plan(2).handlers[0].keys;
+    assert_eq!(lookup.map(|lookup| lookup.after), Some(i64::MIN));
     let plan = turns.plan(1_001);
     assert_eq!(plan.pass, Pass::Sweep);
     let rows = plan.handlers[0].keyed.map_or(0, |range| range.rows);
@@ -261,12 +242,8 @@ fn a_key_that_became_free_is_claimed_wherever_the_cursor_is() {
     let plan = turns.plan(1);
     let keys = turns.0.freed_keys(&plan, 10, |_, _| true);
     assert_eq!(keys.iter().map(|key| key.key).collect::<Vec<_>>(), [5]);
-    assert!(
-        turns
-            .0
-            .freed_keys(&plan, 10, |_, lane| lane != 9)
-            .is_empty()
-    );
+    let keys = turns.0.freed_keys(&plan, 10, |_, lane| lane != 9);
+    assert!(keys.is_empty());
     for key in 0..=1_024 {
         turns.0.key_freed(0, key, 1);
     }

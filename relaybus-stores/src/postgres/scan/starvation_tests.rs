@@ -75,10 +75,7 @@ impl World {
     }
 
     fn cursor(&self, id: i64) -> Cursor {
-        Cursor {
-            at: Self::at(self.rows[&id].due),
-            id,
-        }
+        Cursor::new(Self::at(self.rows[&id].due), id)
     }
 
     fn publish(&mut self, handler: usize, key: Option<i64>, due: i64) {
@@ -96,10 +93,8 @@ impl World {
         };
         self.rows.insert(self.last_id, row);
         if let Some(key) = key {
-            self.runs
-                .entry((handler, key))
-                .or_default()
-                .insert(self.last_id);
+            let run = self.runs.entry((handler, key)).or_default();
+            run.insert(self.last_id);
         }
     }
 
@@ -135,17 +130,12 @@ impl World {
     fn settle(&mut self) {
         let held: Vec<i64> = self.held.iter().copied().collect();
         for id in held {
-            let Row {
-                handler,
-                key,
-                lane,
-                due,
-                ..
-            } = self.rows[&id];
+            let row = self.rows[&id];
+            let (handler, key) = (row.handler, row.key);
             match self.rng.u8(0..20) {
                 0..4 => continue,
                 4 => self.rows.get_mut(&id).unwrap().due = self.now + 500,
-                5 if key.is_none() => self.search.released(handler, Self::at(due), id),
+                5 if key.is_none() => self.search.released(handler, Self::at(row.due), id),
                 _ => {
                     self.rows.remove(&id);
                     if let Some(run) = key.and_then(|key| self.runs.get_mut(&(handler, key))) {
@@ -155,7 +145,7 @@ impl World {
             }
             self.held.remove(&id);
             if let Some(key) = key {
-                self.search.key_freed(handler, key, lane);
+                self.search.key_freed(handler, key, row.lane);
             }
         }
     }
@@ -205,24 +195,14 @@ impl World {
             if only_unkeyed {
                 is_due |= keyed.len() >= 32 || keyed.iter().any(|id| owned(&id));
             } else {
-                keys.extend(
-                    plan.continued
-                        .iter()
-                        .filter(|key| key.handler == scan.handler)
-                        .map(|key| key.key),
-                );
-                keys.extend(
-                    keyed
-                        .iter()
-                        .filter(owned)
-                        .filter_map(|id| self.rows[id].key),
-                );
+                let is_own = |key: &&ContinuedKey| key.handler == scan.handler;
+                keys.extend(plan.continued.iter().filter(is_own).map(|key| key.key));
+                let owned_ids = keyed.iter().filter(owned);
+                keys.extend(owned_ids.filter_map(|id| self.rows[id].key));
                 let mut seen = HashSet::new();
                 keys.retain(|&key| seen.insert(key));
-                let heads: Vec<i64> = keys
-                    .iter()
-                    .filter_map(|&key| self.head(scan.handler, key))
-                    .collect();
+                let heads = keys.iter().filter_map(|&key| self.head(scan.handler, key));
+                let heads: Vec<i64> = heads.collect();
                 found.scan = keyed.last().map(|&last| KeyedResult {
                     rows: keyed.len(),
                     owned: keyed.iter().filter(owned).count(),
@@ -232,11 +212,8 @@ impl World {
                 });
                 keys = heads;
             }
-            let both = unkeyed
-                .into_iter()
-                .enumerate()
-                .chain(keys.into_iter().enumerate());
-            let mut both: Vec<(usize, i64)> = both.collect();
+            let mut both: Vec<(usize, i64)> = unkeyed.into_iter().enumerate().collect();
+            both.extend(keys.into_iter().enumerate());
             both.sort_unstable();
             both.truncate(scan.slots);
             candidates.extend(both.into_iter().map(|(rank, id)| (rank, index, id)));
@@ -253,10 +230,8 @@ impl World {
                 }
                 Some(key) => {
                     found.keys += 1;
-                    found.has_new_key |= !plan
-                        .continued
-                        .iter()
-                        .any(|one| (one.handler, one.key) == (row.handler, key));
+                    let is_same = |one: &ContinuedKey| (one.handler, one.key) == (row.handler, key);
+                    found.has_new_key |= !plan.continued.iter().any(is_same);
                 }
             }
             self.held.insert(id);
@@ -273,10 +248,8 @@ impl World {
         for scan in &mut plan.handlers {
             let Some(lookup) = scan.keys else { continue };
             let keys = self.rows.values().filter(|row| row.handler == scan.handler);
-            let mut keys: Vec<i64> = keys
-                .filter_map(|row| row.key)
-                .filter(|&key| key > lookup.after)
-                .collect();
+            let mut keys: Vec<i64> = keys.filter_map(|row| row.key).collect();
+            keys.retain(|&key| key > lookup.after);
             keys.sort_unstable();
             keys.dedup();
             keys.truncate(lookup.keys);
@@ -339,20 +312,14 @@ impl World {
         let due = self.rows.values().filter(|row| row.due <= self.now);
         self.max_due = self.max_due.max(due.count());
         let limit = max_turns(self.max_due);
-        let heads = self
-            .runs
-            .keys()
-            .filter_map(|&(handler, key)| self.head(handler, key));
-        let heads: HashSet<i64> = heads.collect();
+        let head_of = |&(handler, key): &(usize, i64)| self.head(handler, key);
+        let heads: HashSet<i64> = self.runs.keys().filter_map(head_of).collect();
         let mut starved = None;
         for (&id, row) in &mut self.rows {
             let is_next = row.key.is_none() || heads.contains(&id);
             let is_free = row.due <= self.now && row.lane < self.lanes && !self.held.contains(&id);
-            row.waited = if is_next && is_free {
-                row.waited + 1
-            } else {
-                0
-            };
+            let waits = is_next && is_free;
+            row.waited = if waits { row.waited + 1 } else { 0 };
             if row.waited > limit {
                 starved = Some(id);
             }

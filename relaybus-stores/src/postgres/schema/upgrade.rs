@@ -180,12 +180,8 @@ impl Inner {
 
     async fn try_lock(&self, class: i32) -> Result<Option<Transaction<'static, Postgres>>> {
         let failed = |error| store_error(UPGRADING, error);
-        let mut tx = self
-            .internal_pool()
-            .await?
-            .begin_with(BEGIN)
-            .await
-            .map_err(failed)?;
+        let pool = self.internal_pool().await?;
+        let mut tx = pool.begin_with(BEGIN).await.map_err(failed)?;
         let key = key_lock_id(key_hash(&self.names.table("")));
         // A simple query leaves no portal open, whose snapshot an index build would wait for.
         let text = format!(
@@ -203,13 +199,8 @@ impl Inner {
     async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
         // Detached, so that the settings below never return to the pool.
-        let mut connection = self
-            .internal_pool()
-            .await?
-            .acquire()
-            .await
-            .map_err(failed)?
-            .detach();
+        let pool = self.internal_pool().await?;
+        let mut connection = pool.acquire().await.map_err(failed)?.detach();
         if self.link.features().settings {
             let unlimited = "SELECT set_config(name, '0', false) FROM pg_settings \
                 WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
@@ -309,9 +300,7 @@ impl Inner {
     /// sessions that have ended. A missing record only delays a finalization, so a failure is logged.
     pub(crate) async fn record_session_revision(&self, session: &mut PostgresSession) {
         const RECORDING: &str = "record the session's schema revision";
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
-            .bind("revision", REVISION);
+        let binds = session.binds().bind("revision", REVISION);
         if let Err(error) = session
             .query(RECORDING, &self.sql.record_session, binds)
             .await

@@ -36,7 +36,7 @@ use super::connection::values::{PgValue, Values};
 use super::error::store_error;
 use super::inner::Inner;
 use super::lease::session::{PostgresSession, columns_of};
-use crate::postgres::encoding::args::{Binds, Tid, Time};
+use crate::postgres::encoding::args::{Tid, Time};
 use crate::postgres::encoding::decode::first_or_default;
 
 const SETTLING: &str = "record the outcome of deliveries";
@@ -160,13 +160,8 @@ impl Inner {
             applied.extend(self.send_settlement(session, moved, &ended, now).await?);
         }
         for row in settled.iter().filter(|row| row.held) {
-            let held = session
-                .in_flight
-                .held
-                .get(&row.id)
-                .copied()
-                .filter(|held| held.key.is_none() && row.is_release());
-            if let Some(held) = held
+            let held = session.in_flight.held.get(&row.id).copied();
+            if let Some(held) = held.filter(|held| held.key.is_none() && row.is_release())
                 && let Some(index) = session.index_of_number(held.handler)
             {
                 let due_at = held.due_at.into();
@@ -213,8 +208,8 @@ impl Inner {
         let number = session.row.next_statement_number();
         let running = session.in_flight.running(ended);
         let failure = |one: &SettledRow| Some(Failure::line(now, one.error.as_deref()?));
-        let binds = Binds::default()
-            .bind("owner", session.owner.as_str())
+        let binds = session
+            .binds()
             .bind("turn", number)
             .bind("running", running)
             .bind("now", Time::from(now))

@@ -31,7 +31,7 @@ mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use relaybus::store::{WakeUp, WatchGuard};
@@ -47,6 +47,7 @@ use super::error::sqlstate;
 use super::lease::liveness_lock::{LivenessLock, LockIdentity, lock_key};
 use super::options::WakeUpMode;
 use crate::background::instant;
+use crate::postgres::background::lock;
 use crate::statements::Statement;
 use crate::waking::{Listeners, WakeTargets};
 
@@ -99,7 +100,7 @@ struct Pending {
 
 impl Remote {
     fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pending)
     }
 }
 
@@ -195,7 +196,7 @@ impl Wakeups {
 
     fn wake_sender(&self, remote: &Remote) {
         remote.has_pending.notify_one();
-        let mut sender = remote.sender.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sender = lock(&remote.sender);
         if sender.is_none() {
             let task = Sending {
                 channel: remote.channel.clone(),
@@ -217,7 +218,7 @@ impl Wakeups {
             *self.listen_task() = None;
         }
         if let Some(remote) = &self.remote {
-            *remote.sender.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *lock(&remote.sender) = None;
         }
     }
 }
@@ -295,7 +296,7 @@ impl Sending {
             let Pending {
                 committed: mut targets,
                 uncommitted,
-            } = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+            } = std::mem::take(&mut *lock(&self.pending));
             let repeated: WakeTargets = repeats.take(uncommitted, is_new, instant());
             let tag: &str = if repeated.is_empty() { &self.tag } else { "" };
             targets.add(&repeated);
@@ -417,9 +418,7 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
 
 impl Wakeups {
     fn listen_task(&self) -> MutexGuard<'_, Option<AbortOnDrop>> {
-        self.listen_task
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.listen_task)
     }
 
     /// Whether a connection can be opened. This connects directly, because a sqlx pool would retry and hide the error
