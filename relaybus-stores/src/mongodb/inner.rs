@@ -45,7 +45,8 @@ pub(super) struct Inner {
     pub(super) lease_observations: Mutex<LeaseObservations>,
     /// The time of the last heartbeat of each session that this store lost and that no new session has replaced yet.
     pub(super) lost_heartbeats: Mutex<Vec<relaybus::clock::Timestamp>>,
-    /// Set once the server has returned the keys of a per-key scan (`page` in `claim::scan`) out of order. From then
+    /// Set once the server has returned the keys of a per-key scan (`heads_query` in `claim::scan`) out of order. From
+    /// then
     /// on, that query sorts its results explicitly.
     pub(super) heads_need_sort: AtomicBool,
     pub(super) insert_batcher: Arc<InsertBatcher>,

@@ -7,7 +7,8 @@
 //!
 //! A write conflict also aborts the transaction. If the store opened the transaction and the publish is its first
 //! command, no work is lost, so the store restarts the transaction and the caller only notices a delay. Otherwise the
-//! caller gets a serialization failure.
+//! caller gets a serialization failure. So does a handler whose driver session is reused, because `write_or_restart`
+//! recognizes a first command only on a new driver session.
 
 pub(super) mod insert_batcher;
 mod plan;

@@ -1,6 +1,6 @@
 //! The first read of a dispatch cycle. It finds due deliveries without a key and keys that have due deliveries. In a
 //! sweep, it also reads the other sessions and the pauses. These queries are combined into one command, so an idle
-//! worker's poll needs only one read. `search` explains the two ways to find keys, the *window* and the *walk*.
+//! worker's poll needs only one read. `scan::state` explains the two ways to find keys, the *window* and the *walk*.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,4 @@
-//! In-process locks on ordering keys. The transactions of one store that publish to the same key wait in a queue (a
-//! *line*).
+//! In-process locks on ordering keys. The transactions of one store that publish to the same key wait in a queue.
 //!
 //! MongoDB never makes one transaction wait for another: the second writer of a key's counter fails immediately.
 //! Publishers of a hot key that simply retried would spend their time on write conflicts. The locks only avoid that

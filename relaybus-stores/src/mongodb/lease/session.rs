@@ -49,8 +49,8 @@ pub struct MongoSession {
     pub(crate) paused: Paused,
     /// The handlers whose deliveries without a key are claimed only through priority and tenant queues.
     pub(crate) scheduled: Vec<HandlerId>,
-    /// Whether the previous dispatch cycle failed or was cancelled. It is set when a cycle starts and cleared when it
-    /// succeeds.
+    /// Whether the previous dispatch cycle failed or was cancelled. It is set when a cycle starts and cleared when its
+    /// claim succeeds, so it stays set while the session only finishes reserved deliveries.
     pub(crate) was_interrupted: bool,
     pub(crate) earliest_notified: Arc<AtomicI64>,
     pub(crate) listener: Option<Arc<Listener>>,

@@ -1,7 +1,7 @@
 //! Ends a session, either by a takeover or because its own worker closes it. One transaction deletes the session's
 //! document, which frees its buckets, and increments the claim counter of each delivery that it held.
 //!
-//! A session is taken over when its lease has expired, or earlier if it misses its heartbeats: see `silence`.
+//! A session is taken over when its lease has expired, or earlier if it misses its heartbeats: see `heartbeat`.
 //!
 //! - *The session renews its lease concurrently.* The delete matches only if the document still has the expiry that was
 //!   read and, in an early takeover, the same sequence number.

@@ -1,5 +1,5 @@
 //! The collection `pauses`. Each document pauses a handler `h`, or only that handler's key `k`. The unique index also
-//! includes a field `tenant`, which is not used yet. `claim::paused` describes how sessions apply the pauses.
+//! includes a field `tenant`, which is not used yet. `lease::paused` describes how sessions apply the pauses.
 
 use mongodb::bson::{Document, doc};
 use relaybus::event::OrderingKey;

@@ -119,7 +119,8 @@ impl Inner {
     }
 
     /// Tries to store a batch through the shared connections. Either this publisher sends it, possibly with other
-    /// publishers' batches, or another publisher does. If the outcome is in doubt, the batch is resent once, alone.
+    /// publishers' batches, or another publisher does. If the outcome is in doubt, a batch of one event is resent once,
+    /// alone. A larger batch is left to the transaction.
     async fn append_by_shared(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let mut fresh = batch.events.iter().all(|event| event.fresh_id);
         let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;

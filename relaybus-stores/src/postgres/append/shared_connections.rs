@@ -50,7 +50,8 @@ use crate::postgres::connection::pooler::{ServerLink, adapt_options};
 /// The number of shared connections. While one waits for its commit, the other can send. With more connections, fewer
 /// events would share a statement.
 pub(crate) const PUBLISHING_CONNECTIONS: usize = 2;
-/// The maximum number of events, and below it of bytes, in one statement on a shared connection. A larger batch uses
+/// The maximum number of events in one statement on a shared connection. `MAX_BYTES` limits their total size. A larger
+/// batch uses
 /// the pool, so that small publishes do not wait behind it.
 pub(crate) const MAX_EVENTS: usize = 100;
 pub(crate) const MAX_BYTES: usize = 256 << 10;

@@ -44,18 +44,18 @@ impl Inner {
         let [sees_all, has_one_snapshot, sees_meta, has_queues] =
             [1, 2, 3, 4].map(|index| column(index) == Some(1));
         let version: Option<i64> = column(0);
-        let mut is_stale_plan: bool = false;
+        let mut is_outdated: bool = false;
         if let Some(version) = version
             && sees_all
             && (sees_meta || !has_one_snapshot)
         {
             let check: &Statement = &self.sql.snapshot_has_subscriptions;
-            is_stale_plan = has_one_snapshot
+            is_outdated = has_one_snapshot
                 && self
                     .rows_in(&mut handle, check, &[PgColumn::Int8])
                     .await?
                     .is_empty();
-            if !is_stale_plan {
+            if !is_outdated {
                 let subscriptions: Vec<Subscription> = self.list_in(&mut handle).await?;
                 self.note_additions(has_queues);
                 return Ok(Some((version, subscriptions)));
@@ -65,7 +65,7 @@ impl Inner {
             Some(read) => read.map(Some),
             // A serialization failure makes the caller retry, and the new transaction's snapshot has the current
             // subscriptions.
-            None if is_stale_plan => Err(Error::SerializationFailure {
+            None if is_outdated => Err(Error::SerializationFailure {
                 source: Some(unavailable().into()),
             }),
             None => Err(unavailable()),

@@ -96,7 +96,8 @@ fn first_of_key(row: &PgRow) -> sqlx::Result<(i64, Time, i16)> {
 /// Returns the keys whose run ends in this cycle, in lanes that the session still claims from. They normally continue
 /// after their last sequence number.
 ///
-/// A sweep cycle continues no keys. It reads each key from its beginning, and so finds deliveries with lower sequence
+/// For a sweep cycle, this function returns no keys. The sweep reads each key from its beginning, and so finds
+/// deliveries with lower sequence
 /// numbers that were requeued into a hot key. A key that was in flight during a sweep missed that, so it restarts from
 /// its beginning when its run ends.
 fn ended_keys(

@@ -18,7 +18,7 @@ pub(crate) struct CurrentOptions {
 /// Hides the password in the options.
 impl std::fmt::Debug for CurrentOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Login").finish_non_exhaustive()
+        f.debug_struct("CurrentOptions").finish_non_exhaustive()
     }
 }
 

@@ -3,7 +3,8 @@
 //! Invariant: once a statement has timed out, the store never waits for it again, and closes the connection. A late
 //! response therefore cannot be mistaken for that of a newer statement, and any open transaction is rolled back. The
 //! server may still run the old statement. That is harmless, because a session numbers its statements, and one with an
-//! outdated number changes nothing.
+//! outdated number cannot claim or settle deliveries, move lanes or update the session's row. It may still delete
+//! completed deliveries, but only under their fencing tokens.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

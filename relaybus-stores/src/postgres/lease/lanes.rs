@@ -130,7 +130,8 @@ impl Inner {
         }
         self.move_lanes(session, moves).await?;
         full.sort_unstable();
-        // A session asks for lanes only after its first dispatch cycle, because it might never start dispatching.
+        // A session asks for lanes only once it has begun its first dispatch cycle, because it might never start
+        // dispatching.
         if (wants != session.lanes.wants || full != session.lanes.full) && session.has_turned {
             session.lanes.full = full;
             self.write_status(session, wants).await?;

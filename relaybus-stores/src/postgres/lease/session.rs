@@ -227,7 +227,8 @@ pub(crate) struct InFlight {
     /// The keys that a sweep could not check because they were in flight. Their next run starts from the key's
     /// beginning.
     pub(crate) unswept: HashSet<(i16, i64)>,
-    /// Whether the in-flight list in the session's row may differ from `held`, so that the next cycle must rewrite it.
+    /// Whether the session's row may list pending deliveries that `held` lacks, so that the next cycle must rewrite the
+    /// list. The row may list completed deliveries even while this is `false`.
     pub(crate) uncertain: bool,
 }
 
@@ -294,7 +295,8 @@ impl RowState {
 /// A session's part in lane balancing. The lanes that it owns are in each [`SessionHandler`].
 #[derive(Debug, Default)]
 pub(crate) struct LaneState {
-    /// The number of other sessions in this process. Lane balancing leaves them a share even before they are open.
+    /// The number of other sessions of this bus that run the same handlers. Lane balancing leaves them a share even
+    /// before they are open.
     pub(crate) siblings: usize,
     /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was halted.
     pub(crate) uncertain: bool,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::postgres::background::{elapsed_since, instant};
 
 /// The interval between two checks. Vacuum counts as held back if the xmin horizon is still older than the previous
-/// check.
+/// check, the deliveries table has at least 2,000 dead rows, and the index that the marks need is valid.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// After the query that computes the low-water marks has failed, the session works without them for this long.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(60);

@@ -31,8 +31,8 @@ pub(crate) const NO_MARK: Timestamp = Timestamp::from_micros(i64::MIN);
 const MARGIN: Duration = Duration::from_secs(1);
 /// How often the marks are recomputed from the beginning, which picks up rows that were edited by hand.
 const FULL_EVERY: Duration = Duration::from_secs(300);
-/// The first survey (the query that computes the marks) assumes that uncommitted deliveries may have any of the last
-/// this many ids.
+/// How many of the most recently drawn ids the first survey (the query that computes the marks) treats as possibly
+/// uncommitted.
 const FIRST_OVERLAP: i64 = 1_000;
 
 /// One handler's low-water marks: none of its pending unkeyed or keyed deliveries is due before the respective time.

@@ -182,8 +182,9 @@ impl ScanPlan {
     }
 
     /// Returns the continued keys from which the claim took everything it could. Keys that may have been
-    /// left out for lack of a slot are excluded. Continued keys rank before a handler's other keys, so if one of the
-    /// others got a slot, all continued keys were served.
+    /// left out for lack of a slot are excluded. If one of a handler's other keys got a slot, its continued keys count
+    /// as served. They rank before the others, except for a key that starts at its head and that the scan also found.
+    /// If such a key got no slot, the cursor stays in place and the next scan finds it again.
     pub(crate) fn exhausted(&self, result: &ScanResult) -> Vec<(usize, i64)> {
         let is_cut = result.hit_byte_limit || result.runs() >= self.limit;
         let had_its_turn = |key: &&ContinuedKey| {

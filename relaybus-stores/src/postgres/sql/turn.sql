@@ -45,7 +45,8 @@ UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timest
 -- name: recorded
 -- The last steps of every claiming statement: they find the session's row and record the claimed deliveries in it.
 {>session_row}, rec AS MATERIALIZED (
-  -- rec: renews the lease and writes the in-flight list, unless the statement number is outdated.
+  -- rec: writes the in-flight list, and renews the lease if `expiry` is set. It runs only if a delivery was picked or
+  -- `always` is set, and the statement number is not outdated.
   {>renew_session}
     in_flight = :running::bigint[] || ARRAY(SELECT id FROM picked)
   WHERE s.ctid = (SELECT tid FROM place) AND s.owner = :owner AND s.turn < :turn AND (:always::boolean OR EXISTS (SELECT 1 FROM picked))
@@ -164,7 +165,8 @@ LIMIT :keyed_limit::int
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
 ), firsts AS MATERIALIZED (
-  -- firsts: ranks each handler's claimable keys, the directly named ones first and the others by due time.
+  -- firsts: ranks each handler's claimable keys, first those that continue after a sequence number, then named keys
+  -- that the scan did not find, then the scanned keys by due time.
   SELECT handler, key, row_number() OVER (PARTITION BY handler ORDER BY after DESC, at NULLS FIRST) AS n FROM runs WHERE pos = 1
 ), chosen AS MATERIALIZED (
   -- chosen: interleaves unkeyed deliveries and keys, and the handlers, up to each handler's slots and the limit.

@@ -29,7 +29,8 @@ impl Grace {
         }
     }
 
-    /// Starts a grace period if the store's writes failed or waited long for the write lock since the last call.
+    /// Starts a grace period if, since the last call, a slow write of the store failed or the slow writes added up to a
+    /// sixth of a lease.
     /// Returns whether they were locked out: a slow write failed, or the waits added up to two thirds of a lease.
     ///
     /// A transaction must hold the write lock for two thirds of a lease to make a lease expire. Every session tries to

@@ -12,7 +12,8 @@
 //!   abandoned statement cannot execute after a later one.
 //! - *Lanes.* Sessions do not divide the deliveries among themselves. A session marks each row that it claims.
 //! - *Lock ordering and snapshot rules.* There is only one lock, and nothing else writes while a session holds it.
-//! - *Scan cursors.* Every claim scans from the start, so it cannot overlook a delivery. The scan filters out claimed
+//! - *Scan cursors.* A claim scans from the start, so it cannot overlook a delivery. Only the high-priority queue
+//!   resumes at the dispatcher's cursor (`claim/queues.rs`). The scan filters out claimed
 //!   rows, and followers are in another table.
 //! - *Rules for a handler's open transaction during a takeover.* That transaction holds the write lock, so the
 //!   takeover's writes run entirely before or after it.

@@ -95,7 +95,8 @@ pub(super) fn handlers(row: &SqliteRow) -> sqlx::Result<Vec<HandlerId>> {
     Ok(ids.map(|id| HandlerId::stored(id.to_owned())).collect())
 }
 
-/// Encodes dead letters, each with its new due time, as the JSON bind `rows` of the fragment `as_read` in `step.sql`.
+/// Encodes dead letters, each with its new due time, as the JSON bind `rows` of the fragment `unchanged_dead` in
+/// `step.sql`.
 pub(super) fn dead_binds<'d>(rows: impl Iterator<Item = (&'d Delivery, Timestamp)>) -> Binds {
     let rows = rows.map(|(dead, due_at)| {
         let (seq, handler) = (dead.position, JsonText(dead.id.handler().as_str()));

@@ -7,7 +7,8 @@
 --   `jump_time` the time before it. This rule finds followers that could not be repaired immediately.
 
 -- name: late
--- Returns whether any late delivery can be made due now, and whether `waiting` has a late follower, including one whose
+-- Returns whether any late delivery can be made due now, and whether `waiting` has a follower that is late by the
+-- second or fourth rule, including one whose
 -- head is still running. Scans the deliveries that are due in the future, without the write lock.
 SELECT EXISTS (SELECT 1 FROM {ready} r WHERE r.due_at > :now AND r.session IS NULL
     AND (r.due_at <= :was_due OR (:retries AND r.claims > 0) OR (r.claims = 0 AND r.seq <= :jump_seq AND r.due_at <= :jump_time)

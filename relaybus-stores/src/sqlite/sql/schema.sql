@@ -41,7 +41,7 @@ CREATE INDEX IF NOT EXISTS {dead_at} ON {dead} (died_at);
 CREATE INDEX IF NOT EXISTS {dead_kind} ON {dead} (handler, error_id, died_at, seq);
 
 -- One row per dispatcher. `expires_at` is the lease expiry on the monotonic clock. It is negative once the session is
--- fenced, which is the first step of a takeover or of closing the session.
+-- fenced. A takeover fences the session first, whereas a closing session first releases its deliveries.
 CREATE TABLE IF NOT EXISTS {sessions} (
   id INTEGER PRIMARY KEY AUTOINCREMENT, owner TEXT NOT NULL, expires_at INTEGER NOT NULL, handlers TEXT) STRICT;
 
