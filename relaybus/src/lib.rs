@@ -106,6 +106,7 @@ pub mod seal;
 pub mod store;
 mod task;
 mod text;
+mod timers;
 pub mod trace;
 pub mod transport;
 

@@ -55,6 +55,7 @@ pub mod starvation;
 pub mod subscriptions;
 mod table;
 pub mod time;
+pub mod timers;
 pub mod transactions;
 
 pub use factory::StoreFactory;

@@ -311,6 +311,16 @@ macro_rules! store_cases {
                 only_later_retries_are_counted
                 reports_are_kept_by_kind_time_and_name
             }
+            timers {
+                a_timer_is_set_replaced_and_cancelled
+                a_rollback_leaves_timers_as_they_were
+                max_wait_limits_how_far_a_timer_moves
+                only_named_and_due_timers_are_taken
+                timers_are_paged_by_due_time_and_name
+                writes_of_a_timer_take_effect_in_commit_order
+                a_take_never_waits_for_a_timer
+                a_transaction_that_ended_early_writes_no_timer
+            }
             dropped {
                 a_dropped_append_is_whole_or_nothing
                 a_dropped_transaction_holds_up_nobody

@@ -235,6 +235,9 @@ impl Admin {
             Action::GiveUpRetries { selection } => {
                 return self.next_give_up_retries(progress, &selection).await;
             }
+            Action::CancelTimer { name } => {
+                self.cancel_timer(progress, &name).await.map(|()| NOTHING)?
+            }
             Action::Backfill { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
             }

@@ -122,6 +122,12 @@ pub enum Action {
         /// The retries to dead-letter.
         selection: Retries,
     },
+    /// Cancels a pending timer, so that its event is never published.
+    #[non_exhaustive]
+    CancelTimer {
+        /// The timer's name.
+        name: String,
+    },
 }
 
 impl Action {
@@ -151,6 +157,12 @@ impl Action {
         Self::GiveUpRetries { selection }
     }
 
+    /// Creates an action that cancels the timer with this name.
+    #[must_use]
+    pub fn cancel_timer(name: impl Into<String>) -> Self {
+        Self::CancelTimer { name: name.into() }
+    }
+
     /// Returns the handlers that the action names.
     #[must_use]
     pub fn handlers(&self) -> Vec<&HandlerId> {
@@ -167,7 +179,7 @@ impl Action {
             Self::Pause(target) | Self::Resume(target) => vec![&target.handler],
             Self::HandOver { from, to } => vec![from, to],
             Self::Unsubscribe { handler, .. } | Self::Backfill { handler, .. } => vec![handler],
-            Self::EndSession { .. } | Self::Purge { .. } => Vec::new(),
+            Self::EndSession { .. } | Self::Purge { .. } | Self::CancelTimer { .. } => Vec::new(),
         }
     }
 
@@ -207,6 +219,7 @@ impl Action {
             Self::Purge { .. } => "Purge",
             Self::Unsubscribe { .. } => "Unsubscribe",
             Self::Backfill { .. } => "Backfill",
+            Self::CancelTimer { .. } => "Cancel timer",
         }
     }
 
@@ -255,6 +268,10 @@ impl Action {
                 .option("type", event_type.as_ref())
                 .flag("discard", *discard),
             Self::Backfill { handler, since } => command.argument(handler).option("since", *since),
+            Self::CancelTimer { name } if name.starts_with('-') => {
+                Command::new("timers cancel --").argument(name)
+            }
+            Self::CancelTimer { name } => Command::new("timers cancel").argument(name),
         };
         command.0
     }

@@ -59,6 +59,7 @@ mod refusals;
 mod retries;
 mod selection;
 mod subscriptions;
+mod timers;
 mod warnings;
 mod why;
 pub mod words;
@@ -81,6 +82,7 @@ pub use plan::Plan;
 pub use problems::{Need, NeedKind};
 pub use records::{ActionRecord, Trial};
 pub use redaction::HIDDEN;
+pub use timers::Timer;
 pub use why::Why;
 pub use workers::{Worker, WorkerState};
 

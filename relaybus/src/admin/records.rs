@@ -164,6 +164,7 @@ pub(super) enum Stage {
     Unsubscribing,
     DiscardingPending,
     DiscardingDead,
+    Cancelling,
 }
 
 impl Progress {
@@ -195,6 +196,10 @@ impl Progress {
             Action::Unsubscribe { .. } | Action::HandOver { .. } => self.selected,
             _ => 0,
         };
+        let count: u64 = match self.action {
+            Action::CancelTimer { .. } => self.selected,
+            _ => record.count.saturating_sub(self.uncounted),
+        };
         ActionRecord {
             number: record.number,
             left_to_delete,
@@ -205,7 +210,7 @@ impl Progress {
             continued_by: self.continued_by,
             reason: self.reason,
             action: self.action,
-            count: record.count.saturating_sub(self.uncounted),
+            count,
             unsubscribed,
             skipped: self.skipped,
             is_finished: record.is_finished,
@@ -233,6 +238,8 @@ impl Progress {
             Action::HandOver { .. } if record.count == 0 && self.selected > 0 => {
                 format!("{removed} removed")
             }
+            Action::CancelTimer { .. } if self.selected > 0 => "The timer is cancelled".to_owned(),
+            Action::CancelTimer { .. } => "No timer with this name was pending".to_owned(),
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),
             Action::Discard { .. } => format!("{count} discarded"),

@@ -18,10 +18,12 @@ use crate::observe::Stage;
 use crate::registry::States;
 use crate::store::{EventStore, WatchGuard};
 use crate::task::{self, AbortOnDrop};
+use crate::timers::Timers;
 use crate::transport::Inbox;
 
 /// The life of a bus, and what it starts with.
 pub(crate) struct Lifecycle {
+    timers: Arc<Timers>,
     pub(super) engine: Arc<Engine>,
     /// The roles and modules that the boot checks.
     declarations: Declarations,
@@ -94,6 +96,7 @@ impl Lifecycle {
         transports: Owned,
     ) -> Self {
         Self {
+            timers: Arc::default(),
             manual: subscribing::Manual::of(&engine),
             engine,
             declarations,
@@ -307,12 +310,30 @@ impl Lifecycle {
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
         tasks.extend(background::start(engine));
+        if engine.store.capabilities().timers {
+            let timers: Arc<Timers> = self.timers.clone();
+            tasks.push(super::supervise::spawn(
+                engine,
+                "timer task",
+                Stage::Timers,
+                move |engine| timers.clone().run(engine),
+            ));
+        }
         Ok(Running {
             reporting: reporter.map(|reporter| background::Reporting::start(engine, reporter)),
             dispatchers,
             background: tasks,
             watch,
         })
+    }
+
+    /// Fires the due timers before a manual run.
+    pub(super) async fn fire_timers(&self) -> Result {
+        if !self.engine.store.capabilities().timers {
+            return Ok(());
+        }
+        self.dispatchers.manual_runs.check_open()?;
+        Box::pin(self.timers.pass(&self.engine, false)).await
     }
 
     /// Rejects global limits on a store that cannot list its sessions.

@@ -55,7 +55,7 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::event::Event;
-use crate::publish::{Draft, EventBatch, Publish, PublishAll};
+use crate::publish::{Draft, EventBatch, Publish, PublishAll, cancel_timer};
 use crate::store::{
     AnyStore, DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, EventStore, HandleOf,
     Purged, Requeued, Statistics,
@@ -187,6 +187,29 @@ impl<S: EventStore> RelayBus<S> {
         PublishAll::alone(&self.engine, &self.store, events.into())
     }
 
+    /// Cancels the [timer](Publish::timer) with this name in the caller's transaction `tx`, and returns whether it was pending.
+    ///
+    /// If this returns `true` and the transaction commits, no handler or route gets the timer's event. If it returns `false`, the
+    /// timer has fired or never existed. An event that has fired cannot be withdrawn.
+    ///
+    /// # Errors
+    /// Returns `RELAYBUS_CONFIGURATION` if the store has no timers or the name is invalid. Otherwise it fails as [`RelayBus::publish`]
+    /// does.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the transaction may or may not contain the cancel, so roll it back.
+    pub fn cancel_timer<'a, Transaction>(
+        &'a self,
+        tx: &'a mut Transaction,
+        name: impl Into<String>,
+    ) -> BoxFuture<'a, Result<bool>>
+    where
+        Transaction: HandleOf<S::Family> + ?Sized,
+    {
+        let name: String = name.into();
+        Box::pin(async move { cancel_timer(&*self.store, tx, &name, self.engine.now()).await })
+    }
+
     /// Stores an event from an external source and delivers it to the local handlers of its type. Events are
     /// deduplicated by id.
     ///
@@ -290,6 +313,7 @@ impl<S: EventStore> RelayBus<S> {
         }
         #[cfg(feature = "cron")]
         let checked: Result = lifecycle.check_schedules().await;
+        let fired: Result = lifecycle.fire_timers().await;
         let attempts: usize = run_manually(
             &self.engine,
             lifecycle.states(),
@@ -297,10 +321,10 @@ impl<S: EventStore> RelayBus<S> {
             until,
         )
         .await?;
-        // A failing schedule must not hold up the deliveries, so its error is returned last.
+        // A failing schedule or timer must not hold up the deliveries, so its error is returned last.
         #[cfg(feature = "cron")]
         checked?;
-        Ok(attempts)
+        fired.map(|()| attempts)
     }
 
     /// Returns the administration API. It lists the problems that need an operator, explains their causes, and provides

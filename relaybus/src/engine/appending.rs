@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Engine;
 use super::subscribers::{Known, Origin};
+use super::{Engine, TimerBody};
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
@@ -24,6 +24,8 @@ pub(crate) struct Appending<'e> {
     origin: Origin,
     /// The handlers for event types that have neither a handler here nor a subscription.
     fallback: Option<&'e HashMap<EventType, Arc<[HandlerId]>>>,
+    /// The timer of each event, if the events are those of timers.
+    timers: &'e [TimerBody],
     /// The events that an earlier attempt has stored.
     stored: Vec<usize>,
     corrections: u32,
@@ -32,7 +34,12 @@ pub(crate) struct Appending<'e> {
 impl<'e> Appending<'e> {
     pub(crate) fn published(engine: &'e Engine) -> Self {
         engine.has_published.store(true, Ordering::Relaxed);
+        Self::fired(engine, &[])
+    }
+
+    pub(crate) fn fired(engine: &'e Engine, timers: &'e [TimerBody]) -> Self {
         Self {
+            timers,
             engine,
             origin: Origin::Published,
             fallback: None,
@@ -61,7 +68,7 @@ impl<'e> Appending<'e> {
         // A wrapper that hides the subscriptions of its inner store still passes the batch on to it.
         let can_reload = self.engine.store.subscription_store().is_some();
         batch.subscriptions_version = can_reload.then_some(known.version);
-        for event in &mut batch.events {
+        for (index, event) in batch.events.iter_mut().enumerate() {
             let event_type = &event.envelope.event_type;
             event.handlers = known.handlers_of(&self.engine.handlers, event_type, self.origin);
             if event.handlers.is_empty()
@@ -70,7 +77,12 @@ impl<'e> Appending<'e> {
                 event.handlers = handlers.clone();
             }
             // A worker that upgrades late then keeps the event, as a pending delivery or a dead letter.
-            for late in known.subscribers_of(event.formerly) {
+            let timer: Option<&TimerBody> = self.timers.get(index);
+            let formerly: &[EventType] = timer.map_or(event.formerly, |timer| &timer.formerly);
+            for late in known
+                .subscribers_of(formerly)
+                .chain(timer.into_iter().flat_map(|timer| &timer.handlers))
+            {
                 if let Err(place) = event.handlers.binary_search(late) {
                     let mut handlers = event.handlers.to_vec();
                     handlers.insert(place, late.clone());

@@ -69,22 +69,25 @@ mod state;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod transaction;
 
 pub use transaction::MemoryTransaction;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use append::StagedEvent;
 use state::State;
 use subscriptions::OpenPublishers;
+use timers::Timers;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::store::operate::{AdminStore, Page};
 use crate::store::subscriptions::SubscriptionStore;
+use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite, unsupported};
 use crate::store::{
     AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery,
     EraseRequest, EventPage, EventQuery, EventStore, Family, Lease, LeaseState, PurgeRequest,
@@ -142,6 +145,16 @@ impl MemoryStore {
         self
     }
 
+    /// Enables [timers](crate::publish::Publish::timer) for this store and its clones. They are disabled by default, and stay
+    /// enabled once they are.
+    #[must_use]
+    pub fn timers(self, enabled: bool) -> Self {
+        if enabled {
+            self.shared.timers.get_or_init(Arc::default);
+        }
+        self
+    }
+
     /// Allows the store to start when the environment variable `RELAYBUS_ENV` is `production`. By default that is
     /// an error, because all stored events are lost when the process exits.
     #[must_use]
@@ -174,6 +187,7 @@ pub(crate) struct Shared {
     state: Mutex<State>,
     watchers: Watchers,
     open_publishers: Arc<OpenPublishers>,
+    timers: OnceLock<Arc<Timers>>,
 }
 
 impl Shared {
@@ -228,6 +242,7 @@ impl EventStore for MemoryStore {
             scheduling: true,
             erases_payloads: true,
             ends_pauses_alone: true,
+            timers: self.shared.timers.get().is_some(),
             ..Capabilities::none()
         }
     }
@@ -262,6 +277,28 @@ impl EventStore for MemoryStore {
     ) -> Result<Appended> {
         handle.belongs_to(&self.shared)?;
         handle.append(batch)
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        handle.timers_of(&self.shared)?.put(timer).await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        Ok(handle.timers_of(&self.shared)?.take(names, now))
+    }
+
+    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+        let timers: Option<&Arc<Timers>> = self.shared.timers.get();
+        Ok(timers.ok_or_else(|| unsupported(self.name()))?.list(query))
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {

@@ -1,6 +1,6 @@
 //! Transactions: what is staged, and the commit that applies all of it at once.
 //!
-//! A transaction holds no lock while it is open: it only remembers. Its commit takes the store's
+//! A transaction locks only the names of its timers. Everything else it stages. Its commit takes the store's
 //! mutex once and, inside, (1) checks every completion against its lease and every event's type
 //! against its id, (2) applies everything, (3) runs the closures of
 //! [`MemoryTransaction::on_commit`]. The sequence of events is therefore the sequence of commits,
@@ -21,14 +21,16 @@ use smallvec::SmallVec;
 use super::append::StagedEvent;
 use super::state::State;
 use super::subscriptions::OpenPublisher;
+use super::timers::StagedTimers;
 use super::{Memory, Shared};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
+use crate::store::timers::unsupported;
 use crate::store::{
-    AppendBatch, AppendOutcome, Appended, CommitError, Completed, HandleOf, Lends, NewEvent,
-    Settled, StoreTransaction, StoredCopy,
+    AppendBatch, AppendOutcome, Appended, CommitError, Completed, Database, HandleOf, Lends,
+    NewEvent, Settled, StoreTransaction, StoredCopy,
 };
 
 /// A transaction of a [`MemoryStore`](super::MemoryStore).
@@ -51,6 +53,7 @@ pub struct MemoryTransaction {
     on_commit: Vec<Box<dyn FnOnce() + Send>>,
     /// Set by the first append.
     publisher: Option<OpenPublisher>,
+    timers: Option<StagedTimers>,
 }
 
 /// The index of the first event that is staged under an id, and the handlers of all of them.
@@ -72,6 +75,7 @@ impl fmt::Debug for MemoryTransaction {
 impl MemoryTransaction {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self {
+            timers: shared.timers.get().map(StagedTimers::new),
             shared,
             events: Vec::new(),
             staged: HashMap::new(),
@@ -118,6 +122,11 @@ impl MemoryTransaction {
         Err(Error::configuration(
             "this transaction belongs to another in-memory store: use a transaction from this bus's store",
         ))
+    }
+
+    pub(super) fn timers_of(&mut self, shared: &Arc<Shared>) -> Result<&mut StagedTimers> {
+        self.belongs_to(shared)?;
+        self.timers.as_mut().ok_or_else(|| unsupported("memory"))
     }
 
     pub(super) fn append(&mut self, batch: &AppendBatch) -> Result<Appended> {
@@ -211,6 +220,7 @@ impl MemoryTransaction {
                 state.complete(place, completed, *now);
             }
         }
+        self.timers.iter_mut().for_each(StagedTimers::commit);
         let mut is_due = false;
         for (event, now) in self.events {
             let event = StagedEvent::new(event, now);
@@ -254,6 +264,10 @@ impl StoreTransaction for MemoryTransaction {
 
     async fn rollback(self) -> Result<()> {
         Ok(())
+    }
+
+    fn database(&self) -> Option<&Database> {
+        self.timers.as_ref().map(|timers| &timers.transaction)
     }
 
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {

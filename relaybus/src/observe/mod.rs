@@ -92,6 +92,8 @@ pub enum Stage {
     Batch,
     /// Publishing a recurring event.
     Recurring,
+    /// Firing timers.
+    Timers,
 }
 
 impl Stage {
@@ -111,6 +113,7 @@ impl Stage {
             Self::Observer => "observer",
             Self::Stop => "stop",
             Self::Recurring => "recurring",
+            Self::Timers => "timers",
         }
     }
 }

@@ -16,14 +16,8 @@ pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let mut appending = Appending::published(engine);
     appending.address(batch);
     loop {
-        let is_unrouted = |event: &NewEvent| is_reported_as_unrouted(engine, event);
-        if batch.events.iter().any(is_unrouted) && appending.has_stored_nothing() {
-            // An outdated cache may lack the handler.
-            let read = Box::pin(target.subscriptions(batch)).await?;
-            Box::pin(appending.address_again(batch, read)).await?;
-            for event in batch.events.iter().filter(|event| is_unrouted(event)) {
-                report_unrouted(engine, &event.envelope.event_type)?;
-            }
+        if appending.has_stored_nothing() {
+            check_routed(engine, &mut target, &appending, batch).await?;
         }
         match target.append(batch).await {
             Ok(appended) => return Ok(appending.finish(batch, appended)),
@@ -41,6 +35,25 @@ pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
             }
         }
     }
+}
+
+/// Applies the policy for unrouted events to a batch whose handlers are set.
+pub(super) async fn check_routed<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
+    engine: &Engine,
+    target: &mut Target<'_, S, H>,
+    appending: &Appending<'_>,
+    batch: &mut AppendBatch,
+) -> Result {
+    let is_unrouted = |event: &NewEvent| is_reported_as_unrouted(engine, event);
+    if batch.events.iter().any(is_unrouted) {
+        // An outdated cache may lack the handler.
+        let read = Box::pin(target.subscriptions(batch)).await?;
+        Box::pin(appending.address_again(batch, read)).await?;
+        for event in batch.events.iter().filter(|event| is_unrouted(event)) {
+            report_unrouted(engine, &event.envelope.event_type)?;
+        }
+    }
+    Ok(())
 }
 
 fn is_reported_as_unrouted(engine: &Engine, event: &NewEvent) -> bool {

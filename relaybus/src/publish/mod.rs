@@ -11,7 +11,9 @@ mod finite;
 mod prepare;
 mod request;
 mod target;
+mod timer;
 
 pub use batch::EventBatch;
 pub(crate) use draft::Draft;
 pub use request::{Publish, PublishAll, PublishReceipt};
+pub(crate) use timer::{cancel_timer, check as check_timer};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::draft::{Content, Draft};
 use crate::cause;
+use crate::clock::Timestamp;
 use crate::duration::IntoDuration;
 use crate::engine::Engine;
 use crate::envelope::Envelope;
@@ -20,6 +21,9 @@ use crate::trace::{TRACEPARENT, TRACESTATE};
 pub(crate) struct PublishSettings {
     pub(super) key: Option<Option<OrderingKey>>,
     delay: Option<Duration>,
+    pub(super) at: Option<Timestamp>,
+    pub(super) timer: Option<String>,
+    pub(super) max_wait: Option<Duration>,
     pub(super) in_order: bool,
     pub(super) headers: Vec<(String, String)>,
     pub(super) correlation_id: Option<Arc<str>>,
@@ -27,7 +31,7 @@ pub(crate) struct PublishSettings {
     pub(super) id: Option<EventId>,
     /// Whether the id alone identifies the event, whatever its source.
     pub(super) is_global_id: bool,
-    pub(super) occurred_at: Option<crate::clock::Timestamp>,
+    pub(super) occurred_at: Option<Timestamp>,
     fault: Option<Error>,
 }
 
@@ -44,6 +48,38 @@ impl PublishSettings {
             Ok(delay) => self.delay = Some(delay),
             Err(error) => self.fail(error),
         }
+    }
+
+    pub(super) fn max_wait(&mut self, max_wait: impl IntoDuration) {
+        match max_wait.into_duration() {
+            Ok(max_wait) => self.max_wait = Some(max_wait),
+            Err(error) => self.fail(error),
+        }
+    }
+
+    /// Returns the first invalid setting, or else the first pair of settings that contradict each other.
+    pub(super) fn check(&mut self) -> Result {
+        let is_timer: bool = self.timer.is_some();
+        self.fault.take().map_or(Ok(()), Err)?;
+        Err(Error::configuration(match (self.at, self.max_wait) {
+            (Some(_), _) if self.delay.is_some() => {
+                "`at` and `delay` both say when the event is due: keep one"
+            }
+            (Some(_), Some(_)) => {
+                "`max_wait` limits how long a `delay` is extended, so it does not apply to `at`: use `delay`"
+            }
+            (_, Some(_)) if !is_timer => "`max_wait` applies only to a timer: add `.timer(name)`",
+            (_, Some(max_wait)) if Some(max_wait) < self.delay => {
+                "`max_wait` is shorter than `delay`: raise it, or lower the delay"
+            }
+            _ if is_timer && self.id.is_some() => {
+                "a timer's event cannot have its own `id`, because the timer can fire more than once: its name identifies it"
+            }
+            _ if is_timer && self.in_order => {
+                "`in_order` does not apply to a timer, whose event joins its key's order when it fires: remove it"
+            }
+            _ => return Ok(()),
+        }))
     }
 
     pub(super) fn id(&mut self, id: String) {
@@ -95,15 +131,17 @@ pub(super) fn prepare(
     settings: PublishSettings,
     span_headers: Vec<(String, String)>,
 ) -> Result<Prepared> {
-    if let Some(fault) = settings.fault {
-        return Err(fault);
-    }
     let now = engine.now();
     let headers = joined_headers(settings.headers, span_headers)?;
-    let due_at = settings.delay.map_or(now, |delay| now.after(delay));
+    let delay: Duration = settings
+        .at
+        .map(|at| at.since(now))
+        .or(settings.delay)
+        .unwrap_or_default();
+    let due_at = now.after(delay);
     let mut prepared = Prepared {
         batch: AppendBatch::new(Vec::with_capacity(drafts.len()), now),
-        delayed: settings.delay.is_some_and(|delay| !delay.is_zero()),
+        delayed: !delay.is_zero(),
     };
     prepared.batch.by_store_clock = true;
     let correlation = settings.correlation_id.or_else(cause::correlation_id);
@@ -151,7 +189,8 @@ pub(super) fn prepare(
         event.fresh_id = fresh_id;
         event.other_names = other_names;
         event.formerly = formerly;
-        event.is_unordered = prepared.delayed && !settings.in_order && event.envelope.key.is_some();
+        let keeps_order: bool = settings.in_order || settings.timer.is_some();
+        event.is_unordered = prepared.delayed && !keeps_order && event.envelope.key.is_some();
         prepared.batch.events.push(event);
     }
     Ok(prepared)

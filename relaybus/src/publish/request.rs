@@ -14,12 +14,14 @@ use super::batch::EventBatch;
 use super::draft::Draft;
 use super::prepare::{Prepared, PublishSettings, prepare};
 use super::target::Target;
+use super::timer::{self, Timer};
 use crate::duration::IntoDuration;
 use crate::engine::{Announcement, Engine};
 use crate::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::event::{EventId, EventType};
 use crate::observe::{Interest, PublishFinished};
+use crate::store::timers::TimerFound;
 use crate::store::{AppendOutcome, EventStore, HandleOf};
 use crate::trace;
 
@@ -45,6 +47,8 @@ pub struct PublishReceipt {
     /// The event's id.
     pub id: EventId,
     is_known: bool,
+    /// What the publish found under its timer's name, if it has one.
+    timer: Option<TimerFound>,
 }
 
 impl PublishReceipt {
@@ -58,6 +62,17 @@ impl PublishReceipt {
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.is_known
+    }
+
+    /// Whether this publish replaced a pending [timer](Publish::timer) with the same name.
+    #[must_use]
+    pub fn replaced_timer(&self) -> bool {
+        self.timer.is_some_and(|found| found != TimerFound::Nothing)
+    }
+
+    /// Whether the event waits in a timer, and has not been published yet.
+    fn is_waiting(&self) -> bool {
+        self.timer.is_some_and(|found| found != TimerFound::Overdue)
     }
 }
 
@@ -166,6 +181,27 @@ impl<'a, S: EventStore> Publish<'a, S> {
         self
     }
 
+    /// Stores the event as a timer with this name, and publishes it only when it is due. Until then, setting the same name again
+    /// replaces the event, and [`RelayBus::cancel_timer`](crate::RelayBus::cancel_timer) cancels it. Without [`Self::delay`] or
+    /// [`Self::at`], the timer is due at once.
+    ///
+    /// The store needs `timers(true)`. A name has 1 to 1,024 bytes, and the event at most 256 KiB. A timer cannot have [`Self::id`] or
+    /// [`Self::in_order`].
+    #[doc(alias("debounce", "reminder", "reschedule"))]
+    pub fn timer(mut self, name: impl Into<String>) -> Self {
+        self.settings.timer = Some(name.into());
+        self
+    }
+
+    /// Fires the [timer](Self::timer) at most this long after its first set, however often later sets extend its delay. It must be
+    /// at least the delay. If it equals the delay, the timer throttles. If the time has already passed, this call publishes the
+    /// event in the caller's transaction.
+    #[doc(alias = "throttle")]
+    pub fn max_wait(mut self, max_wait: impl IntoDuration) -> Self {
+        self.settings.max_wait(max_wait);
+        self
+    }
+
     /// Sets an id that identifies the event whatever its source.
     #[cfg(feature = "cron")]
     pub(crate) fn global_id(mut self, id: String) -> Self {
@@ -224,6 +260,13 @@ macro_rules! publish_settings {
             #[doc(alias = "schedule")]
             pub fn delay(mut self, delay: impl IntoDuration) -> Self {
                 self.settings.delay(delay);
+                self
+            }
+
+            /// Like [`Self::delay`], but until a time on the store's clock. A past time means now.
+            #[doc(alias("schedule", "run_at"))]
+            pub fn at(mut self, time: crate::clock::Timestamp) -> Self {
+                self.settings.at = Some(time);
                 self
             }
 
@@ -345,13 +388,12 @@ async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         .map(|tracer| tracer.publish(&event_types));
     let headers = span.as_ref().map(|span| span.headers()).unwrap_or_default();
     let isolated = target.isolated();
-    let result = match prepare(engine, drafts, settings, headers) {
-        Ok(prepared) => store(engine, target, prepared).await,
-        Err(error) => Err(error),
-    };
+    let result = store(engine, target, drafts, settings, headers).await;
     trace::finish(span, result.as_ref().err());
     let duration = timed.map(|began| engine.clock.monotonic().saturating_sub(began));
     match isolated {
+        // Observers learn of a timer's event when it fires.
+        _ if result.iter().flatten().any(PublishReceipt::is_waiting) => {}
         Some(isolated) if result.is_ok() => {
             isolated.hold(Announcement {
                 engine: engine.clone(),
@@ -378,11 +420,37 @@ async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
 async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
     target: Target<'_, S, H>,
-    mut prepared: Prepared,
+    drafts: Vec<Draft>,
+    mut settings: PublishSettings,
+    span_headers: Vec<(String, String)>,
 ) -> Result<Vec<PublishReceipt>> {
     let (alone, isolated) = (target.is_alone(), target.isolated().is_some());
-    let appended = append(engine, target, &mut prepared.batch).await?;
-    if !prepared.delayed {
+    settings.check()?;
+    let timer: Option<Timer> = settings.timer.clone().map(|name| Timer {
+        name,
+        max_wait: settings.max_wait,
+        occurred_at: settings.occurred_at,
+    });
+    if let Some(timer) = &timer {
+        timer::check(&engine.store, &timer.name)?;
+    }
+    if settings.at.is_some() {
+        // The time is converted to a delay, for which this machine's clock may be too far off.
+        Box::pin(engine.asked_now()).await?;
+    }
+    let mut prepared: Prepared = prepare(engine, drafts, settings, span_headers)?;
+    let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match timer {
+        None => (
+            append(engine, target, &mut prepared.batch).await?.outcomes,
+            None,
+        ),
+        Some(timer) => {
+            let found: TimerFound =
+                Box::pin(timer::set(engine, target, &timer, &mut prepared.batch)).await?;
+            (vec![AppendOutcome::Stored { deliveries: 0 }], Some(found))
+        }
+    };
+    if timer.map_or(!prepared.delayed, |found| found == TimerFound::Overdue) {
         if alone {
             engine.committed();
         } else if !isolated {
@@ -393,10 +461,11 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         .batch
         .events
         .into_iter()
-        .zip(appended.outcomes)
+        .zip(outcomes)
         .map(|(event, outcome)| PublishReceipt {
             id: event.envelope.id,
             is_known: !event.fresh_id && matches!(outcome, AppendOutcome::Known { .. }),
+            timer,
         });
     Ok(receipts.collect())
 }

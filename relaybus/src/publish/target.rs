@@ -54,9 +54,13 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
         match self {
             Self::Handle(store, handle, _) => store.append(H::handle(handle), batch).await,
             Self::Alone(store) => store.append_alone(batch).await,
-            Self::Elsewhere => Err(Error::configuration(
-                "this transaction belongs to another database: publish through the bus whose store opened it",
-            )),
+            Self::Elsewhere => Err(elsewhere()),
         }
     }
+}
+
+pub(super) fn elsewhere() -> Error {
+    Error::configuration(
+        "this transaction belongs to another database: publish through the bus whose store opened it",
+    )
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::subscriptions::Versioned;
+use super::timers::{StoredTimer, TimerFound, TimerWrite};
 use super::{
     AppendBatch, Appended, CommitError, CommitRequest, Completed, CompletionError, Database,
     EventStore, Family, HandleOf, Lends, SessionRequest, Settled, Settlement, Share,
@@ -229,6 +230,17 @@ trait DynSessions: Send + Sync {
         transaction: &'a mut AnyTransaction,
         batch: &'a AppendBatch,
     ) -> BoxFuture<'a, Result<Option<Versioned>>>;
+    fn put_timer<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        timer: &'a TimerWrite<'a>,
+    ) -> BoxFuture<'a, Result<TimerFound>>;
+    fn take_timers<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        names: &'a [&'a str],
+        now: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<StoredTimer>>>;
     fn open_session<'a>(&'a self, request: &'a SessionRequest)
     -> BoxFuture<'a, Result<AnySession>>;
     fn turn<'a>(
@@ -302,6 +314,31 @@ impl<S: EventStore> DynSessions for Erased<S> {
         Box::pin(async move {
             self.0
                 .subscriptions_in(transaction_of::<S>(transaction)?.handle(), batch)
+                .await
+        })
+    }
+
+    fn put_timer<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        timer: &'a TimerWrite<'a>,
+    ) -> BoxFuture<'a, Result<TimerFound>> {
+        Box::pin(async move {
+            self.0
+                .put_timer(transaction_of::<S>(transaction)?.handle(), timer)
+                .await
+        })
+    }
+
+    fn take_timers<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        names: &'a [&'a str],
+        now: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<StoredTimer>>> {
+        Box::pin(async move {
+            self.0
+                .take_timers(transaction_of::<S>(transaction)?.handle(), names, now)
                 .await
         })
     }
@@ -428,5 +465,22 @@ impl EventStore for AnyStore {
         self.0.subscriptions_in(transaction, batch)
     }
 
-    forward_store!(0, except share);
+    fn put_timer<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        timer: &'a TimerWrite<'a>,
+    ) -> impl Future<Output = Result<TimerFound>> + Send {
+        self.0.put_timer(transaction, timer)
+    }
+
+    fn take_timers<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        names: &'a [&'a str],
+        now: Timestamp,
+    ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
+        self.0.take_timers(transaction, names, now)
+    }
+
+    forward_store!(0, except share, put_timer, take_timers);
 }

@@ -39,6 +39,25 @@
 macro_rules! __forward_store {
     ($inner:tt $(, through $call:ident)? $(, except $($own:ident),+)?) => {
         $crate::__store_operations! { [$crate::__forward] [$inner $($call)?] [$($($own)+)?] }
+        $crate::__forward_timers! { [$inner $($call)?] [$($($own)+)?]
+            put_timer(timer: &'a $crate::store::timers::TimerWrite<'a>) -> $crate::store::timers::TimerFound;
+            take_timers(names: &'a [&'a str], now: $crate::clock::Timestamp) -> Vec<$crate::store::timers::StoredTimer>;
+        }
+    };
+}
+
+/// Writes the wrapper's timer methods that take a handle. `timers::ForwardTimers` explains why they are not in the table.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __forward_timers {
+    ($to:tt $own:tt $($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
+        $($crate::__unless_own! { $name $own {
+            async fn $name<'a>(&'a self, handle: <Self::Family as $crate::store::Family>::Handle<'a> $(, $argument: $type)*) -> $crate::Result<$result> {
+                #[allow(unused_imports, reason = "only a wrapper of another family uses it")]
+                use $crate::store::timers::OtherFamily as _;
+                $crate::__pass_on! { by family, self $to $name (handle $(, $argument)*) }
+            }
+        } })*
     };
 }
 
@@ -78,6 +97,7 @@ macro_rules! __store_operations {
                 purge(request: &'a $crate::store::PurgeRequest) -> $crate::store::Purged;
                 erase_payloads(request: &'a $crate::store::EraseRequest<'a>) -> u64;
                 unerased_events(after: Option<&'a str>) -> $crate::store::operate::Page<$crate::event::EventId>;
+                list_timers(query: &'a $crate::store::timers::TimerQuery) -> Vec<$crate::store::timers::StoredTimer>;
                 server_time() -> Option<$crate::clock::Timestamp>;
                 watch(wake: $crate::store::WakeUp) -> Option<$crate::store::WatchGuard>;
                 close() -> ();
@@ -145,6 +165,12 @@ macro_rules! __pass_on {
     (at once, $this:tt [$inner:tt $($call:ident)?] $name:ident $arguments:tt) => {
         $this.$inner.$name $arguments
     };
+    (by family, $this:tt [$inner:tt] $name:ident $arguments:tt) => {
+        $this.$inner.__forward_timers::<Self::Family>().$name $arguments.await
+    };
+    (by family, $this:tt [$inner:tt $call:ident] $name:ident $arguments:tt) => {
+        $this.$call(stringify!($name), $this.$inner.__forward_timers::<Self::Family>().$name $arguments).await
+    };
     ($this:tt [$inner:tt] $name:ident $arguments:tt) => {
         $this.$inner.$name $arguments.await
     };
@@ -182,6 +208,9 @@ macro_rules! __unless_own {
     (purge [purge $($more:ident)*] $code:tt) => {};
     (erase_payloads [erase_payloads $($more:ident)*] $code:tt) => {};
     (unerased_events [unerased_events $($more:ident)*] $code:tt) => {};
+    (put_timer [put_timer $($more:ident)*] $code:tt) => {};
+    (take_timers [take_timers $($more:ident)*] $code:tt) => {};
+    (list_timers [list_timers $($more:ident)*] $code:tt) => {};
     (server_time [server_time $($more:ident)*] $code:tt) => {};
     (watch [watch $($more:ident)*] $code:tt) => {};
     (close [close $($more:ident)*] $code:tt) => {};

@@ -108,6 +108,7 @@ mod session_waker;
 mod settle;
 mod share;
 pub mod subscriptions;
+pub mod timers;
 mod transaction;
 mod watchers;
 
@@ -186,6 +187,8 @@ pub struct Capabilities {
     /// The store applies [`SubscriptionChange::EndPause`](subscriptions::SubscriptionChange::EndPause). Without it, the
     /// end of a backfill also ends the handler's rate limits.
     pub ends_pauses_alone: bool,
+    /// The store keeps [timers], and they are enabled.
+    pub timers: bool,
     /// After one of the store's transactions has ended early, no write through it can commit.
     pub rejects_stray_writes: bool,
     /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
@@ -217,6 +220,7 @@ impl Capabilities {
             scheduling: false,
             erases_payloads: false,
             ends_pauses_alone: false,
+            timers: false,
             rejects_stray_writes: false,
             handle_advice: None,
             isolation_levels: false,
@@ -343,6 +347,50 @@ pub trait EventStore: Send + Sync + 'static {
         &'a self,
         batch: &'a AppendBatch,
     ) -> impl Future<Output = Result<Appended>> + Send + 'a;
+
+    /// Sets, replaces or cancels a [timer](timers) through `handle`, in the caller's transaction. It makes the same checks of the
+    /// handle as [`append`](Self::append), and a rejected write leaves the transaction usable.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn put_timer<'c>(
+        &'c self,
+        _handle: <Self::Family as Family>::Handle<'c>,
+        _timer: &'c timers::TimerWrite<'c>,
+    ) -> impl Future<Output = Result<timers::TimerFound>> + Send {
+        std::future::ready(Err(timers::unsupported(self.name())))
+    }
+
+    /// Deletes those of the named timers that are due at `now`, including empty ones, and returns them in any order. `handle`
+    /// belongs to a transaction from [`begin`](Self::begin).
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn take_timers<'c>(
+        &'c self,
+        _handle: <Self::Family as Family>::Handle<'c>,
+        _names: &'c [&'c str],
+        _now: Timestamp,
+    ) -> impl Future<Output = Result<Vec<timers::StoredTimer>>> + Send {
+        std::future::ready(Err(timers::unsupported(self.name())))
+    }
+
+    /// Returns one page of committed timers, including empty ones. It takes no locks, and reads only the rows that it returns.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn list_timers<'a>(
+        &'a self,
+        _query: &'a timers::TimerQuery,
+    ) -> impl Future<Output = Result<Vec<timers::StoredTimer>>> + Send + 'a {
+        std::future::ready(Err(timers::unsupported(self.name())))
+    }
+
+    /// Not public API. Used by [`forward_store`], for a wrapper of the family `F`.
+    #[doc(hidden)]
+    fn __forward_timers<F>(&self) -> timers::ForwardTimers<'_, Self, F> {
+        timers::ForwardTimers(self, std::marker::PhantomData)
+    }
 
     /// Registers a dispatcher in the store, and returns the session under which it claims deliveries.
     ///

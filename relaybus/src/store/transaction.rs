@@ -47,6 +47,9 @@ pub struct TransactionOptions {
     /// The [contended keys](StoreTransaction::contended_keys) of the run that this transaction repeats. The store may wait
     /// for them before it begins. Empty by default.
     pub contended_keys: Vec<u64>,
+    /// How long a statement may wait for another transaction's lock on a key or a row. A database that has no such waits ignores
+    /// it. The default is no limit.
+    pub lock_timeout: Option<Duration>,
 }
 
 impl TransactionOptions {

@@ -43,6 +43,7 @@ mod scheduling;
 mod sent_runs;
 mod sessions;
 mod subscriptions;
+mod timers;
 mod tracing_spans;
 mod transactional;
 mod transactions;

@@ -15,6 +15,7 @@ mod missed;
 mod need;
 mod no_worker;
 mod rank;
+mod timers;
 mod workers;
 
 pub(super) use backlog::HUNG_AFTER;
@@ -49,6 +50,7 @@ impl Admin {
         problems.extend(workers::unresponsive(scene, handlers));
         problems.extend(self.hung_attempts(scene).await?);
         problems.extend(self.actions_and_pauses(handlers, scene.now).await?);
+        problems.extend(self.overdue_timers(scene.now).await?);
         Ok(rank::ranked(problems))
     }
 }

@@ -65,6 +65,8 @@ pub enum NeedKind {
     Database,
     /// Workers crash repeatedly. [`Need::delivery`] is the suspected poison message, if there is one.
     Crashing,
+    /// A timer has been due for more than a minute.
+    Timer,
 }
 
 impl NeedKind {
@@ -85,6 +87,7 @@ impl NeedKind {
             Self::Retrying => "retrying",
             Self::Database => "database",
             Self::Crashing => "crashing",
+            Self::Timer => "timer",
         }
     }
 }

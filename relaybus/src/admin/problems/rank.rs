@@ -27,6 +27,7 @@ pub(super) enum Cause {
     Missed,
     Failing,
     Hung,
+    TimerOverdue,
     Dead,
     /// Workers run a handler under a new id, and deliveries wait for the old one.
     Renamed,
@@ -56,6 +57,7 @@ impl Cause {
                 WorkersDown,
                 Unresponsive,
                 Hung,
+                Self::TimerOverdue,
                 Renamed,
                 Removed,
                 Behind,
@@ -92,6 +94,7 @@ impl Cause {
             Self::Missed => NeedKind::Missed,
             Self::Failing => NeedKind::Failing,
             Self::Hung => NeedKind::Overdue,
+            Self::TimerOverdue => NeedKind::Timer,
             Self::Dead => NeedKind::Dead,
             Self::KeyBlocked => NeedKind::HeldUp,
             Self::Behind => NeedKind::Behind,

@@ -1,0 +1,50 @@
+//! Timers that are long overdue.
+
+use super::rank::{Cause, Problem};
+use crate::admin::action::Action;
+use crate::admin::handle::Admin;
+use crate::admin::timers::Timer;
+use crate::admin::words::rough_span;
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::reports::MINUTE;
+use crate::store::DEFAULT_PAGE;
+use crate::store::operate::Page;
+use crate::store::timers::TimerQuery;
+
+impl Admin {
+    pub(super) async fn overdue_timers(&self, now: Timestamp) -> Result<Option<Problem>> {
+        let overdue: Page<Timer> = self
+            .pending_timers(TimerQuery::new(now.before(MINUTE), DEFAULT_PAGE), 1)
+            .await?;
+        let Some(Timer {
+            name,
+            event_type,
+            due_at,
+            ..
+        }) = overdue.items.first()
+        else {
+            return Ok(None);
+        };
+        let mut detail: String = match event_type {
+            Some(_) => "Timers fire only while a bus runs whose store has `timers(true)`. If one does, see its log, and look for an open transaction that holds the timer or its ordering key.".to_owned(),
+            None => format!(
+                "It cannot be read, because it is damaged or a newer release has set it. Run that release. Only if its event is not needed, run `{}`.",
+                Action::cancel_timer(name).command()
+            ),
+        };
+        if overdue.next.is_some() {
+            detail += " Other timers are overdue too.";
+        }
+        let headline: String = format!(
+            "The timer {name} has been due for {}",
+            rough_span(now.since(*due_at))
+        );
+        Ok(Some(Problem::new(
+            Cause::TimerOverdue,
+            headline,
+            detail,
+            "timers",
+        )))
+    }
+}

@@ -1,0 +1,142 @@
+//! Sets and cancels timers. `crate::timers` fires them, and documents the races.
+
+use std::time::Duration;
+
+use super::append::{append, check_routed};
+use super::target::{Target, elsewhere};
+use crate::clock::Timestamp;
+use crate::engine::{Appending, Engine, TimerBody};
+use crate::error::{Error, Result};
+use crate::handler_id::HandlerId;
+use crate::store::timers::{TimerFound, TimerWrite, unsupported};
+use crate::store::{AppendBatch, EventStore, HandleOf, NewEvent, StoreTransaction};
+
+const MAX_NAME_BYTES: usize = 1_024;
+/// A firing holds a page of timers in memory.
+const MAX_EVENT_BYTES: usize = 256 << 10;
+/// How often a timer's own transaction runs if it conflicts with others.
+const MAX_RUNS: u32 = 20;
+
+/// The settings of a publish that make it a timer.
+pub(super) struct Timer {
+    pub(super) name: String,
+    pub(super) max_wait: Option<Duration>,
+    pub(super) occurred_at: Option<Timestamp>,
+}
+
+pub(crate) fn check(store: &impl EventStore, name: &str) -> Result {
+    if !store.capabilities().timers {
+        return Err(unsupported(store.name()));
+    }
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
+        return Err(Error::configuration(format!(
+            "a timer's name must have 1 to {MAX_NAME_BYTES} bytes and no NUL character, and this one has {} bytes: change its length or remove the NUL",
+            name.len()
+        )));
+    }
+    Ok(())
+}
+
+/// Sets the timer to the batch's only event. If the result is [`TimerFound::Overdue`], the event was published instead.
+pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
+    engine: &Engine,
+    mut target: Target<'_, S, H>,
+    timer: &Timer,
+    batch: &mut AppendBatch,
+) -> Result<TimerFound> {
+    batch.refuse_larger(MAX_EVENT_BYTES)?;
+    let appending = Appending::published(engine);
+    appending.address(batch);
+    check_routed(engine, &mut target, &appending, batch).await?;
+    let store: &S = match target {
+        Target::Handle(store, handle, _) => {
+            return set_in(engine, store, handle, timer, batch).await;
+        }
+        Target::Alone(store) => store,
+        Target::Elsewhere => return Err(elsewhere()),
+    };
+    let mut run: u32 = 1;
+    loop {
+        let result = async {
+            let mut transaction = store.begin(&engine.timer_transaction(None)).await?;
+            let found: TimerFound = set_in(engine, store, &mut transaction, timer, batch).await?;
+            transaction.commit().await?;
+            Ok(found)
+        };
+        match result.await {
+            Err(Error::SerializationFailure { .. }) if run < MAX_RUNS => {
+                engine.pause_after_conflict(run).await
+            }
+            result => return result,
+        }
+        run += 1;
+    }
+}
+
+async fn set_in<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
+    engine: &Engine,
+    store: &S,
+    handle: &mut H,
+    timer: &Timer,
+    batch: &AppendBatch,
+) -> Result<TimerFound> {
+    let [event] = &batch.events[..] else {
+        return Err(Error::configuration("a timer has exactly one event"));
+    };
+    let body: String = TimerBody::encode(event, timer.occurred_at, unsubscribed(engine, event));
+    let write = TimerWrite {
+        body: Some(&body),
+        event: Some(event),
+        due_at: event.due_at,
+        max_wait: timer.max_wait,
+        ..emptying(&timer.name, batch.now)
+    };
+    let found: TimerFound = store.put_timer(H::handle(handle), &write).await?;
+    if found == TimerFound::Overdue {
+        // While sets keep arriving, a firing would never get the row.
+        store
+            .put_timer(H::handle(handle), &emptying(&timer.name, batch.now))
+            .await?;
+        let mut batch: AppendBatch = batch.clone();
+        batch.events[0].due_at = batch.now;
+        append(engine, Target::Handle(store, handle, None), &mut batch).await?;
+    }
+    Ok(found)
+}
+
+/// This bus's handlers and routes for the event that another bus cannot learn of from the subscriptions.
+fn unsubscribed(engine: &Engine, event: &NewEvent) -> Vec<HandlerId> {
+    let (known, event_type) = (engine.subscribers.known(), &event.envelope.event_type);
+    let mut own: Vec<HandlerId> = engine.handlers.of(event_type).to_vec();
+    own.retain(|id| {
+        !known
+            .subscriptions
+            .iter()
+            .any(|one| one.handler == *id && one.event_type == *event_type)
+    });
+    own
+}
+
+/// Cancels the timer in the caller's transaction, and returns whether it was pending.
+pub(crate) async fn cancel_timer<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
+    store: &S,
+    handle: &mut H,
+    name: &str,
+    now: Timestamp,
+) -> Result<bool> {
+    check(store, name)?;
+    let Target::Handle(store, handle, _) = Target::of(store, handle) else {
+        return Err(elsewhere());
+    };
+    Ok(store
+        .put_timer(H::handle(handle), &emptying(name, now))
+        .await?
+        != TimerFound::Nothing)
+}
+
+fn emptying(name: &str, now: Timestamp) -> TimerWrite<'_> {
+    TimerWrite {
+        by_store_clock: true,
+        ..TimerWrite::new(name, None, now)
+    }
+}

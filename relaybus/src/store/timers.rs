@@ -1,0 +1,176 @@
+//! How a store keeps timers: named events that have not been published yet.
+//!
+//! A timer is one row with a name, a due time and a *body*, which is opaque text to the store. Every rule about timers is in
+//! the bus, so a store only writes, deletes and lists these rows.
+//!
+//! **Invariant:** the writes and the deletion of one name take effect in commit order. A transaction that has written or taken a
+//! name excludes all others from it until it ends.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | A write while another transaction has written or taken the name | It waits, or fails with a serialization failure. |
+//! | A cancel while the first set of the name is uncommitted | The same. That is why a cancel writes an *empty* timer instead of deleting. |
+//! | A take while another transaction has written or taken the name | It skips the name, or fails with a serialization failure. It never waits for the row. |
+//! | A take after the timer was moved | It skips the name, unless the timer is still due. |
+//! | A rollback or a crash | The row is as before. |
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use super::{EventStore, Family, NewEvent};
+use crate::clock::Timestamp;
+use crate::error::{Error, Result};
+
+/// A timer as a store keeps it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredTimer {
+    /// The timer's name. Names are compared and ordered by their bytes.
+    pub name: String,
+    /// When the timer is due.
+    pub due_at: Timestamp,
+    /// The text that was last written, or `None` if the timer was cancelled.
+    pub body: Option<String>,
+}
+
+impl StoredTimer {
+    /// Creates the value for one row.
+    #[must_use]
+    pub fn new(name: String, due_at: Timestamp, body: Option<String>) -> Self {
+        Self { name, due_at, body }
+    }
+}
+
+/// The input of [`EventStore::put_timer`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct TimerWrite<'a> {
+    /// The timer's name: 1 to 1,024 bytes without a NUL character.
+    pub name: &'a str,
+    /// The text to store, which contains only ASCII characters, or `None` to cancel the timer.
+    pub body: Option<&'a str>,
+    /// The event in `body`. The store must reject the write if `append` would reject this event.
+    pub event: Option<&'a NewEvent>,
+    /// When the timer becomes due, unless `max_wait` ends earlier.
+    pub due_at: Timestamp,
+    /// If the write replaces a pending timer, the timer is due at most this long after the first write since it was last empty.
+    pub max_wait: Option<Duration>,
+    /// The current time according to the caller.
+    pub now: Timestamp,
+    /// Whether the store should use its own clock, as for [`AppendBatch::by_store_clock`](super::AppendBatch::by_store_clock).
+    pub by_store_clock: bool,
+}
+
+impl<'a> TimerWrite<'a> {
+    /// Creates a write that is due at `now`, and does not use the store's clock. Set the other fields on the returned value.
+    #[must_use]
+    pub fn new(name: &'a str, body: Option<&'a str>, now: Timestamp) -> Self {
+        Self {
+            name,
+            body,
+            event: None,
+            due_at: now,
+            max_wait: None,
+            now,
+            by_store_clock: false,
+        }
+    }
+}
+
+/// What a write found under its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TimerFound {
+    /// No timer, or an empty one.
+    Nothing,
+    /// A pending timer.
+    Pending,
+    /// A pending timer, and the write's `max_wait` has passed since that timer's first write.
+    Overdue,
+}
+
+/// The input of [`EventStore::list_timers`]. It selects timers in the order of their due times and names.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TimerQuery {
+    /// Only timers that are due at or before this time. It may be [`Timestamp::MAX`].
+    pub due_by: Timestamp,
+    /// Only timers after this due time and name.
+    pub after: Option<(Timestamp, String)>,
+    /// The maximum number of timers.
+    pub limit: usize,
+}
+
+impl TimerQuery {
+    /// Creates a query for the first page.
+    #[must_use]
+    pub fn new(due_by: Timestamp, limit: usize) -> Self {
+        Self {
+            due_by,
+            after: None,
+            limit,
+        }
+    }
+
+    /// Moves the query behind `page`, and returns whether more timers may follow.
+    pub(crate) fn advance(&mut self, page: &[StoredTimer]) -> bool {
+        self.after = page.last().map(|last| (last.due_at, last.name.clone()));
+        page.len() >= self.limit
+    }
+}
+
+pub(crate) fn unsupported(store: &str) -> Error {
+    Error::configuration(format!(
+        "the {store} store has no timers: enable them with `timers(true)` on the store's builder, or implement the timer methods of `EventStore` for a custom store"
+    ))
+}
+
+/// Not public API. Lets `forward_store!` forward the methods that take a handle only if the wrapper has its inner store's family.
+///
+/// The inherent methods apply in that case. Otherwise the compiler picks those of [`OtherFamily`], so that a wrapper which was
+/// written before timers existed still compiles.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ForwardTimers<'s, S: ?Sized, F>(pub(super) &'s S, pub(super) PhantomData<F>);
+
+impl<'s, S: EventStore<Family = F>, F: Family> ForwardTimers<'s, S, F> {
+    #[doc(hidden)]
+    pub fn put_timer(
+        self,
+        handle: F::Handle<'s>,
+        timer: &'s TimerWrite<'s>,
+    ) -> impl Future<Output = Result<TimerFound>> + Send {
+        self.0.put_timer(handle, timer)
+    }
+
+    #[doc(hidden)]
+    pub fn take_timers(
+        self,
+        handle: F::Handle<'s>,
+        names: &'s [&'s str],
+        now: Timestamp,
+    ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
+        self.0.take_timers(handle, names, now)
+    }
+}
+
+/// Not public API. See [`ForwardTimers`].
+#[doc(hidden)]
+pub trait OtherFamily: Sized {
+    #[doc(hidden)]
+    fn put_timer<H>(self, _: H, _: &TimerWrite<'_>) -> std::future::Ready<Result<TimerFound>> {
+        std::future::ready(Err(unsupported("wrapping")))
+    }
+
+    #[doc(hidden)]
+    fn take_timers<H>(
+        self,
+        _: H,
+        _: &[&str],
+        _: Timestamp,
+    ) -> std::future::Ready<Result<Vec<StoredTimer>>> {
+        std::future::ready(Err(unsupported("wrapping")))
+    }
+}
+
+impl<S: ?Sized, F> OtherFamily for ForwardTimers<'_, S, F> {}

@@ -1,0 +1,468 @@
+//! Timers on the in-memory store, in virtual time.
+
+use relaybus::admin::{Action, Actor, NeedKind};
+use relaybus::bus::{RelayBusBuilder, UnroutedEvents};
+use relaybus::clock::{Clock, Timestamp, VirtualClock};
+use relaybus::event::RawPayload;
+use relaybus::memory::{MemorySession, MemoryTransaction};
+use relaybus::publish::Publish;
+use relaybus::store::timers::{TimerQuery, TimerWrite};
+use relaybus::store::{
+    AppendBatch, Appended, EventStore, Family, HandleOf, StoreTransaction, TransactionOptions,
+    forward_store,
+};
+use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, Result};
+
+use crate::kit::{Logged, Seen, ms, pass, secs, start_time};
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("reminder.v1")]
+struct Reminder {
+    text: String,
+}
+
+fn reminder(text: &str) -> Reminder {
+    Reminder {
+        text: text.to_owned(),
+    }
+}
+
+struct Service {
+    store: MemoryStore,
+    clock: VirtualClock,
+    seen: Seen<Envelope>,
+}
+
+impl Service {
+    fn new() -> Self {
+        Self {
+            store: MemoryStore::new().timers(true),
+            clock: VirtualClock::starting_at(start_time()),
+            seen: Seen::default(),
+        }
+    }
+
+    /// A bus without handlers.
+    fn plain(&self) -> RelayBusBuilder<MemoryStore> {
+        RelayBus::builder(self.store.clone()).clock(self.clock)
+    }
+
+    fn worker(&self) -> RelayBusBuilder<MemoryStore> {
+        let seen: Seen<Envelope> = self.seen.clone();
+        self.plain()
+            .handler(Handler::raw("remind", ["reminder.v1"], move |event, _| {
+                seen.handled(event)
+            }))
+    }
+
+    fn texts(&self) -> Vec<String> {
+        let text = |event: Envelope| {
+            serde_json::from_str::<Reminder>(event.payload.as_str())
+                .unwrap()
+                .text
+        };
+        self.seen.all().into_iter().map(text).collect()
+    }
+
+    async fn rows(&self) -> usize {
+        let query: TimerQuery = TimerQuery::new(Timestamp::MAX, 1_000);
+        self.store.list_timers(&query).await.unwrap().len()
+    }
+}
+
+async fn started(builder: RelayBusBuilder<MemoryStore>) -> RelayBus<MemoryStore> {
+    let bus: RelayBus<MemoryStore> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    bus
+}
+
+async fn cancel(bus: &RelayBus<MemoryStore>, name: &str) -> bool {
+    bus.transaction(async |tx| bus.cancel_timer(tx, name).await)
+        .await
+        .unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_fires_once_unless_it_is_moved_or_cancelled() {
+    let service = Service::new();
+    let bus = started(service.worker()).await;
+    for name in ["fires", "moved", "cancelled", "rolled back"] {
+        let receipt = bus
+            .publish_detached(reminder(name))
+            .delay("10s")
+            .timer(name);
+        assert!(!receipt.await.unwrap().replaced_timer());
+    }
+    let later: Timestamp = service.clock.now().after(secs(20));
+    let moved = bus
+        .publish_detached(reminder("later"))
+        .at(later)
+        .timer("moved");
+    assert!(moved.await.unwrap().replaced_timer());
+    assert_eq!(
+        [
+            cancel(&bus, "cancelled").await,
+            cancel(&bus, "cancelled").await
+        ],
+        [true, false]
+    );
+    let mut undone = bus.begin().await.unwrap();
+    assert!(
+        bus.cancel_timer(undone.store_transaction(), "rolled back")
+            .await
+            .unwrap()
+    );
+    undone.rollback().await.unwrap();
+    for (seconds, texts) in [
+        (9, &[][..]),
+        (3, &["fires", "rolled back"]),
+        (10, &["fires", "rolled back", "later"]),
+    ] {
+        pass(secs(seconds)).await;
+        assert_eq!(service.texts(), texts);
+    }
+    assert!(!cancel(&bus, "fires").await);
+    pass(secs(2)).await;
+    assert_eq!((service.rows().await, service.seen.count()), (0, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_is_fixed_at_the_set_and_occurs_at_the_firing() {
+    let service = Service::new();
+    let bus = service.worker().source("shop").build().unwrap();
+    let set = bus
+        .publish_detached(reminder("é \"\u{1F600}"))
+        .key("k")
+        .header("h", "v");
+    let receipt = set
+        .correlation_id("c")
+        .causation_id("d")
+        .delay("1h")
+        .timer("t")
+        .await
+        .unwrap();
+    bus.publish_detached(reminder("first"))
+        .key("k")
+        .await
+        .unwrap();
+    pass(secs(3_700)).await;
+    // This bus has neither the handler nor a subscription to go by.
+    service
+        .plain()
+        .source("other")
+        .build()
+        .unwrap()
+        .drain()
+        .await
+        .unwrap();
+    assert_eq!(bus.drain().await.unwrap(), 2);
+    let event: Envelope = service.seen.all().remove(1);
+    assert_eq!(
+        event.payload,
+        RawPayload::stored("{\"text\":\"é \\\"\u{1F600}\"}")
+    );
+    assert_eq!(
+        (&event.id, event.occurred_at),
+        (&receipt.id, service.clock.now())
+    );
+    let texts = [
+        &*event.source,
+        event.key.as_ref().unwrap().as_str(),
+        event.headers.get("h").unwrap(),
+        &event.correlation_id,
+        event.causation_id.as_deref().unwrap(),
+    ];
+    assert_eq!(texts, ["shop", "k", "v", "c", "d"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overdue_set_publishes_its_own_event() {
+    let service = Service::new();
+    // No bus is started, so no pass ever gets the timer.
+    let bus = service.worker().build().unwrap();
+    for edit in 0..25 {
+        let set = bus
+            .publish_detached(reminder(&edit.to_string()))
+            .delay("2s")
+            .max_wait("10s");
+        set.timer("reindex").await.unwrap();
+        pass(secs(1)).await;
+    }
+    assert_eq!(bus.statistics().await.unwrap().pending, 2);
+    pass(secs(1)).await;
+    bus.drain().await.unwrap();
+    assert_eq!(service.texts(), ["10", "21", "24"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_or_unreadable_timer_blocks_no_other_and_is_reported() {
+    let (service, logged) = (Service::new(), Logged::capture());
+    let bus = service.worker().build().unwrap();
+    let mut damaging = service
+        .store
+        .begin(&TransactionOptions::default())
+        .await
+        .unwrap();
+    let damaged = TimerWrite::new("damaged", Some("{\"version\":2}"), service.clock.now());
+    service
+        .store
+        .put_timer(&mut damaging, &damaged)
+        .await
+        .unwrap();
+    damaging.commit().await.unwrap();
+    let mut open = bus.begin().await.unwrap();
+    for number in 0..250 {
+        let name: String = format!("t{number:03}");
+        bus.publish_detached(reminder(&name))
+            .timer(&name)
+            .await
+            .unwrap();
+        // More than a page of them is held.
+        if number < 220 {
+            bus.cancel_timer(open.store_transaction(), name)
+                .await
+                .unwrap();
+        }
+    }
+    bus.start().await.unwrap();
+    pass(secs(70)).await;
+    assert_eq!(service.seen.count(), 30);
+    open.commit().await.unwrap();
+    pass(secs(3)).await;
+    assert_eq!(
+        (
+            service.seen.count(),
+            logged.with("a timer cannot fire").len()
+        ),
+        (30, 1)
+    );
+
+    let (admin, actor) = (bus.admin(), Actor::new("maria"));
+    let [problem] = admin.needs().await.unwrap().try_into().unwrap();
+    assert_eq!(
+        (problem.kind, &*problem.command),
+        (NeedKind::Timer, "relaybus timers")
+    );
+    assert!(
+        problem.detail.contains("`relaybus timers cancel damaged`"),
+        "{problem:?}"
+    );
+    for count in [1, 0] {
+        let plan = admin.plan(Action::cancel_timer("damaged")).await.unwrap();
+        assert_eq!(admin.act(plan, &actor, "").await.unwrap().count, count);
+    }
+    assert_eq!(
+        (
+            admin.needs().await.unwrap(),
+            admin.actions(None, 9).await.unwrap().len()
+        ),
+        (Vec::new(), 2)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_are_listed_in_pages_and_are_a_problem_without_a_bus() {
+    let service = Service::new();
+    let bus = service.worker().build().unwrap();
+    for number in 0..130 {
+        cancel(&bus, &format!("empty {number}")).await;
+    }
+    for name in ["c", "a:1", "b"] {
+        bus.publish_detached(reminder(name))
+            .key("k")
+            .delay("5s")
+            .timer(name)
+            .await
+            .unwrap();
+    }
+    let first = bus.admin().timers(None, 1).await.unwrap();
+    let rest = bus.admin().timers(first.next.as_deref(), 2).await.unwrap();
+    let names: Vec<&str> = first
+        .items
+        .iter()
+        .chain(&rest.items)
+        .map(|one| &*one.name)
+        .collect();
+    assert_eq!((names, rest.next.as_deref()), (vec!["a:1", "b", "c"], None));
+    assert!(bus.admin().timers(Some("a:1"), 1).await.is_err());
+    pass(secs(64)).await;
+    assert_eq!(bus.admin().needs().await.unwrap(), []);
+    pass(secs(2)).await;
+    let problem = bus.admin().needs().await.unwrap().remove(0);
+    assert!(
+        problem.headline.contains("a:1") && problem.detail.contains("`timers(true)`"),
+        "{problem:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn handlers_are_chosen_at_the_firing_and_a_timer_without_any_is_logged() {
+    let (service, logged) = (Service::new(), Logged::capture());
+    let strict = service
+        .plain()
+        .unrouted_events(UnroutedEvents::Reject)
+        .build()
+        .unwrap();
+    assert!(
+        strict
+            .publish_detached(reminder("rejected"))
+            .timer("t")
+            .await
+            .is_err()
+    );
+    let api = service.plain().build().unwrap();
+    for (text, delay) in [("to no handler", "1s"), ("to the subscriber", "60s")] {
+        api.publish_detached(reminder(text))
+            .delay(delay)
+            .timer(text)
+            .await
+            .unwrap();
+    }
+    strict.start().await.unwrap();
+    pass(secs(10)).await;
+    assert_eq!(
+        logged.with("has no handler and no route").len(),
+        2,
+        "at the set and at the firing"
+    );
+    started(service.worker().durable_subscriptions(true))
+        .await
+        .stop()
+        .await
+        .unwrap();
+    pass(secs(60)).await;
+    service.worker().build().unwrap().drain().await.unwrap();
+    assert_eq!(service.texts(), ["to the subscriber"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_delays_an_ordinary_event_and_a_past_time_means_now() {
+    let service = Service::new();
+    let bus = started(service.worker()).await;
+    let soon: Timestamp = service.clock.now().after(secs(5));
+    bus.publish_all_detached([reminder("soon")])
+        .at(soon)
+        .await
+        .unwrap();
+    bus.publish_detached(reminder("now"))
+        .at(Timestamp::EPOCH)
+        .await
+        .unwrap();
+    pass(ms(4_900)).await;
+    assert_eq!(service.texts(), ["now"]);
+    pass(secs(2)).await;
+    assert_eq!((service.seen.count(), service.rows().await), (2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_input_is_rejected_and_the_transaction_stays_usable() {
+    type Setting = for<'a> fn(Publish<'a, MemoryStore>) -> Publish<'a, MemoryStore>;
+    let rejected: [(Setting, &str); 10] = [
+        (|set| set.timer(""), "1 to 1024 bytes"),
+        (|set| set.timer("a\0"), "no NUL"),
+        (|set| set.timer("a".repeat(1_025)), "has 1025 bytes"),
+        (|set| set.timer("t").id("id"), "its own `id`"),
+        (|set| set.timer("t").in_order(), "`in_order`"),
+        (|set| set.at(Timestamp::EPOCH).delay("1s"), "keep one"),
+        (
+            |set| set.timer("t").at(Timestamp::EPOCH).max_wait("1s"),
+            "does not apply to `at`",
+        ),
+        (|set| set.max_wait("1s"), "only to a timer"),
+        (
+            |set| set.timer("t").delay("2s").max_wait("1s"),
+            "shorter than `delay`",
+        ),
+        (|set| set.timer("t").max_wait("soon"), "soon"),
+    ];
+    let service = Service::new();
+    let bus = service.worker().build().unwrap();
+    let mut open = bus.begin().await.unwrap();
+    let tx: &mut MemoryTransaction = open.store_transaction();
+    for (setting, words) in rejected {
+        let error = setting(bus.publish(tx, reminder(""))).await.unwrap_err();
+        assert!(
+            error.code() == "RELAYBUS_CONFIGURATION" && error.to_string().contains(words),
+            "{error}"
+        );
+    }
+    let large = bus
+        .publish(tx, reminder(&"a".repeat(256 << 10)))
+        .timer("t")
+        .await;
+    assert_eq!(large.unwrap_err().code(), "RELAYBUS_EVENT_VALIDATION");
+    assert!(bus.cancel_timer(tx, "").await.is_err());
+    bus.publish(tx, reminder("fine")).timer("t").await.unwrap();
+    open.commit().await.unwrap();
+    assert_eq!((service.rows().await, bus.drain().await.unwrap()), (1, 1));
+
+    let without = RelayBus::builder(MemoryStore::new()).build().unwrap();
+    let error = without
+        .publish_detached(reminder(""))
+        .timer("t")
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("`timers(true)`"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_detached_set_inside_the_transaction_that_holds_its_name_fails_at_once() {
+    let bus = Service::new().worker().build().unwrap();
+    let inside = bus.transaction(async |tx| {
+        bus.cancel_timer(tx, "t").await?;
+        bus.publish_detached(reminder("")).timer("t").await
+    });
+    assert_eq!(
+        inside.await.unwrap_err().code(),
+        "RELAYBUS_TRANSACTION_REQUIRED"
+    );
+}
+
+/// A wrapper with a family of its own, as a program could write it before timers existed.
+struct Rewrapped(MemoryStore);
+
+enum Own {}
+
+impl Family for Own {
+    type Handle<'c> = (&'c mut MemoryTransaction,);
+    const NAME: &'static str = "own";
+}
+
+impl HandleOf<Own> for MemoryTransaction {
+    fn handle(&mut self) -> (&mut Self,) {
+        (self,)
+    }
+}
+
+impl EventStore for Rewrapped {
+    type Family = Own;
+    type Transaction = MemoryTransaction;
+    type Session = MemorySession;
+
+    async fn append<'c>(
+        &'c self,
+        (handle,): (&'c mut MemoryTransaction,),
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        self.0.append(handle, batch).await
+    }
+
+    forward_store!(0, except append);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrapper_of_another_family_compiles_and_says_that_it_lacks_timers() {
+    let bus = RelayBus::builder(Rewrapped(Service::new().store))
+        .build()
+        .unwrap();
+    bus.publish_detached(reminder("")).await.unwrap();
+    let error = bus
+        .publish_detached(reminder(""))
+        .timer("t")
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("implement the timer methods"),
+        "{error}"
+    );
+}
