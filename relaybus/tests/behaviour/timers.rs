@@ -1,5 +1,7 @@
 //! Timers on the in-memory store, in virtual time.
 
+use std::any::{Any, TypeId};
+
 use relaybus::admin::{Action, Actor, NeedKind};
 use relaybus::bus::{RelayBusBuilder, UnroutedEvents};
 use relaybus::clock::{Clock, Timestamp, VirtualClock};
@@ -8,8 +10,8 @@ use relaybus::memory::{MemorySession, MemoryTransaction};
 use relaybus::publish::Publish;
 use relaybus::store::timers::{TimerQuery, TimerWrite};
 use relaybus::store::{
-    AppendBatch, Appended, EventStore, Family, HandleOf, StoreTransaction, TransactionOptions,
-    forward_store,
+    AppendBatch, Appended, CommitError, Completed, EventStore, Family, HandleOf, Settled,
+    StoreTransaction, TransactionOptions, forward_store,
 };
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, Result};
 
@@ -421,33 +423,56 @@ async fn a_detached_set_inside_the_transaction_that_holds_its_name_fails_at_once
 /// A wrapper with a family of its own, as a program could write it before timers existed.
 struct Rewrapped(MemoryStore);
 
-enum Own {}
+struct Own(MemoryTransaction);
 
-impl Family for Own {
-    type Handle<'c> = (&'c mut MemoryTransaction,);
+impl Family for Rewrapped {
+    type Handle<'c> = &'c mut Own;
     const NAME: &'static str = "own";
 }
 
-impl HandleOf<Own> for MemoryTransaction {
-    fn handle(&mut self) -> (&mut Self,) {
-        (self,)
+impl HandleOf<Rewrapped> for Own {
+    fn handle(&mut self) -> &mut Self {
+        self
+    }
+}
+
+impl StoreTransaction for Own {
+    async fn commit(self) -> Result<(), CommitError> {
+        self.0.commit().await
+    }
+
+    async fn rollback(self) -> Result {
+        self.0.rollback().await
+    }
+
+    fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
+        self.0.lend(wanted)
     }
 }
 
 impl EventStore for Rewrapped {
-    type Family = Own;
-    type Transaction = MemoryTransaction;
+    type Family = Self;
+    type Transaction = Own;
     type Session = MemorySession;
 
-    async fn append<'c>(
-        &'c self,
-        (handle,): (&'c mut MemoryTransaction,),
-        batch: &AppendBatch,
-    ) -> Result<Appended> {
-        self.0.append(handle, batch).await
+    async fn begin(&self, options: &TransactionOptions) -> Result<Own> {
+        self.0.begin(options).await.map(Own)
     }
 
-    forward_store!(0, except append);
+    async fn append<'c>(&'c self, handle: &'c mut Own, batch: &AppendBatch) -> Result<Appended> {
+        self.0.append(&mut handle.0, batch).await
+    }
+
+    async fn complete_in(
+        &self,
+        open: &mut Own,
+        done: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        self.0.complete_in(&mut open.0, done, now).await
+    }
+
+    forward_store!(0, except begin, append, complete_in);
 }
 
 #[tokio::test(start_paused = true)]
