@@ -66,11 +66,13 @@ mod scan;
 mod schema;
 mod settle;
 mod sql;
+mod timers;
 mod wakeups;
 
 use std::sync::Arc;
 
 use relaybus::store::subscriptions::Versioned;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, HandleOf,
     IsolationLevel, Settled, Settlement, StoreFault, Turn, TurnRequest, TypeRef, WakeUp,
@@ -248,6 +250,7 @@ impl EventStore for PostgresStore {
         capabilities.durable = true;
         capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.builder.scheduling;
+        capabilities.timers = self.inner.builder.timers;
         capabilities.erases_payloads = true;
         capabilities.ends_pauses_alone = true;
         capabilities.several_processes = true;
@@ -302,6 +305,27 @@ impl EventStore for PostgresStore {
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
         self.with_address(self.inner.append_alone(batch).await)
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.inner.put_timer(handle, timer).await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        self.inner.take_timers(handle, names, now).await
+    }
+
+    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+        self.with_address(self.inner.list_timers(query).await)
     }
 
     async fn turn(&self, session: &mut PostgresSession, request: &TurnRequest<'_>) -> Result<Turn> {

@@ -10,7 +10,8 @@ use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 use super::connection::pooler::ServerLink;
 use super::encoding::args::cache_tid_types;
 use super::schema::{
-    DEFAULT_SCHEMA, REVISIONS, Revision, SCHEDULING, Step, UpgradeStep, schema_sql, upgrade_steps,
+    DEFAULT_SCHEMA, REVISIONS, Revision, SCHEDULING, Step, TIMERS, UpgradeStep, schema_sql,
+    upgrade_steps,
 };
 use super::sql::{MAX_SUFFIX, Names};
 
@@ -77,6 +78,7 @@ pub struct PostgresStoreBuilder {
     pub(super) prefix: String,
     pub(super) history: bool,
     pub(super) scheduling: bool,
+    pub(super) timers: bool,
     pub(super) purge_batch: usize,
     pub(super) prepared: bool,
     pub(super) chains: Option<bool>,
@@ -96,6 +98,7 @@ impl PostgresStoreBuilder {
             prefix: DEFAULT_TABLE_PREFIX.to_owned(),
             history: false,
             scheduling: false,
+            timers: false,
             purge_batch: DEFAULT_PURGE_BATCH,
             prepared: true,
             chains: None,
@@ -138,6 +141,16 @@ impl PostgresStoreBuilder {
     #[doc(alias("priority", "tenant", "rate_limit"))]
     pub fn scheduling(mut self, enabled: bool) -> Self {
         self.scheduling = enabled;
+        self
+    }
+
+    /// Sets whether the store supports timers, which are named events that a transaction can replace or cancel until
+    /// they are due. Defaults to `false`. Enable it in every process that sets, cancels or fires timers.
+    ///
+    /// `setup` then adds one table, without blocking running workers. `schema_sql` and `upgrade_steps` include it too.
+    #[doc(alias("debounce", "reminder"))]
+    pub fn timers(mut self, enabled: bool) -> Self {
+        self.timers = enabled;
         self
     }
 
@@ -223,7 +236,7 @@ impl PostgresStoreBuilder {
             &self.names(),
             self.history,
             &self.revisions,
-            self.optional_steps(),
+            &self.optional_steps(),
         ))
     }
 
@@ -242,13 +255,14 @@ impl PostgresStoreBuilder {
         Ok(upgrade_steps(
             &self.names(),
             &self.revisions,
-            self.optional_steps(),
+            &self.optional_steps(),
         ))
     }
 
     /// The additional schema steps that the enabled options require.
-    pub(super) fn optional_steps(&self) -> &'static [Step] {
-        if self.scheduling { &SCHEDULING } else { &[] }
+    pub(super) fn optional_steps(&self) -> Vec<Step> {
+        let scheduling = SCHEDULING.into_iter().filter(|_| self.scheduling);
+        scheduling.chain(self.timers.then_some(TIMERS)).collect()
     }
 
     pub(super) fn names(&self) -> Names {

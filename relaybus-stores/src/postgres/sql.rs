@@ -35,7 +35,8 @@ pub(super) struct Names {
 }
 
 /// Maps each placeholder in the SQL templates to the name of its table, sequence or function, without the prefix.
-const TABLES: [(&str, &str); 19] = [
+const TABLES: [(&str, &str); 20] = [
+    ("timers", "timers"),
     ("complete", "complete"),
     ("rate_limits", "rate_limits"),
     ("subscriptions", "subscriptions"),
@@ -59,7 +60,8 @@ const TABLES: [(&str, &str); 19] = [
 
 /// Maps each placeholder for an index to its name, without the prefix. These names are not schema-qualified, because
 /// `CREATE INDEX` always uses the table's schema.
-const INDEXES: [(&str, &str); 17] = [
+const INDEXES: [(&str, &str); 18] = [
+    ("timers_due", "timers_due"),
     ("returned", "deliveries_returned"),
     ("events_age", "events_age"),
     ("sessions_expiry", "sessions_expiry"),
@@ -142,7 +144,8 @@ impl Names {
     }
 }
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
+    include_str!("sql/timers.sql"),
     include_str!("sql/marks.sql"),
     include_str!("sql/queues.sql"),
     include_str!("sql/subscriptions.sql"),
@@ -310,6 +313,9 @@ statements! {
         scan_events;
         recent_events;
         discard_pending;
+        put_timer;
+        take_timers;
+        list_timers;
     }
 }
 

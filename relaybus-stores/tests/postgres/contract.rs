@@ -8,10 +8,10 @@ use crate::kit::{SchemaFactory, builder};
 relaybus_testing::store_contract! {
     mod direct;
     factory = if halves::is_second() {
-        SchemaFactory::new(|schema| builder(schema).completion_history(true).scheduling(true))
+        SchemaFactory::new(|schema| builder(schema).completion_history(true).scheduling(true).timers(true))
     } else if halves::has_scheduling() {
- SchemaFactory::new(|schema| builder(schema).scheduling(true))
+        SchemaFactory::new(|schema| builder(schema).scheduling(true).timers(true))
     } else {
-        SchemaFactory::new(builder)
+        SchemaFactory::new(|schema| builder(schema).timers(true))
     };
 }

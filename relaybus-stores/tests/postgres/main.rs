@@ -74,6 +74,7 @@ mod subscriptions;
 mod supplied_pool;
 #[path = "../shared/tenants.rs"]
 mod tenants;
+mod timers;
 mod totals;
 mod transactions;
 mod upgrade;

@@ -56,9 +56,9 @@ fn builder(ignoring: bool, schema: &str) -> PostgresStoreBuilder {
 relaybus_testing::store_contract! {
     mod contract;
     factory = if relaybus_servers::halves::is_second() {
-        SchemaFactory::new(|schema| builder(true, schema).prepared_statements(false).wake_up(WakeUpMode::Poll).scheduling(true))
+        SchemaFactory::new(|schema| builder(true, schema).prepared_statements(false).wake_up(WakeUpMode::Poll).scheduling(true).timers(true))
     } else {
-        SchemaFactory::new(|schema| builder(false, schema))
+        SchemaFactory::new(|schema| builder(false, schema).timers(true))
     };
 }
 

@@ -41,10 +41,10 @@ pub(crate) enum Required {
 impl Inner {
     /// Decides which transaction check the statements of a publish must make. If the client does not know of an open
     /// transaction, or a pooler may be in use, this first sends a probe that fails if no transaction is open.
-    pub(super) async fn require_open(
+    pub(crate) async fn require_open(
         &self,
         handle: &mut PgHandle<'_>,
-        first: &NewEvent,
+        first: Option<&NewEvent>,
     ) -> Result<Required> {
         // Without prepared statements, the application's pool may go through a pooler although the store does not.
         let is_direct = self.link.features().listens && self.prepared();
@@ -76,10 +76,16 @@ impl Inner {
         match run_in_one_exchange(handle, probe).await {
             Ok(()) => Ok(required),
             Err(error) if error.code().as_deref() == Some("25P01") => {
-                Err(without_transaction(first))
+                Err(first.map_or_else(cancel_without_transaction, without_transaction))
             }
             Err(error) => Err(error.into_error(STORING)),
         }
+    }
+}
+
+fn cancel_without_transaction() -> Error {
+    Error::TransactionRequired {
+        message: "cannot cancel a timer, because the connection has no open transaction: begin one on it; if you began one, it has ended, for example because a nested transaction was cancelled or failed".to_owned(),
     }
 }
 
@@ -100,7 +106,7 @@ async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<()
 ///
 /// A guarded server session is read-only outside the store's transaction (see `connection/pooled_transaction`). If that
 /// transaction has ended early, the server rejects a publish before the statement can check the transaction's marker.
-pub(super) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
+pub(crate) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
     if let Error::Store {
         source: Some(source),
         ..

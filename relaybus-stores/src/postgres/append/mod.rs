@@ -20,14 +20,14 @@
 //!   that the row lists the handler.
 
 mod add_handlers;
-mod atomicity;
+pub(super) mod atomicity;
 pub(super) mod contended_keys;
 mod detached;
 mod insert;
 mod key_locks;
 pub(super) mod limits;
 pub(super) mod own_locks;
-mod rows;
+pub(super) mod rows;
 pub(super) mod shared_connections;
 mod subscriptions;
 
@@ -81,7 +81,7 @@ impl Inner {
         batch: &AppendBatch,
         first: &NewEvent,
     ) -> Result<Appended> {
-        let required: Required = self.require_open(handle, first).await?;
+        let required: Required = self.require_open(handle, Some(first)).await?;
         // Only the store's own transactions are checked for a self-deadlock. A plain connection may belong to the very
         // transaction that encloses the caller, which holds the locks itself.
         if let Some(state) = handle.state() {

@@ -24,6 +24,8 @@ use crate::postgres::encoding::args::{key_hash, key_lock_id};
 enum Lock {
     Key(i32),
     Id(EventId),
+    /// The row of a timer that the transaction has set or cancelled.
+    Timer(String),
 }
 
 fn locks(event: &NewEvent) -> impl Iterator<Item = Lock> {
@@ -81,6 +83,8 @@ pub(crate) struct TransactionLocks {
     pub(crate) locks: Arc<OwnLocks>,
     /// The number of keys and ids that this transaction has locked.
     count: usize,
+    /// How many of these locks are timers, which take no entry in the server's lock table.
+    timers: usize,
 }
 
 impl TransactionLocks {
@@ -92,12 +96,35 @@ impl TransactionLocks {
             transaction,
             locks: Arc::clone(locks),
             count: 0,
+            timers: 0,
         }
     }
 
     /// Records the keys and ids of a batch that the transaction is about to lock.
     pub(crate) fn record(&mut self, batch: &AppendBatch) {
-        let mut taken = batch.events.iter().flat_map(locks).peekable();
+        self.add(batch.events.iter().flat_map(locks));
+    }
+
+    /// Records a timer that the transaction is about to write. Rejects the write if the caller runs inside another
+    /// transaction that has written the same timer.
+    pub(crate) fn lock_timer(&mut self, name: &str) -> Result<()> {
+        let lock = Lock::Timer(name.to_owned());
+        let blocks = |(one, held): &(Database, HashSet<Lock>)| {
+            *one != self.transaction && one.is_around() && held.contains(&lock)
+        };
+        if self.locks.all().iter().any(blocks) {
+            return Err(Error::TransactionRequired {
+                message: "could not set or cancel the timer, because the call runs inside a transaction that has written the same timer, and would deadlock: use that transaction, or wait until it has ended".to_owned(),
+            });
+        }
+        let before: usize = self.count;
+        self.add(std::iter::once(lock));
+        self.timers += self.count - before;
+        Ok(())
+    }
+
+    fn add(&mut self, taken: impl Iterator<Item = Lock>) {
+        let mut taken = taken.peekable();
         if taken.peek().is_none() {
             return;
         }
@@ -113,7 +140,7 @@ impl TransactionLocks {
 
     /// The number of keys and ids that the transaction has locked.
     pub(crate) fn count(&self) -> usize {
-        self.count
+        self.count - self.timers
     }
 }
 

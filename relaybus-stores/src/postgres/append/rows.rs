@@ -36,7 +36,7 @@ pub(crate) fn targets_of(rows: &[Row<'_>]) -> WakeTargets {
 const SMALL_BYTES: usize = 4_096;
 
 /// The cap on an event's delay, which keeps its due time within the range of `timestamptz`.
-const MAX_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
+pub(crate) const MAX_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
 
 /// The numbers that stand for an event's handlers in the tables, in the handlers' order and without duplicates.
 pub(crate) type Numbers = SmallVec<[i16; 4]>;

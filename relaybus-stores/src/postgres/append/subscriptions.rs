@@ -32,7 +32,7 @@ impl Inner {
         let Some(first) = batch.events.first() else {
             return Ok(None);
         };
-        self.require_open(&mut handle, first).await?;
+        self.require_open(&mut handle, Some(first)).await?;
         let access: Rows = self
             .rows_in(
                 &mut handle,

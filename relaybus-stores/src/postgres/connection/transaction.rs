@@ -202,6 +202,10 @@ pub(crate) fn settings_text(options: &TransactionOptions, version: u32) -> Strin
             set("transaction_timeout", &millis);
         }
     }
+    if let Some(timeout) = options.lock_timeout {
+        let millis = timeout.as_millis().clamp(1, 2_147_483_647).to_string();
+        set("lock_timeout", &millis);
+    }
     text
 }
 

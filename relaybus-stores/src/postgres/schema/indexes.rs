@@ -21,7 +21,8 @@ const SCHEMA_LOCKS: &str = "(SELECT pid FROM pg_locks WHERE mode IN ('ShareUpdat
 impl Inner {
     /// Returns the upgrade steps whose indexes are missing or invalid.
     pub(crate) async fn missing_indexes(&self) -> Result<Vec<Step>> {
-        let mut steps = Vec::from_iter(initial_indexes(self.builder.history));
+        let timers: bool = self.builder.timers && !self.lacks_timers().await?;
+        let mut steps = Vec::from_iter(initial_indexes(self.builder.history, timers));
         steps.extend(self.builder.revisions.iter().flatten());
         if self.detect_queues().await? || self.builder.scheduling {
             steps.extend(SCHEDULING);

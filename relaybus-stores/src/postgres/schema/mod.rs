@@ -21,6 +21,7 @@ use crate::revision::MINIMUM_READER;
 pub const DEFAULT_SCHEMA: &str = "public";
 const TABLES: &str = include_str!("../sql/schema.sql");
 pub(super) const HISTORY: &str = include_str!("../sql/history.sql");
+const TIMERS_TABLE: &str = include_str!("../sql/timers_schema.sql").trim_ascii_end();
 /// The revision that `sql/schema.sql` creates.
 const FIRST_REVISION: i64 = 1;
 /// Limits how long an upgrade step waits for a table lock, because publishers and workers queue behind it meanwhile.
@@ -88,9 +89,11 @@ const fn index(name: &'static str, on: &'static str) -> Step {
 
 /// The indexes that are created together with their tables. They are parsed from the unindented, one-line
 /// `CREATE INDEX` statements of the schema files.
-pub(super) fn initial_indexes(history: bool) -> impl Iterator<Item = Step> {
+pub(super) fn initial_indexes(history: bool, timers: bool) -> impl Iterator<Item = Step> {
     let history = if history { HISTORY } else { "" };
-    TABLES.lines().chain(history.lines()).filter_map(|line| {
+    let timers = if timers { TIMERS_TABLE } else { "" };
+    let lines = [TABLES, history, timers].into_iter().flat_map(str::lines);
+    lines.filter_map(|line| {
         let statement = line.strip_prefix("CREATE ")?.strip_suffix(';')?;
         let (kind, rest) = statement.split_once(" IF NOT EXISTS ")?;
         let (name, on) = rest.split_once(" ON ")?;
@@ -197,6 +200,10 @@ pub(super) const SCHEDULING: [Step; 3] = [
     // This must be the last step, because the store takes the existence of its table as proof that the columns exist.
     Step::Alter(include_str!("../sql/rate_limits_schema.sql").trim_ascii_end()),
 ];
+
+/// The table of timers with its index, which only `timers(true)` creates. It does not change the revision, and older
+/// releases ignore it.
+pub(super) const TIMERS: Step = Step::Alter(TIMERS_TABLE);
 
 /// One step of an online schema upgrade, for your own migration tool.
 ///

@@ -18,7 +18,12 @@ impl Inner {
     /// Fails if row-level security hides a table's rows from this role. Returns whether row-level security applies to
     /// this role on any of the store's tables.
     pub(crate) async fn check_row_security(&self) -> Result<bool> {
-        let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
+        let mut tables: Vec<String> = self.names.all_objects();
+        if !self.builder.timers {
+            let timers: String = self.names.table("timers");
+            tables.retain(|table| *table != timers);
+        }
+        let binds = Binds::default().bind("tables", tables.join(" "));
         let rows = self.fetch(CHECKING, &self.sql.row_security, binds).await?;
         for row in &rows {
             let read = || Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));

@@ -79,7 +79,7 @@ impl Inner {
                 &self.names,
                 builder.history,
                 &builder.revisions,
-                builder.optional_steps(),
+                &builder.optional_steps(),
             )
         } else if self.builder.history {
             self.names.fill(HISTORY)
@@ -105,6 +105,7 @@ impl Inner {
         }
         self.detect_additions().await?;
         self.require_queues()?;
+        self.verify_timers().await?;
         self.check_tls().await?;
         self.check_search_path().await?;
         self.advance_sequences().await?;
@@ -150,6 +151,21 @@ impl Inner {
             "{} lack the objects that `scheduling(true)` needs: call `setup` with that option as their owner, or run the SQL of `upgrade_steps`",
             self.tables()
         )))
+    }
+
+    async fn verify_timers(&self) -> Result<()> {
+        if !self.lacks_timers().await? {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "{} lack the table that `timers(true)` needs: call `setup` with that option as their owner, run `relaybus setup --timers`, or run the SQL of `upgrade_steps`",
+            self.tables()
+        )))
+    }
+
+    /// Whether the store has `timers(true)` and their table does not exist.
+    pub(crate) async fn lacks_timers(&self) -> Result<bool> {
+        Ok(self.builder.timers && !self.has_table("timers").await?)
     }
 
     pub(crate) fn tables(&self) -> String {

@@ -29,7 +29,7 @@ use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Transaction};
 
-use super::{DROP_REPLACED, SCHEDULING, Step, index_exists, latest, numbered, required};
+use super::{DROP_REPLACED, SCHEDULING, Step, TIMERS, index_exists, latest, numbered, required};
 use crate::background::{elapsed_since, instant, sleep, warn_while_slow};
 use crate::optional_steps::{Goal, require_indexes};
 use crate::postgres::encoding::args::{Binds, key_hash, key_lock_id};
@@ -117,6 +117,9 @@ impl Inner {
         }
         if lacks_scheduling {
             pending.extend(SCHEDULING);
+        }
+        if self.lacks_timers().await? {
+            pending.push(TIMERS);
         }
         pending.retain(|step| step.index().is_none());
         if stage == Stage::Indexes {

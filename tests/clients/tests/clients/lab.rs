@@ -158,7 +158,15 @@ impl<C: Client> Lab<C> {
 
     /// Another bus, whose handlers share transactions whatever has happened to those of earlier buses.
     pub(crate) fn new_bus(&self) -> RelayBus<C::Store> {
-        let bus = self.client.bus(self.store.clone().build().unwrap());
+        self.bus_on(self.store.clone())
+    }
+
+    pub(crate) fn new_bus_with_timers(&self) -> RelayBus<C::Store> {
+        self.bus_on(self.store.clone().timers(true))
+    }
+
+    fn bus_on(&self, store: PostgresStoreBuilder) -> RelayBus<C::Store> {
+        let bus = self.client.bus(store.build().unwrap());
         bus.provide_shared(Arc::clone(&self.script))
             .build()
             .unwrap()

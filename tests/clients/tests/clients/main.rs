@@ -18,6 +18,7 @@ mod lab;
 mod log;
 mod misuse;
 mod publishing;
+mod timers;
 mod tls;
 
 macro_rules! contract {
@@ -97,6 +98,7 @@ async fn all_cases<C: relaybus_client_tests::Client>(lab: lab::Lab<C>) {
     publishing::transactions_of_the_bus(&lab).await;
     publishing::outdated_subscriptions(&lab).await;
     atomicity::misbehaving_in_a_shared_transaction(&lab).await;
+    timers::all_cases(&lab).await;
     lab.bus.start().await.unwrap();
     handlers::single_events(&lab).await;
     handlers::backlogs(&lab).await;

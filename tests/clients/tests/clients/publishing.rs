@@ -15,7 +15,7 @@ use sqlx_0_9::AssertSqlSafe;
 use crate::lab::{Lab, OPEN_TRANSACTIONS, task};
 
 /// Text with every character that an array literal must escape.
-const AWKWARD: &str = "a\"b\\c,{NULL}' \n é🙂";
+pub(crate) const AWKWARD: &str = "a\"b\\c,{NULL}' \n é🙂";
 
 fn single(key: &str) -> Single {
     Single {
