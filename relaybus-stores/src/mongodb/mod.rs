@@ -47,6 +47,7 @@ mod retention;
 mod scan;
 mod schema;
 mod settle;
+mod timers;
 mod wakeups;
 
 use std::fmt;
@@ -56,6 +57,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     self, AppendBatch, Appended, Capabilities, Completed, EventStore, Lease, Settled, StoreFault,
     Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
@@ -229,6 +231,7 @@ impl EventStore for MongoStore {
         capabilities.durable = true;
         capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.options.scheduling;
+        capabilities.timers = self.inner.options.timers;
         capabilities.erases_payloads = true;
         capabilities.ends_pauses_alone = true;
         capabilities.several_processes = true;
@@ -291,6 +294,27 @@ impl EventStore for MongoStore {
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
         self.inner.append_alone(batch).boxed().await
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        session: &'c mut ClientSession,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.inner.put_timer(session, timer).boxed().await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        session: &'c mut ClientSession,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        self.inner.take_timers(session, names, now).boxed().await
+    }
+
+    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+        self.inner.list_timers(query).boxed().await
     }
 
     async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {

@@ -28,6 +28,7 @@ pub struct MongoOptions {
     pub(super) prefix: String,
     pub(super) history: bool,
     pub(super) scheduling: bool,
+    pub(super) timers: bool,
     pub(super) transactions: TransactionOptions,
     pub(super) purge_batch: usize,
     pub(super) change_streams: bool,
@@ -42,6 +43,7 @@ impl Default for MongoOptions {
             prefix: DEFAULT_COLLECTION_PREFIX.to_owned(),
             history: false,
             scheduling: false,
+            timers: false,
             transactions: with_defaults(TransactionOptions::default()),
             purge_batch: DEFAULT_PURGE_BATCH,
             change_streams: true,
@@ -85,6 +87,16 @@ impl MongoOptions {
     #[doc(alias("priority", "tenant", "rate_limit"))]
     pub fn scheduling(mut self, enabled: bool) -> Self {
         self.scheduling = enabled;
+        self
+    }
+
+    /// Sets whether the store keeps timers: named events that a transaction can replace or cancel until they are due.
+    /// Defaults to `false`. Enable it in every process that sets, cancels or fires timers.
+    ///
+    /// `setup` then adds the collection `timers` with an index.
+    #[doc(alias("debounce", "reminder"))]
+    pub fn timers(mut self, enabled: bool) -> Self {
+        self.timers = enabled;
         self
     }
 

@@ -81,12 +81,14 @@ mod retention;
 mod schema;
 mod settle;
 mod sql;
+mod timers;
 mod wakeups;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, Database,
     IsolationLevel, SessionRequest, Settled, StoreFault, StoreTransaction, TransactionOptions,
@@ -256,7 +258,12 @@ impl SqliteStore {
     async fn connect(builder: SqliteStoreBuilder) -> Result<Self> {
         builder.check()?;
         let path = Arc::new(options::resolve(&builder.path)?);
-        let sql = Sql::new(&builder.prefix, builder.history, builder.scheduling);
+        let sql = Sql::new(
+            &builder.prefix,
+            builder.history,
+            builder.scheduling,
+            builder.timers,
+        );
         schema::setup::check_file(&path, &sql, schema::tables::Missing::Allowed).await?;
         let options = builder.connection(&path, false);
         let reader_options = builder.reader(&path);
@@ -340,6 +347,7 @@ impl EventStore for SqliteStore {
         capabilities.durable = true;
         capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.builder.scheduling;
+        capabilities.timers = self.inner.builder.timers;
         capabilities.erases_payloads = true;
         capabilities.ends_pauses_alone = true;
         capabilities.rejects_stray_writes = true;
@@ -417,6 +425,27 @@ impl EventStore for SqliteStore {
         self.inner.own_commits.wrote(batch, &appended);
         transaction.commit().await?;
         Ok(appended)
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        handle: &'c mut SqliteConnection,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.inner.put_timer(handle, timer).await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        handle: &'c mut SqliteConnection,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        self.inner.take_timers(handle, names, now).await
+    }
+
+    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+        self.inner.list_timers(query).await
     }
 
     async fn open_session(&self, request: &SessionRequest) -> Result<SqliteSession> {

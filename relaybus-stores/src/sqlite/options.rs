@@ -48,6 +48,7 @@ pub struct SqliteStoreBuilder {
     pub(super) prefix: String,
     pub(super) history: bool,
     pub(super) scheduling: bool,
+    pub(super) timers: bool,
     pub(super) max_page_count: Option<u32>,
     pub(super) log_limit: u64,
 }
@@ -61,6 +62,7 @@ impl SqliteStoreBuilder {
             prefix: DEFAULT_TABLE_PREFIX.to_owned(),
             history: false,
             scheduling: false,
+            timers: false,
             max_page_count: None,
             log_limit: LOG_LIMIT,
         }
@@ -108,6 +110,16 @@ impl SqliteStoreBuilder {
     #[doc(alias("priority", "tenant", "rate_limit"))]
     pub fn scheduling(mut self, enabled: bool) -> Self {
         self.scheduling = enabled;
+        self
+    }
+
+    /// Sets whether the store keeps timers: named events that a transaction can replace or cancel until they are due.
+    /// Defaults to `false`. Enable it in every process that sets, cancels or fires timers.
+    ///
+    /// `setup` then adds one table with an index. `schema_sql` includes them too.
+    #[doc(alias("debounce", "reminder"))]
+    pub fn timers(mut self, enabled: bool) -> Self {
+        self.timers = enabled;
         self
     }
 

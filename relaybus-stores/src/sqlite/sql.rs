@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::queue_sql;
 use crate::statements::{Statement, Templates, statements};
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     include_str!("sql/queues.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
@@ -26,6 +26,7 @@ const FILES: [&str; 15] = [
     include_str!("sql/setup.sql"),
     include_str!("sql/step.sql"),
     include_str!("sql/subscriptions.sql"),
+    include_str!("sql/timers.sql"),
     include_str!("sql/turn.sql"),
     include_str!("sql/wakeups.sql"),
 ];
@@ -158,6 +159,15 @@ statements! {
     }
 }
 
+statements! {
+    /// The statements that need the table of `timers(true)`.
+    Timers {
+        list_timers;
+        put_timer;
+        take_timers;
+    }
+}
+
 /// A call's position within its transaction, which determines whether the call includes `BEGIN` or `COMMIT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallPosition {
@@ -284,18 +294,21 @@ pub(super) struct Sql {
     pub(super) operate: Operate,
     pub(super) setup: Setup,
     pub(super) queues: Queues,
+    pub(super) timers: Timers,
     texts: Templates,
     variant: Mutex<HashMap<VariantKey, Statement>>,
     prefix: String,
     history: bool,
     scheduling: bool,
+    has_timers: bool,
 }
 
 impl Sql {
-    pub(super) fn new(prefix: &str, history: bool, scheduling: bool) -> Self {
+    pub(super) fn new(prefix: &str, history: bool, scheduling: bool, has_timers: bool) -> Self {
         let always = [
             history.then_some("history"),
             scheduling.then_some("scheduling"),
+            has_timers.then_some("with_timers"),
         ];
         let texts = Templates::new(
             &FILES,
@@ -312,7 +325,9 @@ impl Sql {
             operate: Operate::new(&texts),
             setup: Setup::new(&texts),
             queues: Queues::new(&texts),
+            timers: Timers::new(&texts),
             scheduling,
+            has_timers,
             texts,
             variant: Mutex::default(),
             prefix: prefix.to_owned(),
@@ -357,6 +372,8 @@ impl Sql {
             ];
             all.push(("claim_queued".to_owned(), self.variant("turn", &parts)));
         }
+        let timers = self.timers.all().into_iter().filter(|_| self.has_timers);
+        all.extend(timers.map(|(name, statement)| (name.to_owned(), statement.clone())));
         for status in ["pending", "processing", "completed", "dead", "all"] {
             let name = match status {
                 "all" => "list".to_owned(),
@@ -384,7 +401,7 @@ mod tests {
 
     #[test]
     fn every_template_is_used() {
-        let sql = Sql::new("relaybus_", true, true);
+        let sql = Sql::new("relaybus_", true, true, true);
         let mut used: Vec<Statement> = sql.examples().into_iter().map(|(_, sent)| sent).collect();
         used.extend(sql.setup.all().into_iter().map(|(_, sent)| sent.clone()));
         assert!(

@@ -30,7 +30,8 @@ impl Factory {
         let options = MongoOptions::new()
             .database(database)
             .completion_history(self.history)
-            .scheduling(self.scheduling);
+            .scheduling(self.scheduling)
+            .timers(true);
         let (client, proxy) = proxied_client(url()).await;
         let mut commits = 0;
         proxy.harm(move |name, command| match name {

@@ -50,6 +50,9 @@ mod subscriptions;
 mod takeover;
 #[path = "../shared/tenants.rs"]
 mod tenants;
+#[path = "../shared/timer_rules.rs"]
+mod timer_rules;
+mod timers;
 mod transactions;
 mod upgrade;
 mod wakeups;

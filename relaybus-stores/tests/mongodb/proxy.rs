@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// Header, flags and the kind of the first section, which is the command.
 const BODY: usize = 21;
+pub const WRITE_CONFLICT: i32 = 112;
 
 #[derive(Clone, Debug)]
 pub enum Fault {
@@ -149,7 +150,11 @@ impl Proxy {
                 _ => None,
             };
             if let Some(Fault::Held(code)) = fault {
-                let answer = reply(&question, &doc! { "ok": 0, "code": code, "errmsg": "held" });
+                let mut error = doc! { "ok": 0, "code": code, "errmsg": "held" };
+                if code == WRITE_CONFLICT {
+                    error.insert("errorLabels", vec!["TransientTransactionError"]);
+                }
+                let answer = reply(&question, &error);
                 let later = TcpStream::connect(&self.shared.server).await?;
                 self.shared.held.lock().unwrap().push((later, question));
                 client.write_all(&answer).await?;

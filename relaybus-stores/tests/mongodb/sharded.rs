@@ -31,9 +31,12 @@ async fn start_rejects_a_shard_key_that_the_store_changes() {
         ("outbox", "k", true),
         ("outbox", "l", false),
         ("keys", "n", false),
+        ("timers", "d", false),
     ] {
         let place = Place::at(&cluster.url());
-        let store = place.store().await;
+        let options = place.options().timers(collection == "timers");
+        let store = options.connect(&place.url).await.unwrap();
+        store.setup().await.unwrap();
         let shard = doc! { "shardCollection": format!("{}.relaybus_{collection}", place.name), "key": { field: "hashed" } };
         store
             .db()

@@ -33,6 +33,7 @@ impl SqliteFactory {
         SqliteStore::builder(path)
             .completion_history(self.history)
             .scheduling(self.scheduling)
+            .timers(true)
             .build()
             .await
             .expect("a store")

@@ -49,5 +49,8 @@ mod recipes;
 mod requeue_costs;
 mod sharing;
 mod steps;
+#[path = "../shared/timer_rules.rs"]
+mod timer_rules;
+mod timers;
 mod upgrade;
 mod workers;

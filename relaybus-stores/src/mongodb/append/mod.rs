@@ -40,6 +40,8 @@ use plan::Plan;
 /// MiB, minus 256 KiB reserved for the key, the handlers and other metadata.
 pub const MAX_EVENT_BYTES: usize = (16 << 20) - (256 << 10);
 
+const DEADLOCK: &str = "this publish call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction";
+
 /// Selects the event ids that are checked for duplicates before the insert. Normally these are only the ids that the
 /// caller supplied.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,7 +79,8 @@ impl Inner {
             return Ok(appended);
         };
         state.check_open(session).await?;
-        self.lock_keys(session, &state, batch).await?;
+        self.lock_keys(session, &state, &lock_hashes(batch), DEADLOCK)
+            .await?;
         self.check_subscriptions(batch, None).await?;
         let was_partial = state.has_partial_publish.swap(true, Ordering::Relaxed);
         let result = self.write_or_restart(session, &state, batch, now).await;
@@ -156,7 +159,7 @@ impl Inner {
     }
 
     /// Rejects oversized events and unsupported servers. Returns the time to record as the batch's storage time.
-    async fn admit(&self, batch: &AppendBatch) -> Result<Timestamp> {
+    pub(super) async fn admit(&self, batch: &AppendBatch) -> Result<Timestamp> {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
         self.server.require_supported().await?;
         if batch.by_store_clock {
@@ -166,35 +169,36 @@ impl Inner {
         }
     }
 
-    async fn lock_keys(
+    /// Takes the in-process locks for `hashes`. Fails with the message `deadlock` if an enclosing transaction holds one.
+    pub(super) async fn lock_keys(
         &self,
         session: &mut ClientSession,
         state: &TransactionState,
-        batch: &AppendBatch,
+        hashes: &BTreeSet<u64>,
+        deadlock: &str,
     ) -> Result<()> {
         let mut may_wait: bool =
             session.operation_time().is_none() && lock(&state.key_locks).is_empty();
-        for key in lock_hashes(batch) {
+        for &key in hashes {
             let guard = match self.key_locks.holder(key) {
                 Some(holder) if holder == state.name => continue,
                 Some(holder) if holder.is_around() => {
                     return Err(Error::TransactionRequired {
-                        message: "this publish call would deadlock, because it runs inside a transaction that has published an event with the same key or id: publish through that transaction".to_owned(),
+                        message: deadlock.to_owned(),
                     });
                 }
-                _ if may_wait => timeout(
-                    state.budget.unwrap_or(TIMEOUT),
-                    self.key_locks.wait(key, &state.name),
-                )
-                .await
-                .flatten(),
+                _ if may_wait => {
+                    timeout(state.max_lock_wait(), self.key_locks.wait(key, &state.name))
+                        .await
+                        .flatten()
+                }
                 _ => self.key_locks.try_lock(key, &state.name),
             };
-            if guard.is_none() && state.may_rerun {
+            if guard.is_none() && (state.may_rerun || state.lock_timeout.is_some()) {
                 // Another transaction holds this key's in-process lock. As after a write conflict on the server, this
                 // transaction must not be able to commit without its event.
                 state.has_partial_publish.store(true, Ordering::Relaxed);
-                lock(&state.contended_keys).extend(lock_hashes(batch));
+                lock(&state.contended_keys).extend(hashes);
                 return Err(Error::SerializationFailure { source: None });
             }
             may_wait &= guard.is_some();
@@ -213,7 +217,7 @@ impl Inner {
         // Every server response sets the session's operation time, so a session without one has sent no command yet. A
         // reused handler session already has one, so its transaction is never restarted here.
         let is_first = session.operation_time().is_none();
-        let mut backoff = Backoff::new(state.budget.unwrap_or(TIMEOUT));
+        let mut backoff = Backoff::new(state.max_lock_wait());
         let mut check = DuplicateCheck::SuppliedIds;
         loop {
             let commands = self.server.commands(STORING).inside(session);

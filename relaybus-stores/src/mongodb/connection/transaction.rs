@@ -83,6 +83,7 @@ pub(crate) struct TransactionState {
     /// Identifies the transaction. `Database::is_around` uses it to detect code that runs inside this transaction.
     pub(crate) name: Database,
     pub(crate) budget: Option<Duration>,
+    pub(crate) lock_timeout: Option<Duration>,
     pub(crate) key_locks: Mutex<Vec<KeyLockGuard>>,
     /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can retry the
     /// transaction.
@@ -140,6 +141,7 @@ impl Transactions {
         let state = Arc::new(TransactionState {
             name: Database::new(id.to_string()),
             budget,
+            lock_timeout: requested.lock_timeout,
             key_locks: Mutex::default(),
             may_rerun: requested.isolation > Some(IsolationLevel::ReadCommitted),
             contended_keys: Mutex::default(),
@@ -190,6 +192,11 @@ fn not_begun(error: DriverError) -> Error {
 }
 
 impl TransactionState {
+    /// How long the transaction's first write waits for an in-process lock, or retries after write conflicts.
+    pub(crate) fn max_lock_wait(&self) -> Duration {
+        self.lock_timeout.or(self.budget).unwrap_or(TIMEOUT)
+    }
+
     pub(crate) async fn start(&self, session: &mut ClientSession) -> Result<()> {
         session
             .start_transaction()

@@ -136,8 +136,13 @@ impl Inner {
                 Some(index) => format!("lacks its index `{}`", name_of(index)),
                 None => continue,
             };
+            let flag: &str = if collection == self.server.timers {
+                " --timers"
+            } else {
+                ""
+            };
             return Err(Error::configuration(format!(
-                "the collection `{collection}` {problem}: call `setup`, or run `relaybus setup`"
+                "the collection `{collection}` {problem}: call `setup`, or run `relaybus setup{flag}`"
             )));
         }
         Ok(())
@@ -178,7 +183,7 @@ impl Inner {
         }
     }
 
-    fn layout(&self) -> [(&str, Vec<Document>); 6] {
+    fn layout(&self) -> Vec<(&str, Vec<Document>)> {
         let failing = doc! {
             "name": "failing", "key": { "h": 1, "d": 1, "n": 1 },
             "partialFilterExpression": { "a": { "$gt": 0 }, "d": { "$exists": true } },
@@ -203,7 +208,7 @@ impl Inner {
         }
         let idle =
             doc! { "name": "idle", "key": { "x": 1 }, "expireAfterSeconds": IDLE_KEY_SECONDS };
-        [
+        let mut layout = vec![
             (self.server.outbox.name(), outbox),
             (&self.server.sessions, vec![unique("own", &["own"])]),
             (&self.server.keys, vec![idle]),
@@ -216,7 +221,12 @@ impl Inner {
                 &self.server.reports,
                 vec![unique("report", &["kind", "at", "name"])],
             ),
-        ]
+        ];
+        if self.options.timers {
+            let due = doc! { "name": "due", "key": { "d": 1, "_id": 1 } };
+            layout.push((&self.server.timers, vec![due]));
+        }
+        layout
     }
 }
 

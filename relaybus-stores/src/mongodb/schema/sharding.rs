@@ -28,14 +28,15 @@ const CHANGING: [&str; 26] = [
 impl Inner {
     pub(crate) async fn check_shard_keys(&self) -> Result<()> {
         let (outbox, keys) = (self.server.outbox.name(), &*self.server.keys);
-        for collection in [outbox, keys] {
+        let timers = self.options.timers.then_some(&*self.server.timers);
+        for collection in [outbox, keys].into_iter().chain(timers) {
             let Some(key) = self.shard_key(collection).await else {
                 continue;
             };
             if key.keys().eq(["_id"]) {
                 continue;
             }
-            if collection == keys || key.keys().any(|field| CHANGING.contains(&field.as_str())) {
+            if collection != outbox || key.keys().any(|field| CHANGING.contains(&field.as_str())) {
                 return Err(Error::configuration(format!(
                     "the store cannot update the collection `{collection}` under its shard key `{key}`: reshard it by `{{ _id: \"hashed\" }}`"
                 )));

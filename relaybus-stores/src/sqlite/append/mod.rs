@@ -96,19 +96,29 @@ impl Inner {
         connection: &mut SqliteConnection,
         batch: &AppendBatch,
     ) -> Result<()> {
-        let Some(first) = batch
-            .events
-            .first()
-            .filter(|_| !is_store_transaction(connection))
-        else {
+        let Some(first) = batch.events.first() else {
             return Ok(());
         };
-        let is_open = is_open_on(connection).await;
+        let is_open = self.has_transaction(connection).await;
         if is_open.map_err(|error| self.error(STORING, error))? {
-            self.neighbours.announce();
             return Ok(());
         }
         Err(without_transaction(first))
+    }
+
+    /// Whether a write on `connection` cannot commit on its own.
+    pub(super) async fn has_transaction(
+        &self,
+        connection: &mut SqliteConnection,
+    ) -> sqlx::Result<bool> {
+        if is_store_transaction(connection) {
+            return Ok(true);
+        }
+        let is_open: bool = is_open_on(connection).await?;
+        if is_open {
+            self.neighbours.announce();
+        }
+        Ok(is_open)
     }
 
     /// Writes a batch in the transaction that is open on `connection`, as a whole or not at all.

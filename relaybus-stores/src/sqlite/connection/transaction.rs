@@ -136,6 +136,9 @@ impl Inner {
             .map_err(|error| self.error("open a transaction", error))?;
         let role: Role = if options.completes {
             Role::Handler
+        } else if options.lock_timeout.is_some() {
+            // A firing of timers. A backlog of those must take breaks, or it would starve the application's connections.
+            Role::Background
         } else {
             Role::Foreground
         };

@@ -46,7 +46,7 @@ impl SqliteStoreBuilder {
     /// `RELAYBUS_CONFIGURATION` when the table prefix is not valid.
     pub fn schema_sql(&self) -> Result<String> {
         self.check()?;
-        let sql = Sql::new(&self.prefix, self.history, self.scheduling);
+        let sql = Sql::new(&self.prefix, self.history, self.scheduling, self.timers);
         Ok(format!(
             "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{MINIMUM_READER}'), ('revision', '{REVISION}');\n",
             sql.setup.schema.text(),

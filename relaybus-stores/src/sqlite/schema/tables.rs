@@ -95,8 +95,10 @@ pub(crate) fn compare(
         match found.get(name) {
             None if missing == Missing::Allowed => {}
             None => {
+                let is_for_timers: bool = name.ends_with("timers") || name.ends_with("timers_due");
+                let flag: &str = if is_for_timers { " --timers" } else { "" };
                 return Err(Error::configuration(format!(
-                    "`{file}` has no {} `{name}`: call `setup`, or run `relaybus setup`",
+                    "`{file}` has no {} `{name}`: call `setup`, or run `relaybus setup{flag}`",
                     ours.kind
                 )));
             }

@@ -169,4 +169,5 @@ CREATE TRIGGER IF NOT EXISTS {mark} INSTEAD OF INSERT ON {marks} BEGIN
   UPDATE {ready} SET session = NEW.session
     WHERE handler = NEW.handler AND due_at = NEW.due_at AND seq = NEW.seq AND session IS NULL;
 END;
-{#scheduling}{>scheduling_schema}{/scheduling}
+{#scheduling}{>scheduling_schema}{/scheduling}{#with_timers}
+{>timers_schema}{/with_timers}

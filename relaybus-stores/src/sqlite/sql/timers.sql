@@ -1,0 +1,26 @@
+-- The table and statements for timers. Only `timers(true)` creates the table.
+
+-- name: timers_schema
+-- A cancelled timer has no `body`. `replaced` records whether the last write found a pending timer, because `RETURNING`
+-- cannot read the old row. `body` comes last, so that the other columns never lie in an overflow page.
+
+CREATE TABLE IF NOT EXISTS {timers} (
+  name TEXT NOT NULL PRIMARY KEY, due_at INTEGER NOT NULL, first_set_at INTEGER NOT NULL, replaced INTEGER NOT NULL, body TEXT) STRICT;
+CREATE INDEX IF NOT EXISTS {timers_due} ON {timers} (due_at, name);
+
+-- name: put_timer
+-- Returns whether a timer was pending, and whether `max_wait`, which may be null, has passed. A sum that overflows
+-- becomes a real number above every integer, so it is never stored.
+INSERT INTO {timers} (name, due_at, first_set_at, replaced, body) VALUES (:name, :due_at, :now, 0, :body)
+ON CONFLICT (name) DO UPDATE SET replaced = body IS NOT NULL, body = excluded.body,
+  first_set_at = CASE WHEN body IS NULL THEN :now ELSE first_set_at END,
+  due_at = CASE WHEN body IS NOT NULL AND first_set_at + :max_wait < :due_at THEN first_set_at + :max_wait ELSE :due_at END
+RETURNING replaced, coalesce(first_set_at + :max_wait <= :now, 0);
+
+-- name: take_timers
+-- The `+` keeps the query planner from walking over all due timers instead of looking up the names.
+DELETE FROM {timers} WHERE name IN (SELECT value FROM json_each(:names)) AND +due_at <= :now RETURNING name, due_at, body;
+
+-- name: list_timers
+SELECT name, due_at, body FROM {timers} WHERE (due_at, name) > (:after, :name) AND due_at <= :due_by
+ORDER BY due_at, name LIMIT :limit + 0;

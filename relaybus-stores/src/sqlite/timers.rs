@@ -1,0 +1,85 @@
+//! Writes, takes and lists timers. `relaybus::store::timers` has the contract.
+//!
+//! The write lock orders all writes and takes. Each is a single statement, so a dropped future cannot leave half of one
+//! in a transaction that the caller commits anyway.
+
+use relaybus::store::AppendBatch;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+use sqlx::sqlite::{SqliteConnection, SqliteRow};
+
+use super::append::MAX_EVENT_BYTES;
+use super::connection::call::{Call, first_row, rows, run};
+use super::encoding::args::{Binds, integer, json_list};
+use super::inner::Inner;
+use crate::timer_errors::{WRITING, no_transaction, require_enabled};
+
+impl Inner {
+    pub(super) async fn put_timer(
+        &self,
+        connection: &mut SqliteConnection,
+        timer: &TimerWrite<'_>,
+    ) -> Result<TimerFound> {
+        require_enabled(self.builder.timers, "sqlite")?;
+        AppendBatch::new(Vec::from_iter(timer.event.cloned()), timer.now)
+            .refuse_larger(MAX_EVENT_BYTES)?;
+        let failed = |error| self.error(WRITING, error);
+        if !self.has_transaction(connection).await.map_err(failed)? {
+            return Err(no_transaction());
+        }
+        let binds = Binds::default()
+            .with("name", timer.name)
+            .with("due_at", timer.due_at.as_micros())
+            .with("now", timer.now.as_micros())
+            .with("body", timer.body)
+            .with(
+                "max_wait",
+                timer.max_wait.map(|wait| integer(wait.as_micros())),
+            );
+        let call = Call::new(&self.sql.timers.put_timer, binds);
+        let outcomes = run(connection, call).await.map_err(failed)?;
+        let row = first_row(&outcomes).ok_or(sqlx::Error::RowNotFound);
+        let found = row.and_then(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+        Ok(match self.column(found)? {
+            (false, _) => TimerFound::Nothing,
+            (true, false) => TimerFound::Pending,
+            (true, true) => TimerFound::Overdue,
+        })
+    }
+
+    pub(super) async fn take_timers(
+        &self,
+        connection: &mut SqliteConnection,
+        names: &[&str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        require_enabled(self.builder.timers, "sqlite")?;
+        let binds = Binds::default()
+            .with("names", json_list(names.iter().copied()))
+            .with("now", now.as_micros());
+        let outcomes = run(connection, Call::new(&self.sql.timers.take_timers, binds)).await;
+        let outcomes = outcomes.map_err(|error| self.error("fire timers", error))?;
+        self.column(rows(&outcomes).iter().map(stored_timer).collect())
+    }
+
+    pub(super) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+        require_enabled(self.builder.timers, "sqlite")?;
+        let (after, name): (i64, &str) = match &query.after {
+            Some((due_at, name)) => (due_at.as_micros(), name),
+            None => (i64::MIN, ""),
+        };
+        let binds = Binds::default()
+            .with("after", after)
+            .with("name", name)
+            .with("due_by", query.due_by.as_micros())
+            .with("limit", integer(query.limit));
+        self.read_all(&self.sql.timers.list_timers, binds, stored_timer)
+            .await
+    }
+}
+
+fn stored_timer(row: &SqliteRow) -> sqlx::Result<StoredTimer> {
+    let due_at = Timestamp::from_micros(row.try_get(1)?);
+    Ok(StoredTimer::new(row.try_get(0)?, due_at, row.try_get(2)?))
+}

@@ -1,0 +1,231 @@
+//! Timers: the opt-in table, the application's own connections, the write lock, and costs.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use relaybus::store::timers::{TimerFound, TimerQuery};
+use relaybus::store::{EventStore, StoreTransaction};
+use relaybus_stores::SqliteStore;
+use relaybus_testing::store_suite::kit::{at, begin};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
+use tokio::task::JoinSet;
+
+use crate::kit::{Fixture, execute};
+use crate::timer_rules::{self, all, bus, firing, set};
+
+async fn open(path: &Path) -> SqliteStore {
+    SqliteStore::builder(path)
+        .timers(true)
+        .build()
+        .await
+        .unwrap()
+}
+
+/// Enables timers on a file that was set up without them.
+async fn with_timers() -> Fixture {
+    let mut fixture = Fixture::new().await;
+    fixture.store = open(fixture.store.path()).await;
+    fixture.store.setup().await.unwrap();
+    fixture
+}
+
+async fn connect(store: &SqliteStore) -> SqliteConnection {
+    SqliteConnectOptions::new()
+        .filename(store.path())
+        .connect()
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn only_a_store_with_timers_creates_and_needs_their_table() {
+    let Fixture {
+        folder,
+        store: plain,
+    } = Fixture::new().await;
+    let calls = plain.calls();
+    let listed = plain.list_timers(&TimerQuery::new(at(0), 1)).await;
+    assert_eq!(listed.unwrap_err().code(), "RELAYBUS_CONFIGURATION");
+    assert_eq!(plain.calls(), calls);
+    assert!(
+        plain
+            .texts()
+            .iter()
+            .all(|(_, text)| !text.contains("timers"))
+    );
+
+    let store: SqliteStore = open(plain.path()).await;
+    let message: String = store.verify().await.unwrap_err().to_string();
+    assert!(
+        message.contains("no table `relaybus_timers`") && message.contains("setup --timers"),
+        "{message}"
+    );
+    let mut connection = connect(&store).await;
+    let mut marker = async || -> Vec<(String, String)> {
+        let read = sqlx::query_as("SELECT name, value FROM relaybus_meta ORDER BY name");
+        read.fetch_all(&mut connection).await.unwrap()
+    };
+    let before = marker().await;
+    store.setup().await.unwrap();
+    assert_eq!(marker().await, before, "the revision stays");
+    plain.setup().await.unwrap();
+    store.verify().await.unwrap();
+
+    let path = folder.path().join("migrated.db");
+    let builder = SqliteStore::builder(&path);
+    assert!(!builder.schema_sql().unwrap().contains("timers"));
+    execute(&path, builder.timers(true).schema_sql().unwrap()).await;
+    open(&path).await.verify().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_applications_connection_needs_an_open_transaction() {
+    let Fixture {
+        folder: _folder,
+        store,
+    } = with_timers().await;
+    let mut connection = connect(&store).await;
+    let rejected = store.put_timer(&mut connection, &set("t")).await;
+    assert_eq!(
+        rejected.unwrap_err().code(),
+        "RELAYBUS_TRANSACTION_REQUIRED"
+    );
+    for (end, stored) in [("ROLLBACK", 0), ("COMMIT", 1)] {
+        connection.execute("BEGIN").await.unwrap();
+        let found = store.put_timer(&mut connection, &set("t")).await;
+        assert_eq!(found.unwrap(), TimerFound::Nothing);
+        connection.execute(end).await.unwrap();
+        assert_eq!(all(&store).await.len(), stored);
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_on_another_file_cancels_nothing() {
+    let (ours, theirs) = (with_timers().await, with_timers().await);
+    let mut transaction = begin(&theirs.store).await;
+    let cancelled = bus(ours.store.clone())
+        .cancel_timer(&mut transaction, "t")
+        .await;
+    cancelled.unwrap_err();
+    transaction.commit().await.unwrap();
+    assert_eq!(all(&theirs.store).await, []);
+}
+
+#[tokio::test]
+async fn a_detached_set_fails_inside_a_transaction() {
+    let fixture = with_timers().await;
+    timer_rules::a_detached_set_fails_inside_the_holder!(bus(fixture.store.clone()));
+}
+
+#[tokio::test]
+async fn an_event_with_an_old_id_is_like_any_other() {
+    let fixture = with_timers().await;
+    timer_rules::an_event_with_an_old_id_is_like_any_other(&Arc::new(fixture.store.clone())).await;
+}
+
+#[tokio::test]
+async fn a_set_is_one_statement_and_an_idle_pass_one_read_without_the_write_lock() {
+    let Fixture {
+        folder: _folder,
+        store,
+    } = with_timers().await;
+    let mut transaction = begin(&store).await;
+    let (prepared, mut calls) = (transaction.cached_statements_size(), store.calls());
+    store.put_timer(&mut transaction, &set("t")).await.unwrap();
+    assert_eq!(transaction.cached_statements_size(), prepared + 1);
+    assert_eq!(text(&store, "put_timer").matches(';').count(), 1);
+    assert_eq!(all(&store).await, []);
+    calls.reads += 1;
+    assert_eq!(store.calls(), calls);
+}
+
+fn text(store: &SqliteStore, name: &str) -> String {
+    store
+        .texts()
+        .into_iter()
+        .find(|text| text.0 == name)
+        .unwrap()
+        .1
+}
+
+#[tokio::test]
+async fn passes_and_takes_cost_the_same_among_many_timers() {
+    let mut costs: Vec<[u64; 3]> = Vec::new();
+    for timers in [100, 20_000] {
+        let Fixture {
+            folder: _folder,
+            store,
+        } = with_timers().await;
+        let fill: String = format!(
+            "WITH RECURSIVE n (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n WHERE x < {timers})
+            INSERT INTO relaybus_timers SELECT printf('%06d', x), 5, 0, 0, 'body' FROM n"
+        );
+        let (mut connection, steps) = (connect(&store).await, Arc::new(AtomicU64::new(0)));
+        connection.execute(AssertSqlSafe(fill)).await.unwrap();
+        let counter: Arc<AtomicU64> = Arc::clone(&steps);
+        connection
+            .lock_handle()
+            .await
+            .unwrap()
+            .set_progress_handler(1, move || {
+                counter.fetch_add(1, Ordering::Relaxed);
+                true
+            });
+        let statement = |name: &str| sqlx::query(AssertSqlSafe(text(&store, name)));
+        let idle = statement("list_timers")
+            .bind(i64::MIN)
+            .bind("")
+            .bind(4)
+            .bind(10);
+        let page = statement("list_timers")
+            .bind(5)
+            .bind(format!("{:06}", timers / 2))
+            .bind(5)
+            .bind(10);
+        let take = statement("take_timers").bind(r#"["000050"]"#).bind(5);
+        let mut cost: [u64; 3] = [0; 3];
+        for (index, (query, rows)) in [(idle, 0), (page, 10), (take, 1)].into_iter().enumerate() {
+            assert_eq!(query.fetch_all(&mut connection).await.unwrap().len(), rows);
+            cost[index] = steps.swap(0, Ordering::Relaxed);
+        }
+        costs.push(cost);
+    }
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_endless_backlog_of_firings_leaves_the_write_lock_to_the_application() {
+    let Fixture {
+        folder: _folder,
+        store,
+    } = with_timers().await;
+    let mut connection = connect(&store).await;
+    connection
+        .execute("CREATE TABLE requests (x)")
+        .await
+        .unwrap();
+    let (pages, mut firings) = (Arc::new(AtomicU64::new(0)), JoinSet::<()>::new());
+    let begun: Arc<AtomicU64> = Arc::clone(&pages);
+    firings.spawn(async move {
+        loop {
+            let transaction = store.begin(&firing()).await.unwrap();
+            begun.fetch_add(1, Ordering::SeqCst);
+            // sleep: a slow page, because SQLite polls for the lock in real time.
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            transaction.commit().await.unwrap();
+        }
+    });
+    for _ in 0..2 {
+        let before: u64 = pages.load(Ordering::SeqCst);
+        relaybus_servers::wait::until("a page", async || pages.load(Ordering::SeqCst) > before)
+            .await;
+        connection
+            .execute("INSERT INTO requests VALUES (1)")
+            .await
+            .unwrap();
+    }
+    assert!(firings.try_join_next().is_none(), "a firing failed");
+}
