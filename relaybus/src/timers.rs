@@ -8,13 +8,14 @@
 //! | A cancel or a set commits first | The take finds an empty timer, or one that is no longer due, or the new event. |
 //! | The firing commits first | The cancel finds nothing, and a set begins a new timer. |
 //! | Two buses fire, or a commit's response is lost | Only one transaction deletes the row. |
-//! | The application holds the event's key and then cancels, while the firing holds the row | The firing's lock timeout is far below the database's deadlock timeout, so the firing gives way, and not the application. |
-//! | A key is always busy | A single timer first queues for the key, and only then takes its row, for which it never waits. |
-//! | One timer cannot fire | Its page is halved until it stands alone. It waits for the next pass, and the others fire. |
+//! | The application holds the event's key and then cancels, while the firing holds the row | The firing waits for a key only briefly, so it gives way before the database would abort the application. |
+//! | One timer cannot fire | Its page is halved until it stands alone. It is then *stuck*: later passes keep it out of their pages, and retry it singly. |
+//! | A key is always busy | A stuck timer first queues for the key, and only then takes its row, for which it never waits. |
+//! | Many timers are stuck | A pass limits its failures, and the next one continues the retries behind the last failure. |
 //! | Sets never leave the row free | The set that finds `max_wait` exceeded publishes the event itself. |
-//! | Another bus is firing the same page | This bus ends its pass. If its next pass finds that page still there, it continues regardless. |
+//! | Another bus is firing the same page | This bus ends its pass. If a later pass finds that page still there, it continues behind it. |
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, TimerBody};
 use crate::error::{Error, ErrorInfo, Result};
 use crate::escaped::Escaped;
-use crate::event::{EventType, OrderingKey};
+use crate::event::EventType;
 use crate::observe::{Interest, PublishFinished, Stage};
 use crate::reports::MINUTE;
 use crate::store::timers::{StoredTimer, TimerQuery};
@@ -33,28 +34,42 @@ use crate::store::{AnyTransaction, AppendBatch, EventStore, StoreTransaction};
 const PAGE: usize = 100;
 const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 const KEY_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-/// After this many keys have stayed busy, a pass no longer queues for keys, so that it reaches the later timers.
-const MAX_BUSY_KEYS: usize = 4;
-/// The most timers whose failures are remembered, and therefore logged.
-const MAX_LOGGED: usize = 100;
+/// How many transactions may fail for one page. That isolates at least two timers.
+const MAX_PAGE_FAILURES: usize = 16;
+/// How many retries of stuck timers may fail in one pass.
+const MAX_FAILED_RETRIES: usize = 4;
+const MAX_STUCK: usize = 10_000;
+
+/// A timer's place in the order of due times and names.
+type Place = (Timestamp, String);
 
 /// The passes of one bus. They run one at a time, so that `drain` does not return while the bus itself is firing.
 #[derive(Default)]
-pub(crate) struct Timers(Mutex<LastPass>);
+pub(crate) struct Timers(Mutex<Memory>);
+
+/// What earlier passes have found.
+#[derive(Default)]
+struct Memory {
+    /// The end of the last page that other transactions held completely.
+    held_until: Option<Place>,
+    /// The stuck timers by name.
+    stuck: HashMap<String, Stuck>,
+    /// The last retry that failed in a pass which then had to skip the other retries.
+    retried_until: Option<Place>,
+}
 
 #[derive(Default)]
-struct LastPass {
-    /// The last timer of the page that the pass left to another bus.
-    left: Option<(Timestamp, String)>,
-    /// The timers whose failure has been logged.
-    logged: HashSet<String>,
+struct Stuck {
+    is_logged: bool,
+    /// Whether the current pass has seen the timer.
+    is_listed: bool,
 }
 
 impl Timers {
     pub(crate) async fn run(self: Arc<Self>, engine: Arc<Engine>) {
         let mut has_failed: bool = false;
         loop {
-            let result: Result = self.pass(&engine, true).await;
+            let result: Result = self.pass(&engine, None).await;
             if let (Err(error), false) = (&result, has_failed) {
                 engine.observers.failure(Stage::Timers, error);
             }
@@ -66,24 +81,47 @@ impl Timers {
         }
     }
 
-    /// Fires every due timer that can fire. With `may_leave`, it can leave them to another bus that is firing already.
-    pub(crate) async fn pass(&self, engine: &Engine, may_leave: bool) -> Result {
-        let mut last = self.0.lock().await;
-        let now: Timestamp = engine.asked_now().await?;
+    /// Fires the due timers. A manual run leaves none to another bus, and passes the check that ends it at a shutdown.
+    pub(crate) async fn pass(
+        &self,
+        engine: &Engine,
+        manual: Option<&(dyn Fn() -> Result + Sync)>,
+    ) -> Result {
+        let memory: &mut Memory = &mut *self.0.lock().await;
+        let (now, mut may_leave) = (engine.asked_now().await?, manual.is_none());
+        let retries_after: Option<Place> = memory.retried_until.take();
         let mut pass = Pass {
             engine,
             now,
-            may_leave,
-            busy_keys: HashSet::new(),
-            logged_before: &last.logged,
-            logged: HashSet::new(),
+            memory,
+            retries_after,
+            failed_retries: 0,
         };
-        let left = pass.run(last.left.as_ref()).await?;
-        let mut logged: HashSet<String> = pass.logged;
-        if left.is_some() {
-            logged.extend(last.logged.drain().take(MAX_LOGGED - logged.len()));
+        let (mut query, mut has_more) = (TimerQuery::new(now, PAGE), true);
+        while has_more {
+            manual.map_or(Ok(()), |check| check())?;
+            let page: Vec<StoredTimer> = engine.store.list_timers(&query).await?;
+            has_more = query.advance(&page);
+            let page: Vec<StoredTimer> = pass.retry_stuck(page).await?;
+            let is_new: bool = query.after > pass.memory.held_until;
+            if pass
+                .fire_page(&page, has_more && may_leave && is_new)
+                .await?
+                && has_more
+            {
+                pass.memory.held_until = pass.memory.held_until.take().max(query.after.clone());
+                if may_leave && is_new {
+                    return Ok(());
+                }
+                // No firing lasts that long, so the application may hold the next pages too.
+                may_leave = false;
+            }
+            // The in-memory store never yields by itself.
+            tokio::task::coop::consume_budget().await;
         }
-        *last = LastPass { left, logged };
+        memory
+            .stuck
+            .retain(|_, stuck| std::mem::take(&mut stuck.is_listed));
         Ok(())
     }
 }
@@ -91,153 +129,148 @@ impl Timers {
 struct Pass<'a> {
     engine: &'a Engine,
     now: Timestamp,
-    may_leave: bool,
-    /// The keys that a single timer has waited for in vain. Their other timers wait for the next pass too.
-    busy_keys: HashSet<OrderingKey>,
-    logged_before: &'a HashSet<String>,
-    logged: HashSet<String>,
+    memory: &'a mut Memory,
+    retries_after: Option<Place>,
+    failed_retries: usize,
 }
 
-/// A due timer as it was listed, with its event's key.
-type Due = (StoredTimer, Option<OrderingKey>);
-
-/// Why a transaction fired nothing.
-enum Unfired {
-    /// Other transactions hold, have moved or have fired the timers.
-    Taken(Option<Error>),
+/// The result of one transaction. A failure of the store as a whole is an error instead, and ends the pass.
+enum Firing {
+    Committed,
+    /// Other transactions hold, have moved or have fired all the timers.
+    NoneTaken,
+    /// Another transaction holds at least one of the timers, on a store that cannot skip it.
+    Conflict(Error),
     Failed(Error),
 }
 
 impl Pass<'_> {
-    /// Returns the last timer of the page that it has left to another bus, if any.
-    async fn run(
-        &mut self,
-        left_before: Option<&(Timestamp, String)>,
-    ) -> Result<Option<(Timestamp, String)>> {
-        let mut query: TimerQuery = TimerQuery::new(self.now, PAGE);
-        loop {
-            let page: Vec<StoredTimer> = self.engine.store.list_timers(&query).await?;
-            let has_more: bool = query.advance(&page);
-            let page: Vec<Due> = page
-                .into_iter()
-                .filter_map(|timer| self.readable(timer))
-                .collect();
-            let was_left = |(first, _): &Due| {
-                left_before.is_some_and(|(at, name)| (first.due_at, &first.name) <= (*at, name))
+    /// Retries the page's stuck timers, and returns the others.
+    async fn retry_stuck(&mut self, page: Vec<StoredTimer>) -> Result<Vec<StoredTimer>> {
+        let mut others: Vec<StoredTimer> = Vec::with_capacity(page.len());
+        for timer in page {
+            let Some(stuck) = self.memory.stuck.get_mut(&timer.name) else {
+                others.push(timer);
+                continue;
             };
-            self.may_leave &= !page.first().is_some_and(was_left);
-            if !self.fire_page(&page).await? {
-                return Ok(query.after);
-            }
-            if !has_more {
-                return Ok(None);
-            }
-        }
-    }
-
-    fn readable(&mut self, timer: StoredTimer) -> Option<Due> {
-        match timer.body.as_deref().map(TimerBody::decode).transpose() {
-            Ok(body) => Some((timer, body.and_then(|body| body.key))),
-            Err(error) => {
-                self.log(&timer, &error);
-                None
-            }
-        }
-    }
-
-    /// Returns `false` if it has left the page to another bus. Fails only if no transaction can be opened.
-    async fn fire_page(&mut self, page: &[Due]) -> Result<bool> {
-        let mut parts: Vec<Vec<&Due>> = vec![page.iter().collect()];
-        while let Some(mut part) = parts.pop() {
-            part.retain(|(_, key)| key.as_ref().is_none_or(|key| !self.busy_keys.contains(key)));
-            if part.is_empty() {
+            stuck.is_listed = true;
+            let place: Option<Place> = Some((timer.due_at, timer.name.clone()));
+            if self.failed_retries == MAX_FAILED_RETRIES || place <= self.retries_after {
                 continue;
             }
-            let error: Error = match self.fire(&part).await? {
-                Err(Unfired::Taken(_)) if self.may_leave && part.len() == PAGE => return Ok(false),
-                Ok(()) | Err(Unfired::Taken(None)) => continue,
-                Err(Unfired::Taken(Some(error)) | Unfired::Failed(error)) => error,
-            };
-            if let [(timer, key)] = part[..] {
-                self.busy_keys
-                    .extend(key.clone().filter(|_| error.is_retryable()));
-                // A short wait for a lock is normal.
-                if !error.is_retryable() || self.now.since(timer.due_at) > MINUTE {
-                    self.log(timer, &error);
+            match self.fire(std::slice::from_ref(&timer), true).await? {
+                Firing::Committed | Firing::NoneTaken => {
+                    drop(self.memory.stuck.remove(&timer.name))
                 }
-            } else {
-                let later: Vec<&Due> = part.split_off(part.len() / 2);
-                parts.extend([later, part]);
+                Firing::Conflict(error) | Firing::Failed(error) => {
+                    self.note_stuck(&timer, &error);
+                    self.failed_retries += 1;
+                    self.memory.retried_until =
+                        place.filter(|_| self.failed_retries == MAX_FAILED_RETRIES);
+                }
             }
         }
-        Ok(true)
+        Ok(others)
     }
 
-    /// Fires the timers in one transaction.
-    async fn fire(&self, timers: &[&Due]) -> Result<std::result::Result<(), Unfired>> {
+    /// Returns whether other transactions seem to hold the whole page. With `may_leave`, one conflict is evidence enough.
+    async fn fire_page(&mut self, page: &[StoredTimer], may_leave: bool) -> Result<bool> {
+        let (mut parts, mut failures): (Vec<&[StoredTimer]>, usize) = (vec![page], 0);
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            let error: Error = match self.fire(part, false).await? {
+                Firing::NoneTaken if failures == 0 => return Ok(true),
+                Firing::Conflict(_) if failures == 0 && may_leave => return Ok(true),
+                Firing::Committed | Firing::NoneTaken => continue,
+                Firing::Conflict(error) | Firing::Failed(error) => error,
+            };
+            match part.split_at(part.len() / 2) {
+                ([], [timer]) => self.note_stuck(timer, &error),
+                (earlier, later) => parts.extend([later, earlier]),
+            }
+            failures += 1;
+            if failures == MAX_PAGE_FAILURES {
+                // So many failures of another kind than a lock are rather those of the store.
+                return is_contention(&error).then_some(false).ok_or(error);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fires the timers in one transaction. If it `queues`, it waits for their keys before it takes their rows.
+    async fn fire(&self, timers: &[StoredTimer], queues: bool) -> Result<Firing> {
         let (engine, began) = (self.engine, self.engine.clock.monotonic());
-        let queues: bool = matches!(timers, [(_, Some(_))]) && self.busy_keys.len() < MAX_BUSY_KEYS;
-        let options = engine.timer_transaction(Some(if queues {
+        let lock_timeout: Duration = if queues {
             KEY_LOCK_TIMEOUT
         } else {
             PAGE_LOCK_TIMEOUT
-        }));
-        let mut transaction: AnyTransaction = engine.store.begin(&options).await?;
-        let appended = async {
-            if let (true, [(timer, _)]) = (queues, timers) {
-                let listed: &[StoredTimer] = std::slice::from_ref(timer);
-                let batch: AppendBatch = self
-                    .append(&mut transaction, listed)
-                    .await
-                    .map_err(Unfired::Failed)?;
-                let is_unchanged: bool = self.take(&mut transaction, timers).await? == listed;
-                return is_unchanged.then_some(batch).ok_or(Unfired::Taken(None));
-            }
-            let taken: Vec<StoredTimer> = self.take(&mut transaction, timers).await?;
-            self.append(&mut transaction, &taken)
-                .await
-                .map_err(Unfired::Failed)
         };
-        Ok(match appended.await {
-            Ok(batch) => transaction
-                .commit()
-                .await
-                .map(|()| self.announce(&batch, began))
-                .map_err(|error| Unfired::Failed(error.into())),
-            Err(unfired) => {
-                // A failed rollback leaves nothing behind either: the store drops the connection.
-                drop(transaction.rollback().await);
-                Err(unfired)
+        let options = engine
+            .store
+            .capabilities()
+            .timer_transaction(Some(lock_timeout));
+        let mut transaction: AnyTransaction = engine.store.begin(&options).await?;
+        let firing: Result<Firing> = match self
+            .take_and_append(&mut transaction, timers, queues)
+            .await
+        {
+            Ok(batch) => {
+                let committed = transaction
+                    .commit()
+                    .await
+                    .map(|()| self.announce(&batch, began));
+                return Ok(committed
+                    .map_or_else(|error| Firing::Failed(error.into()), |()| Firing::Committed));
             }
-        })
+            Err(firing) => firing,
+        };
+        // A failed rollback leaves nothing behind either: the store drops the connection.
+        drop(transaction.rollback().await);
+        firing
     }
 
-    /// Deletes the timers that are still due, and returns them in the order of their due times.
-    async fn take(
+    /// Returns the batch to commit, or else the result of [`Self::fire`].
+    async fn take_and_append(
         &self,
         transaction: &mut AnyTransaction,
-        timers: &[&Due],
-    ) -> std::result::Result<Vec<StoredTimer>, Unfired> {
-        let names: Vec<&str> = timers
-            .iter()
-            .map(|(timer, _)| timer.name.as_str())
-            .collect();
-        let taken = self
+        timers: &[StoredTimer],
+        queues: bool,
+    ) -> Result<AppendBatch, Result<Firing>> {
+        let failed = |error: Error| Ok(Firing::Failed(error));
+        let queued: Option<AppendBatch> = match queues {
+            true => Some(
+                self.append(transaction, timers, false)
+                    .await
+                    .map_err(failed)?,
+            ),
+            false => None,
+        };
+        let names: Vec<&str> = timers.iter().map(|timer| timer.name.as_str()).collect();
+        let mut taken: Vec<StoredTimer> = match self
             .engine
             .store
             .take_timers(transaction, &names, self.now)
-            .await;
-        let mut taken: Vec<StoredTimer> = taken.map_err(|error| Unfired::Taken(Some(error)))?;
+            .await
+        {
+            Err(error) if matches!(error, Error::SerializationFailure { .. }) => {
+                return Err(Ok(Firing::Conflict(error)));
+            }
+            taken => taken.map_err(Err)?,
+        };
         taken.sort_by(|one, other| (one.due_at, &one.name).cmp(&(other.due_at, &other.name)));
-        (!taken.is_empty())
-            .then_some(taken)
-            .ok_or(Unfired::Taken(None))
+        match queued {
+            Some(batch) if taken == timers => Ok(batch),
+            None if !taken.is_empty() => {
+                self.append(transaction, &taken, true).await.map_err(failed)
+            }
+            _ => Err(Ok(Firing::NoneTaken)),
+        }
     }
 
     async fn append(
         &self,
         transaction: &mut AnyTransaction,
         timers: &[StoredTimer],
+        is_taken: bool,
     ) -> Result<AppendBatch> {
         let (store, now) = (&self.engine.store, self.engine.now());
         let bodies = timers.iter().filter_map(|timer| timer.body.as_deref());
@@ -250,6 +283,10 @@ impl Pass<'_> {
             now,
         );
         batch.by_store_clock = true;
+        for event in &mut batch.events {
+            // Until the timer is taken, another bus may have published its event.
+            event.fresh_id &= is_taken;
+        }
         let mut appending = Appending::fired(self.engine, &bodies);
         appending.address(&mut batch);
         while !batch.events.is_empty()
@@ -298,13 +335,28 @@ impl Pass<'_> {
         }
     }
 
-    /// Logs why a timer cannot fire, unless the previous pass has done so.
-    fn log(&mut self, timer: &StoredTimer, error: &Error) {
-        if self.logged.len() < MAX_LOGGED
-            && self.logged.insert(timer.name.clone())
-            && !self.logged_before.contains(&timer.name)
-        {
+    /// Remembers that a timer cannot fire, and logs the cause once. A short wait for a lock is normal, and is not logged.
+    fn note_stuck(&mut self, timer: &StoredTimer, error: &Error) {
+        if self.memory.stuck.len() == MAX_STUCK {
+            return;
+        }
+        let stuck: &mut Stuck = self.memory.stuck.entry(timer.name.clone()).or_default();
+        stuck.is_listed = true;
+        if !stuck.is_logged && (!is_contention(error) || self.now.since(timer.due_at) > MINUTE) {
+            stuck.is_logged = true;
             tracing::warn!(timer = %Escaped(&timer.name), error = %Escaped(&ErrorInfo::of(error).message), "a timer cannot fire, and stays in the store");
         }
     }
+}
+
+/// Whether the error can be that of a lock timeout or a write conflict.
+fn is_contention(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Store {
+            retryable: true,
+            ..
+        } | Error::SerializationFailure { .. }
+            | Error::TransactionTimeout { .. }
+    )
 }

@@ -239,6 +239,9 @@ impl Progress {
                 format!("{removed} removed")
             }
             Action::CancelTimer { .. } if self.selected > 0 => "The timer is cancelled".to_owned(),
+            Action::CancelTimer { .. } if self.stopped.is_some() || !record.is_finished => {
+                "The cancel has begun".to_owned()
+            }
             Action::CancelTimer { .. } => "No timer with this name was pending".to_owned(),
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),

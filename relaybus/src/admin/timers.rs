@@ -12,7 +12,7 @@ use crate::event::{EventType, OrderingKey};
 use crate::publish::{cancel_timer, check_timer};
 use crate::store::operate::{Count, Page, invalid_cursor};
 use crate::store::timers::{StoredTimer, TimerQuery};
-use crate::store::{DEFAULT_PAGE, EventStore, StoreTransaction, TransactionOptions};
+use crate::store::{DEFAULT_PAGE, EventStore, StoreTransaction};
 
 /// How many pages of cancelled timers one call skips.
 const MAX_PAGES: usize = 20;
@@ -114,7 +114,19 @@ impl Admin {
             progress.stage = Stage::Cancelling;
             return Ok(());
         }
-        let mut transaction = self.store.begin(&TransactionOptions::default()).await?;
+        if progress.continued_by.is_some() {
+            // The cancel may have committed, and the name may belong to a new timer by now.
+            progress.stopped = Some(
+                "it was interrupted: `relaybus timers` shows whether the timer is pending"
+                    .to_owned(),
+            );
+            progress.stage = Stage::None;
+            return Ok(());
+        }
+        let mut transaction = self
+            .store
+            .begin(&self.store.capabilities().timer_transaction(None))
+            .await?;
         let was_pending: bool =
             cancel_timer(&self.store, &mut transaction, name, progress.updated_at).await?;
         transaction.commit().await?;

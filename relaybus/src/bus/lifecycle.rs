@@ -332,8 +332,8 @@ impl Lifecycle {
         if !self.engine.store.capabilities().timers {
             return Ok(());
         }
-        self.dispatchers.manual_runs.check_open()?;
-        Box::pin(self.timers.pass(&self.engine, false)).await
+        let check_open = || self.dispatchers.manual_runs.check_open();
+        Box::pin(self.timers.pass(&self.engine, Some(&check_open))).await
     }
 
     /// Rejects global limits on a store that cannot list its sessions.

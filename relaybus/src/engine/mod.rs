@@ -63,9 +63,7 @@ use crate::observe::Observers;
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
-use crate::store::{
-    AnyStore, EventStore, IsolationLevel, Sharer, TransactionOptions, WakeUp, Watchers,
-};
+use crate::store::{AnyStore, EventStore, Sharer, WakeUp, Watchers};
 use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
@@ -73,9 +71,6 @@ use after_commit::CommitPolls;
 use erasing::FinishedEvents;
 use failure_streaks::FailureStreaks;
 use subscribers::Subscribers;
-
-/// The database ends the transaction of a frozen bus after this long, which releases its timers and keys.
-const TIMER_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes event ids, when the user wants other ones than version 7 UUIDs.
 pub(crate) type IdMaker = Arc<dyn Fn() -> EventId + Send + Sync>;
@@ -178,18 +173,6 @@ impl Engine {
         let longest = FIRST.saturating_mul(2_u32.saturating_pow(runs.saturating_sub(1)));
         self.clock
             .sleep(longest.min(LAST).mul_f64(self.chance.unit()))
-    }
-
-    /// The options of a transaction that the bus opens to set or fire timers. It must see other transactions' commits, whatever
-    /// the database's default level is.
-    pub(crate) fn timer_transaction(&self, lock_timeout: Option<Duration>) -> TransactionOptions {
-        let has_levels: bool = self.store.capabilities().effective_isolation().is_some();
-        TransactionOptions {
-            isolation: has_levels.then_some(IsolationLevel::ReadCommitted),
-            budget: Some(TIMER_TRANSACTION_TIMEOUT),
-            lock_timeout,
-            ..TransactionOptions::default()
-        }
     }
 
     /// Called after a commit through this bus. Wakes the dispatcher, unless the store does so itself.

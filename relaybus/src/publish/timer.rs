@@ -20,6 +20,8 @@ const MAX_RUNS: u32 = 20;
 /// The settings of a publish that make it a timer.
 pub(super) struct Timer {
     pub(super) name: String,
+    /// Whether the due time is a point in time, which the store must not shift to its own clock.
+    pub(super) is_at: bool,
     pub(super) max_wait: Option<Duration>,
     pub(super) occurred_at: Option<Timestamp>,
 }
@@ -58,7 +60,9 @@ pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let mut run: u32 = 1;
     loop {
         let result = async {
-            let mut transaction = store.begin(&engine.timer_transaction(None)).await?;
+            let mut transaction = store
+                .begin(&store.capabilities().timer_transaction(None))
+                .await?;
             let found: TimerFound = set_in(engine, store, &mut transaction, timer, batch).await?;
             transaction.commit().await?;
             Ok(found)
@@ -89,17 +93,23 @@ async fn set_in<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         event: Some(event),
         due_at: event.due_at,
         max_wait: timer.max_wait,
+        by_store_clock: !timer.is_at,
         ..emptying(&timer.name, batch.now)
     };
     let found: TimerFound = store.put_timer(H::handle(handle), &write).await?;
     if found == TimerFound::Overdue {
-        // While sets keep arriving, a firing would never get the row.
+        // While sets keep arriving, a firing would never get the row. If the append is rejected, the timer stays due.
+        let mut batch: AppendBatch = batch.clone();
+        batch.events[0].due_at = batch.now;
+        append(
+            engine,
+            Target::Handle(store, &mut *handle, None),
+            &mut batch,
+        )
+        .await?;
         store
             .put_timer(H::handle(handle), &emptying(&timer.name, batch.now))
             .await?;
-        let mut batch: AppendBatch = batch.clone();
-        batch.events[0].due_at = batch.now;
-        append(engine, Target::Handle(store, handle, None), &mut batch).await?;
     }
     Ok(found)
 }

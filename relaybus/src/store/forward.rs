@@ -53,8 +53,9 @@ macro_rules! __forward_timers {
     ($to:tt $own:tt $($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
         $($crate::__unless_own! { $name $own {
             async fn $name<'a>(&'a self, handle: <Self::Family as $crate::store::Family>::Handle<'a> $(, $argument: $type)*) -> $crate::Result<$result> {
-                #[allow(unused_imports, reason = "only a wrapper of another family uses it")]
-                use $crate::store::timers::OtherFamily as _;
+                use $crate::store::timers::OtherFamily;
+                // Only a wrapper of another family needs the import. This keeps it from being reported as unused.
+                fn _uses<T: OtherFamily>() {}
                 $crate::__pass_on! { by family, self $to $name (handle $(, $argument)*) }
             }
         } })*

@@ -17,9 +17,12 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use super::{EventStore, Family, NewEvent};
+use super::{Capabilities, EventStore, Family, IsolationLevel, NewEvent, TransactionOptions};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
+
+/// The database ends the transaction of a frozen bus after this long, which releases its timers and keys.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A timer as a store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +119,21 @@ impl TimerQuery {
     pub(crate) fn advance(&mut self, page: &[StoredTimer]) -> bool {
         self.after = page.last().map(|last| (last.due_at, last.name.clone()));
         page.len() >= self.limit
+    }
+}
+
+impl Capabilities {
+    /// The options of a transaction that the bus opens to set, cancel or fire timers. It must see other transactions' commits,
+    /// whatever the database's default level is.
+    pub(crate) fn timer_transaction(&self, lock_timeout: Option<Duration>) -> TransactionOptions {
+        TransactionOptions {
+            isolation: self
+                .effective_isolation()
+                .map(|_| IsolationLevel::ReadCommitted),
+            budget: Some(TRANSACTION_TIMEOUT),
+            lock_timeout,
+            ..TransactionOptions::default()
+        }
     }
 }
 

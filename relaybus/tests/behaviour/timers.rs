@@ -1,6 +1,8 @@
 //! Timers on the in-memory store, in virtual time.
 
 use std::any::{Any, TypeId};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use relaybus::admin::{Action, Actor, NeedKind};
 use relaybus::bus::{RelayBusBuilder, UnroutedEvents};
@@ -418,6 +420,67 @@ async fn a_detached_set_inside_the_transaction_that_holds_its_name_fails_at_once
         inside.await.unwrap_err().code(),
         "RELAYBUS_TRANSACTION_REQUIRED"
     );
+}
+
+/// Fails every append of an event whose key starts with `busy`, as a lock timeout would, and counts the appends.
+struct BusyKeys(MemoryStore, Arc<AtomicBool>, Arc<AtomicUsize>);
+
+impl EventStore for BusyKeys {
+    type Family = relaybus::memory::Memory;
+    type Transaction = MemoryTransaction;
+    type Session = MemorySession;
+
+    async fn append<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        self.2.fetch_add(1, SeqCst);
+        let mut keys = batch.events.iter().filter_map(|event| event.order_key());
+        match self.1.load(SeqCst) && keys.any(|key| key.as_str().starts_with("busy")) {
+            true => Err(relaybus::Error::store_retryable("lock timeout", "55P03")),
+            false => self.0.append(handle, batch).await,
+        }
+    }
+
+    forward_store!(0, except append);
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_held_keys_cost_a_pass_few_transactions_and_all_fire_afterwards() {
+    let (service, is_busy, appends) = (
+        Service::new(),
+        Arc::new(AtomicBool::new(true)),
+        Arc::<AtomicUsize>::default(),
+    );
+    let store = BusyKeys(service.store.clone(), is_busy.clone(), appends.clone());
+    let (api, firing) = (
+        service.worker().build().unwrap(),
+        RelayBus::builder(store)
+            .clock(service.clock)
+            .build()
+            .unwrap(),
+    );
+    for key in (0..300)
+        .map(|number| format!("busy {number:03}"))
+        .chain(["free".to_owned()])
+    {
+        api.publish_detached(reminder(""))
+            .key(&key)
+            .timer(key)
+            .await
+            .unwrap();
+    }
+    for _ in 0..60 {
+        firing.run_once().await.unwrap();
+        assert!(appends.swap(0, SeqCst) <= 3 * 16 + 4 + 1);
+        assert_eq!(service.rows().await, 300);
+    }
+    is_busy.store(false, SeqCst);
+    for _ in 0..2 {
+        firing.run_once().await.unwrap();
+    }
+    assert_eq!(api.drain().await.unwrap(), 301);
 }
 
 /// A wrapper with a family of its own, as a program could write it before timers existed.

@@ -12,6 +12,8 @@ use crate::store::DEFAULT_PAGE;
 use crate::store::operate::Page;
 use crate::store::timers::TimerQuery;
 
+const NEEDS_A_BUS: &str = "Timers fire only while a bus runs whose store has `timers(true)`. If one does, see its log, and look for an open transaction that holds the timer or its ordering key.";
+
 impl Admin {
     pub(super) async fn overdue_timers(&self, now: Timestamp) -> Result<Option<Problem>> {
         let overdue: Page<Timer> = self
@@ -24,10 +26,19 @@ impl Admin {
             ..
         }) = overdue.items.first()
         else {
-            return Ok(None);
+            // Cancelled timers are deleted by the same passes, so that many are evidence too.
+            let headline = || "Timers are not being fired".to_owned();
+            return Ok(overdue.next.map(|_| {
+                Problem::new(
+                    Cause::TimerOverdue,
+                    headline(),
+                    NEEDS_A_BUS.to_owned(),
+                    "timers",
+                )
+            }));
         };
         let mut detail: String = match event_type {
-            Some(_) => "Timers fire only while a bus runs whose store has `timers(true)`. If one does, see its log, and look for an open transaction that holds the timer or its ordering key.".to_owned(),
+            Some(_) => NEEDS_A_BUS.to_owned(),
             None => format!(
                 "It cannot be read, because it is damaged or a newer release has set it. Run that release. Only if its event is not needed, run `{}`.",
                 Action::cancel_timer(name).command()
