@@ -17,7 +17,7 @@ struct Reset {
 }
 
 /// Reverses the payload, and authenticates the event's id by writing it in front.
-struct Mirror;
+pub(crate) struct Mirror;
 
 impl Sealer for Mirror {
     fn seal(&self, event: &Envelope) -> Result<Option<String>, BoxError> {

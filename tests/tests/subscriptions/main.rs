@@ -1,10 +1,11 @@
-//! Durable subscriptions, scheduling, batches, data at rest, global limits and recurring events on every store.
+//! Durable subscriptions, scheduling, batches, data at rest, global limits, recurring events and timers on every store.
 //! The features `postgres` and `mongodb` add the stores that need a server.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
     clippy::expect_used,
+    clippy::panic,
     reason = "tests of real stores and processes"
 )]
 
@@ -19,6 +20,7 @@ mod recurring;
 mod scenarios;
 mod scheduling;
 mod simulated;
+mod timers;
 
 /// One test for each scenario on the store that `Place::$store` creates.
 macro_rules! tests {
@@ -63,6 +65,7 @@ macro_rules! on {
             limits::a_rolling_deployment_adds_changes_and_removes_a_limit
             recurring::a_tick_in_an_outage_runs_once
             recurring::ticks_continue_after_a_check_a_year_ahead
+            timers::a_cancel_and_a_firing_never_both_win
             simulated::the_simulation_reports_each_mistake_and_passes_its_correction
             $($more)*
         }
@@ -82,9 +85,13 @@ macro_rules! on_durable {
     };
 }
 
-on! { memory: }
-on_durable! { sqlite: }
+on! { memory: timers::timers_outlast_thirty_days_of_purging_and_erasing }
+on_durable! { sqlite: timers::timers_outlast_thirty_days_of_purging_and_erasing }
 #[cfg(feature = "postgres")]
-on_durable! { postgres: scenarios::an_old_snapshot_sees_a_new_subscription }
+on_durable! { postgres:
+    scenarios::an_old_snapshot_sees_a_new_subscription
+    timers::a_firing_gives_way_to_a_payment_that_holds_its_key
+    timers::a_timer_fires_although_its_key_is_always_busy
+}
 #[cfg(feature = "mongodb")]
 on_durable! { mongodb: }

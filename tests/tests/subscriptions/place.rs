@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use relaybus::MemoryStore;
-use relaybus::store::AnyStore;
+use relaybus::store::{AnyStore, EventStore};
 use relaybus_servers::wait::Wait;
+use relaybus_stores::SqliteStore;
 use relaybus_tests::deployment::{KEYS, open_with};
 use tempfile::TempDir;
 
@@ -79,6 +80,29 @@ impl Place {
             None => open_with(&self.address, &self.name, scheduling)
                 .await
                 .unwrap(),
+        }
+    }
+
+    /// The store with timers, already set up.
+    pub(crate) async fn open_with_timers(&self) -> AnyStore {
+        async fn set_up(store: impl EventStore) -> AnyStore {
+            store.setup().await.unwrap();
+            AnyStore::new(Arc::new(store))
+        }
+        #[cfg(feature = "postgres")]
+        if self.address.starts_with("postgres") {
+            let builder = relaybus_stores::PostgresStore::builder(&self.address).schema(&self.name);
+            return set_up(builder.timers(true).max_connections(8).build().unwrap()).await;
+        }
+        #[cfg(feature = "mongodb")]
+        if self.address.starts_with("mongodb") {
+            let options = relaybus_stores::mongodb::MongoOptions::new().database(&self.name);
+            return set_up(options.timers(true).connect(&self.address).await.unwrap()).await;
+        }
+        let file = SqliteStore::builder(self.folder.path().join(&self.name)).timers(true);
+        match &self.memory {
+            Some(store) => set_up(store.clone().timers(true)).await,
+            None => set_up(file.build().await.unwrap()).await,
         }
     }
 
