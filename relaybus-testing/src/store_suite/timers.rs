@@ -276,7 +276,9 @@ pub async fn writes_of_a_timer_take_effect_in_commit_order<F: StoreFactory>(fact
             open.commit().await.unwrap();
         };
         assert_eq!(
-            futures_util::join!(put(store, second), commit).0,
+            futures_util::future::join(put(store, second), commit)
+                .await
+                .0,
             found,
             "{second:?}"
         );

@@ -27,7 +27,7 @@ impl StoreFactory for Faultless {
     type Store = FaultyStore<MemoryStore>;
 
     async fn create(&self) -> Self::Store {
-        FaultyStore::new(MemoryStore::new(), FaultPlan::new())
+        FaultyStore::new(MemoryStore::new().timers(true), FaultPlan::new())
     }
 
     async fn peer(&self, _store: &Self::Store) -> Option<Self::Store> {

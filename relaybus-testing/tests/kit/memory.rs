@@ -1,4 +1,4 @@
-//! The store contract on the in-memory store: with and without a completion history, and erased.
+//! The store contract on the in-memory store: without a completion history and timers, with both, and erased.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -13,13 +13,16 @@ use relaybus_testing::{StoreFactory, store_contract};
 
 struct Memory {
     completion_history: bool,
+    timers: bool,
 }
 
 impl StoreFactory for Memory {
     type Store = MemoryStore;
 
     async fn create(&self) -> MemoryStore {
-        let store = MemoryStore::new().completion_history(self.completion_history);
+        let store = MemoryStore::new()
+            .completion_history(self.completion_history)
+            .timers(self.timers);
         let ready = store.setup().await;
         assert!(ready.is_ok(), "{ready:?}");
         store
@@ -32,12 +35,12 @@ impl StoreFactory for Memory {
 
 store_contract! {
     mod memory_plain;
-    factory = Memory { completion_history: false };
+    factory = Memory { completion_history: false, timers: false };
 }
 
 store_contract! {
     mod memory_history;
-    factory = Memory { completion_history: true };
+    factory = Memory { completion_history: true, timers: true };
 }
 
 struct Erased;
@@ -46,7 +49,7 @@ impl StoreFactory for Erased {
     type Store = AnyStore;
 
     async fn create(&self) -> AnyStore {
-        AnyStore::new(Arc::new(MemoryStore::new()))
+        AnyStore::new(Arc::new(MemoryStore::new().timers(true)))
     }
 
     async fn peer(&self, _store: &AnyStore) -> Option<AnyStore> {

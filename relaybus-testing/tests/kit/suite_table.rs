@@ -58,6 +58,7 @@ const FILES: &[(&str, &str)] = &[
         include_str!("../../src/store_suite/starvation.rs"),
     ),
     ("time", include_str!("../../src/store_suite/time.rs")),
+    ("timers", include_str!("../../src/store_suite/timers.rs")),
     (
         "transactions",
         include_str!("../../src/store_suite/transactions.rs"),

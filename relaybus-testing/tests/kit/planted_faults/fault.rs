@@ -39,4 +39,5 @@ faults! {
     GivesUpWithoutAWord PausesWholeHandlers ResumesWholeHandlers CutsPausedKeys HandsOverWithoutEnd EndsNoSession HidesPauses
     IgnoresPriorities LosesTheDefaultQueue SkipsNoTenant HidesLowQueues DropsRateLimits ChargesRateLimits KeepsRateLimits ErasesThePending
     CountsDueRetries RunsRetriesAtOnce
+    CancelsByDeleting TakesTimersEarly IgnoresMaxWait
 }

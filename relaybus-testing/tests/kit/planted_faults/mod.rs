@@ -184,6 +184,10 @@ planted_faults! {
     it_erases_pending_payloads: ErasesThePending => operate::only_finished_events_are_erased;
     it_counts_due_retries: CountsDueRetries => operate::only_later_retries_are_counted;
     it_runs_retries_at_once: RunsRetriesAtOnce => operate::one_step_changes_many_retries;
+    it_cancels_by_deleting: CancelsByDeleting => timers::writes_of_a_timer_take_effect_in_commit_order;
+    it_takes_timers_early: TakesTimersEarly => timers::only_named_and_due_timers_are_taken;
+    it_ignores_max_wait: IgnoresMaxWait => timers::max_wait_limits_how_far_a_timer_moves;
+    it_sets_timers_after_an_early_end: IgnoresEarlyEnds => timers::a_transaction_that_ended_early_writes_no_timer;
     it_hides_pauses: HidesPauses => operate::next_is_what_a_free_worker_takes;
     it_claims_less_than_is_explained: LosesClaims => operate::next_is_what_a_free_worker_takes;
 }

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 
 use relaybus::memory::{MemoryStore, MemoryTransaction};
 use relaybus::store::operate::AdminStore;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
     AfterCrash, AppendBatch, Appended, CommitError, Completed, DeliveryId, DeliveryPage,
     DeliveryQuery, EraseRequest, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease,
@@ -28,7 +29,9 @@ impl StoreFactory for Mutants {
     type Store = Mutant;
 
     async fn create(&self) -> Mutant {
-        let inner = MemoryStore::new().completion_history(self.0 == Fault::HasNoHistory);
+        let inner = MemoryStore::new()
+            .completion_history(self.0 == Fault::HasNoHistory)
+            .timers(true);
         Mutant {
             fault: self.0,
             inner,
@@ -171,6 +174,41 @@ impl EventStore for Mutant {
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
         self.append_spoiled(batch).await
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        if self.is(Fault::CancelsByDeleting) && timer.body.is_none() {
+            // Like a plain `DELETE`, a take does not see an uncommitted set.
+            let deleted: Vec<StoredTimer> = self
+                .inner
+                .take_timers(handle, &[timer.name], Timestamp::MAX)
+                .await?;
+            return Ok(match deleted[..] {
+                [StoredTimer { body: Some(_), .. }] => TimerFound::Pending,
+                _ => TimerFound::Nothing,
+            });
+        }
+        let mut timer: TimerWrite<'_> = *timer;
+        timer.max_wait.take_if(|_| self.is(Fault::IgnoresMaxWait));
+        self.inner.put_timer(handle, &timer).await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        let now: Timestamp = if self.is(Fault::TakesTimersEarly) {
+            Timestamp::MAX
+        } else {
+            now
+        };
+        self.inner.take_timers(handle, names, now).await
     }
 
     async fn open_session(&self, request: &SessionRequest) -> Result<MutantSession> {
@@ -344,6 +382,6 @@ impl EventStore for Mutant {
         inner,
         except begin, append, append_alone, open_session, turn, settle, complete_in, inspect,
         close_session, list_deliveries, list_events, requeue, statistics, backlog, purge, watch,
-        operate, erase_payloads
+        operate, erase_payloads, put_timer, take_timers
     );
 }
