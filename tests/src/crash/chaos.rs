@@ -11,7 +11,7 @@ use super::evidence::Evidence;
 use super::fleet::{Counts, Fleet, Role};
 use super::operator::{self, Deeds, Operator};
 use super::verdict::{self, Figures};
-use super::{Base, Features, Settings, bus, combined, features};
+use super::{Base, Features, Settings, bus, combined, features, timers};
 
 const PUBLISHERS: u32 = 2;
 /// How often the parent looks at its processes.
@@ -32,6 +32,7 @@ pub struct Report {
     counts: Counts,
     figures: Figures,
     deeds: Deeds,
+    timers: timers::Ends,
     drained: Duration,
 }
 
@@ -52,6 +53,7 @@ impl fmt::Display for Report {
              asked {terminated} to end, {aborted} ended by a poison event, restarted the server {restarted} times"
         )?;
         writeln!(f, "the operator changed {:?}", self.deeds.changed)?;
+        writeln!(f, "timers: {:?}", self.timers)?;
         write!(
             f,
             "{}; drained in {:.1} s",
@@ -120,6 +122,11 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
         Deeds::default()
     });
     faults.extend(operator::judge(&deeds, &evidence));
+    let (found, timers) = timers::judge(&evidence.timers);
+    faults.extend(found);
+    if evidence.features.timers && timers.is_empty() {
+        faults.push("no timer was set".to_owned());
+    }
     if !faults.is_empty() {
         let count = faults.len();
         faults.truncate(TOLD);
@@ -130,6 +137,7 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
         counts,
         figures,
         deeds,
+        timers,
         drained,
     })
 }
@@ -238,6 +246,7 @@ async fn drain<B: Base>(
         let is_mended: bool = operator.finish();
         // A backfill adds pending deliveries, and those can become dead letters, so the checks are in this order.
         let is_backfilled: bool = combined::is_backfilled(&bus, features(seed)).await?;
+        let timers: usize = bus.admin().timers(None, 100).await?.items.len();
         let (pending, processing, sessions) = unfinished(&bus, folder).await?;
         let was_parked: bool = combined::unpark(&bus, features(seed)).await?;
         if is_mended && !is_backfilled {
@@ -248,6 +257,7 @@ async fn drain<B: Base>(
             && fleet.all_gone(Role::Publisher)
             && is_backfilled
             && !was_parked
+            && timers == 0
             && pending + processing == 0
             && sessions <= fleet.sessions()
         {
@@ -259,7 +269,7 @@ async fn drain<B: Base>(
         if Instant::now() > deadline {
             let left = listed(&bus).await?;
             fleet.faults.push(format!(
-                "stuck: {pending} pending and {processing} processing deliveries, {sessions} sessions of {workers} workers after {DRAIN:?} without progress\n{left}"
+                "stuck: {pending} pending and {processing} processing deliveries, {timers} timers, {sessions} sessions of {workers} workers after {DRAIN:?} without progress\n{left}"
             ));
             break;
         }

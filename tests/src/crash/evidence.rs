@@ -13,7 +13,7 @@ use super::operator::{CHORE, EFFECT, LITTER};
 use super::plan::Plan;
 use super::publisher::{Answer, answers, read_answers};
 use super::verdict::{BOOKED, TALLIED};
-use super::{Base, Settings, features};
+use super::{Base, Settings, features, timers};
 use crate::sim::features::{Features, is_erased, is_plaintext};
 
 /// A transaction that a publisher began.
@@ -51,6 +51,8 @@ pub(super) struct Evidence {
     /// chores are in `stored`.
     pub(super) chore_effects: Vec<String>,
     pub(super) litter: usize,
+    /// The records of timer changes and firings. They are not in `tallied`.
+    pub(super) timers: Vec<String>,
     /// The ids of the events that were erased, and of those whose payloads are readable in the store.
     pub(super) erased: HashSet<String>,
     pub(super) plaintext: Vec<String>,
@@ -162,6 +164,7 @@ impl Evidence {
         };
         match kind.as_str() {
             TALLIED if name.starts_with(EFFECT) => self.chore_effects.push(name),
+            TALLIED if name.starts_with(timers::PREFIX) => self.timers.push(name),
             TALLIED => self.tallied.push(name),
             _ => self.stored.push((kind, name)),
         }

@@ -32,6 +32,7 @@ mod journal;
 mod operator;
 mod plan;
 mod publisher;
+mod timers;
 mod verdict;
 #[cfg(test)]
 mod verdict_tests;

@@ -16,7 +16,7 @@ use super::events::{Moved, Poison};
 use super::handlers::World;
 use super::journal::{Journal, lines};
 use super::plan::{Kind, Plan, PlannedEvent};
-use super::{Base, Features, Process, bus, bus_without_handlers, features, started};
+use super::{Base, Features, Process, bus, bus_without_handlers, features, started, timers};
 
 /// Pending deliveries above which a publisher waits.
 const MOST_PENDING: u64 = 3_000;
@@ -101,6 +101,10 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
     for number in next.. {
         let plan = Plan::of(me.seed, me.slot, number);
         publisher.carry_out(number, &plan).await?;
+        if features.timers && number % 2 == 0 {
+            // The change records its own result, so an error needs no line in the answers.
+            drop(timers::change(&publisher.bus, me, number).await);
+        }
         // A rate limit or a backfill can keep the backlog large for long, so a request to end interrupts this wait too.
         let pause = async {
             while number % 10 == 0

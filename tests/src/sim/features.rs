@@ -22,6 +22,7 @@ pub(crate) struct Features {
     pub(crate) backfill: bool,
     pub(crate) sealing: bool,
     pub(crate) erasing: bool,
+    pub(crate) timers: bool,
 }
 
 impl Features {
@@ -40,6 +41,7 @@ impl Features {
             backfill: is_drawn() && subscriptions,
             sealing: is_drawn(),
             erasing: is_drawn(),
+            timers: is_drawn(),
         }
     }
 
@@ -77,7 +79,7 @@ impl Features {
 
 impl fmt::Display for Features {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all: [(bool, &str); 9] = [
+        let all: [(bool, &str); 10] = [
             (self.shared_transactions, "shared transactions"),
             (self.batch_handlers, "batch handlers"),
             (self.parking, "parking"),
@@ -87,6 +89,7 @@ impl fmt::Display for Features {
             (self.backfill, "backfill"),
             (self.sealing, "sealing"),
             (self.erasing, "erasing"),
+            (self.timers, "timers"),
         ];
         let enabled = all
             .into_iter()

@@ -22,12 +22,15 @@ pub(super) async fn until_quiet(world: &Arc<World>) {
         requeue_parked(world).await;
         let published = world.publishing.load(Ordering::SeqCst) == 0;
         if published
-            && world.model(|model| model.unfinished().is_empty())
+            && world.model(|model| model.unfinished().is_empty() && model.timers.is_empty())
             && is_backfilled(world).await
         {
             world.say("--", format_args!("quiet: every delivery has ended"));
             return;
         }
+    }
+    if let Some(timer) = world.model(|model| model.timers.clone().pop_first()) {
+        world.model(|model| model.broke("a timer fires", &timer, "still pending"));
     }
     if !is_backfilled(world).await {
         let name: Name = world
@@ -130,7 +133,7 @@ pub(super) async fn check_prompt(world: &Arc<World>) {
     }
 }
 
-/// A bus with nothing to do calls its store once per poll interval at most.
+/// A bus with nothing to do calls its store once per poll interval at most, and once more if it has timers.
 pub(super) async fn check_idle(world: &Arc<World>) {
     let plan = &world.plan;
     let lives: Vec<_> = world
@@ -154,7 +157,7 @@ pub(super) async fn check_idle(world: &Arc<World>) {
         process.say(format_args!(
             "{calls} calls in {polls} poll intervals without work"
         ));
-        let most = polls + renewals + 2;
+        let most = polls + renewals + 2 + (polls + 1) * u64::from(plan.features.timers);
         if process.gate.is_open() && calls > most {
             let text = format!(
                 "{} made {calls} store calls in {polls} poll intervals, at most {most}",

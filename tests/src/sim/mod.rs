@@ -26,6 +26,7 @@ mod running;
 mod sickness;
 mod store;
 mod subscriptions;
+mod timers;
 mod transaction;
 mod world;
 
@@ -65,11 +66,17 @@ pub enum Mutation {
     ForgetParking,
     /// Workers write no reports, so a broken one does not learn of the others.
     HideWorkers,
+    /// A cancel reports a pending timer and leaves it in the store.
+    IgnoreCancels,
+    /// A firing publishes a timer's event and leaves the timer in the store.
+    KeepFiredTimers,
+    /// A firing deletes a timer and does not publish its event.
+    LoseTimers,
 }
 
 impl Mutation {
     /// Every planted fault.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 14] = [
         Self::DropCompletions,
         Self::DropSettlements,
         Self::ClaimWithoutOrder,
@@ -81,6 +88,9 @@ impl Mutation {
         Self::RollbackCommits,
         Self::ForgetParking,
         Self::HideWorkers,
+        Self::IgnoreCancels,
+        Self::KeepFiredTimers,
+        Self::LoseTimers,
     ];
 }
 

@@ -100,6 +100,8 @@ pub(crate) struct Model {
     chains: BTreeMap<(String, String), Vec<String>>,
     pub(crate) events: BTreeMap<String, StoredEvent>,
     pub(crate) features: Features,
+    /// The event id of each pending timer, by name.
+    pub(crate) timers: BTreeMap<String, String>,
     /// The handlers whose durable subscriptions are in effect.
     pub(crate) subscribed: BTreeSet<String>,
     /// The poison message that crashed each of these processes.
@@ -137,6 +139,7 @@ impl Model {
         for event in events {
             self.step += 1;
             let id = event.envelope.id.to_string();
+            self.check_fired(event);
             if !self.events.contains_key(&id) {
                 let stored: StoredEvent = StoredEvent {
                     order: i64::try_from(self.events.len()).unwrap_or(i64::MAX) + 1,

@@ -18,6 +18,7 @@ use super::gate::Gate;
 use super::observer::SimObserver;
 use super::plan::{Batching, HandlerPlan, Sickness};
 use super::store::SimStore;
+use super::timers::TimerWrites;
 use super::world::{World, lock};
 use super::{Mutation, batch_handlers, handlers, publisher};
 
@@ -33,6 +34,7 @@ pub(crate) struct Process {
     bus: Mutex<Option<RelayBus<SimStore>>>,
     /// The names of its transactions. A transaction is open while its name exists.
     transactions: Mutex<Vec<Weak<String>>>,
+    pub(super) timer_writes: Mutex<Vec<Weak<TimerWrites>>>,
     pub(super) ended: Notify,
     started: AtomicBool,
     stopping: AtomicBool,
@@ -65,6 +67,7 @@ impl Process {
             ids: AtomicU64::new(0),
             bus: Mutex::default(),
             transactions: Mutex::default(),
+            timer_writes: Mutex::default(),
             ended: Notify::new(),
             started: false.into(),
             stopping: false.into(),
@@ -103,6 +106,7 @@ impl Process {
         }
         self.say(format_args!("CRASH {how}"));
         self.gate.kill();
+        self.roll_back_timers();
         self.world.model(|model| model.died(&self.name));
         self.ended.notify_one();
     }

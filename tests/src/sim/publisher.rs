@@ -10,6 +10,7 @@ use relaybus::{Error, RelayBus};
 use super::handlers::{Alpha, Beta};
 use super::process::{Process, millis};
 use super::store::SimStore;
+use super::timers;
 
 /// One event to publish, however often it takes.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ struct Draft {
     delay: Option<Duration>,
     id: Option<String>,
     way: Way,
+    /// Sets or cancels a timer instead of publishing.
+    timer: Option<timers::Change>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +78,7 @@ fn draw(process: &Process, writer: usize, number: u32) -> Draft {
         let own_id = (rng.u32(..3) == 0).then(|| format!("{}.w{writer}.{number}", process.name));
         let key = rng.u32(..5 * plan.keys);
         let key = shared.unwrap_or(key);
-        Draft {
+        let mut draft: Draft = Draft {
             number,
             is_poison: (process.slot, writer) == (0, 0) && plan.poison.contains(&number),
             headers: plan.features.headers(number),
@@ -94,7 +97,16 @@ fn draw(process: &Process, writer: usize, number: u32) -> Draft {
                 8 => Way::Dropped,
                 _ => Way::Slow,
             },
+            timer: None,
+        };
+        if plan.features.timers
+            && !draft.is_poison
+            && draft.id.is_none()
+            && !matches!(draft.way, Way::Detached)
+        {
+            draft.timer = Some(timers::Change::draw(rng, draft.key.clone()));
         }
+        draft
     })
 }
 
@@ -191,6 +203,11 @@ async fn write(
     draft: &Draft,
 ) -> Result<(), Error> {
     let (number, is_poison): (u32, bool) = (draft.number, draft.is_poison);
+    if let Some(change) = &draft.timer {
+        return change
+            .write(process, bus, tx, Alpha { number, is_poison })
+            .await;
+    }
     let receipt = if draft.beta {
         settings!(bus.publish(tx, Beta { number, is_poison }), draft)?
     } else {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use relaybus::memory::MemorySession;
 use relaybus::store::subscriptions::SubscriptionStore;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
     AppendBatch, Appended, Capabilities, Completed, DeliveryId, EraseRequest, EventStore, Lease,
     LeaseState, Requeued, SessionRequest, Settled, Settlement, TransactionOptions, Turn,
@@ -265,6 +266,7 @@ impl EventStore for SimStore {
             process: self.process.clone(),
             events: Vec::new(),
             completed: Vec::new(),
+            timers: self.process.new_timer_writes(),
             name: self.process.open_transaction(),
         };
         self.answer("begin", fate, Ok(transaction)).await
@@ -302,6 +304,28 @@ impl EventStore for SimStore {
             .collect();
         self.say(format_args!("PUBLISHED {ids:?} by itself"));
         self.answer("append alone", fate, answer).await
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        transaction: &'c mut SimTransaction,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.call("put timer", transaction.timers.put(&self.process, timer))
+            .await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        transaction: &'c mut SimTransaction,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        self.call(
+            "take timers",
+            transaction.timers.take_due(&self.process, names, now),
+        )
+        .await
     }
 
     async fn open_session(&self, request: &SessionRequest) -> Result<SimSession> {
@@ -441,6 +465,7 @@ impl EventStore for SimStore {
         inner,
         through call,
         except name, capabilities, handles, begin, append, append_alone, open_session, turn, settle,
-        complete_in, inspect, close_session, requeue, watch, server_time, erase_payloads, subscription_store, force_close
+        complete_in, inspect, close_session, requeue, watch, server_time, erase_payloads, subscription_store, force_close,
+        put_timer, take_timers
     );
 }

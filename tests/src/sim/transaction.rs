@@ -9,6 +9,7 @@ use relaybus::store::{CommitError, Completed, Family, HandleOf, NewEvent, StoreT
 
 use super::Mutation;
 use super::process::Process;
+use super::timers::TimerWrites;
 
 /// The family of the simulated store.
 #[derive(Debug)]
@@ -25,6 +26,7 @@ pub(crate) struct SimTransaction {
     pub(super) process: Arc<Process>,
     pub(super) events: Vec<NewEvent>,
     pub(super) completed: Vec<Completed>,
+    pub(super) timers: Arc<TimerWrites>,
     /// Keeps the transaction listed as open.
     pub(super) name: Arc<String>,
 }
@@ -49,13 +51,17 @@ impl StoreTransaction for SimTransaction {
             process,
             events,
             completed,
+            timers,
             name: _name,
         } = self;
         let fate = process
             .send("commit")
             .await
             .map_err(CommitError::RolledBack)?;
-        let answer = inner.commit().await;
+        let mut answer = inner.commit().await;
+        if let (Ok(()), Some(timers)) = (&answer, timers.take()) {
+            answer = timers.commit().await;
+        }
         let what: Vec<String> = completed
             .iter()
             .map(|done| format!("{}", done.lease.delivery_id()))
@@ -92,6 +98,7 @@ impl StoreTransaction for SimTransaction {
             process,
             events,
             completed,
+            timers,
             name: _name,
         } = self;
         if process.world.mutation == Mutation::RollbackCommits && !events.is_empty() {
@@ -107,7 +114,7 @@ impl StoreTransaction for SimTransaction {
             completed.len()
         ));
         let fate = process.send("rollback").await;
-        drop(inner);
+        drop((inner, timers));
         process.receive("rollback", fate?).await
     }
 

@@ -55,6 +55,7 @@ impl World {
         Self {
             store: MemoryStore::new()
                 .completion_history(plan.history)
+                .timers(plan.features.timers)
                 .allow_in_production(),
             rng: Mutex::new(Rng::with_seed(plan.seed)),
             story: Mutex::default(),

@@ -176,6 +176,7 @@ impl Base for MongoStore {
         let options = MongoOptions::new()
             .database(DATABASE)
             .scheduling(features(seed).scheduling)
+            .timers(features(seed).timers)
             .takeover_margin(Duration::from_millis(200))
             .completion_history(seed.is_multiple_of(3));
         Ok(options.connect(address(folder)?).await?)

@@ -95,6 +95,7 @@ impl Base for PostgresStore {
         let options = options.options([("search_path", "clock, pg_catalog, public")]);
         let builder = Self::with_options(options)
             .scheduling(features(seed).scheduling)
+            .timers(features(seed).timers)
             .takeover_margin(MARGIN)
             .max_connections(6);
         Ok(builder.completion_history(seed.is_multiple_of(3)).build()?)

@@ -49,6 +49,7 @@ impl Base for SqliteStore {
         // the same places.
         Ok(Self::builder(database(folder))
             .scheduling(features(seed).scheduling)
+            .timers(features(seed).timers)
             .completion_history(seed.is_multiple_of(3))
             .build()
             .await?)
