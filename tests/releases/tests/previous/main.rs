@@ -13,7 +13,10 @@
 
 mod compile;
 mod process;
+#[expect(dead_code, reason = "a program of its own, included for the lints")]
+mod purge;
 mod scheduling;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -64,6 +67,12 @@ async fn upgrade_and_rollback_on_sqlite() {
     let open = async || SqliteStore::open(&path).await.unwrap();
     upgrade_and_roll_back(path.to_str().unwrap(), open).await;
     let store = SqliteStore::builder(&path)
+        .timers(true)
+        .build()
+        .await
+        .unwrap();
+    timers::enable_beside_the_old_worker(path.to_str().unwrap(), store).await;
+    let store = SqliteStore::builder(&path)
         .scheduling(true)
         .build()
         .await
@@ -78,6 +87,8 @@ async fn upgrade_and_rollback_on_postgres() {
     let database = PostgresDatabase::create(&server).await.unwrap();
     let builder = PostgresStore::builder(database.url()).takeover_margin(TAKEOVER_MARGIN);
     upgrade_and_roll_back(&database.url(), async || builder.clone().build().unwrap()).await;
+    let store = builder.clone().timers(true).build().unwrap();
+    timers::enable_beside_the_old_worker(&database.url(), store).await;
     scheduling::enable_beside_the_old_worker(
         &database.url(),
         builder.scheduling(true).build().unwrap(),
@@ -95,6 +106,8 @@ async fn upgrade_and_rollback_on_mongodb() {
     let url = server.url().replace("/?", "/releases?");
     let options = MongoOptions::new().takeover_margin(TAKEOVER_MARGIN);
     upgrade_and_roll_back(&url, async || options.clone().connect(&url).await.unwrap()).await;
+    let store = options.clone().timers(true).connect(&url).await.unwrap();
+    timers::enable_beside_the_old_worker(&url, store).await;
     let store = options.scheduling(true).connect(&url).await.unwrap();
     scheduling::enable_beside_the_old_worker(&url, store).await;
 }

@@ -39,6 +39,9 @@ const WAIT: Margin = Margin(1.0, 0.3);
 /// Buffers depend on the query plans, and on how many events a claim returns.
 const BUFFERS: Margin = Margin(2.0, 0.0);
 const EXACT: Margin = Margin(1.0, 0.0);
+/// What timers may add per idle second. Each of the three processes reads its due timers once per poll, and the server's time at most at
+/// every second poll. A second read per poll would exceed this margin.
+const IDLE_TIMERS: Margin = Margin(1.0, 3.0 * 1.75 / service::POLL.as_secs_f64());
 
 const INTENDED: [Intended; 4] = [
     Intended {
@@ -121,14 +124,17 @@ async fn compare(store: &str) {
     // Starting a server blocks this thread, so no scenario may have begun.
     let mut runs = Vec::new();
     for (_, program) in BUILDS.iter() {
-        runs.push(scenario::run(program, Database::create(store).await));
+        runs.push(scenario::run(program, Database::create(store).await, false));
     }
-    let columns: Vec<Vec<Measurement>> = join_all(runs).await;
+    let (_, program) = BUILDS.last().unwrap();
+    runs.push(scenario::run(program, Database::create(store).await, true));
+    let mut columns: Vec<Vec<Measurement>> = join_all(runs).await;
+    let with_timers: Vec<Measurement> = columns.pop().unwrap();
     let (candidate, releases) = columns.split_last().unwrap();
 
     let mut table: String = format!("\n{store:<56}");
     table.extend(BUILDS.iter().map(|(name, _)| format!("{name:>9}")));
-    table += "  margin\n";
+    table += "   timers  margin\n";
     let mut regressions: Vec<String> = Vec::new();
     for (
         row,
@@ -146,7 +152,16 @@ async fn compare(store: &str) {
                 .iter()
                 .map(|column| format!("{:>9.2}", column[row].value)),
         );
-        table += &format!("  x {factor} + {allowance}\n");
+        let timers: f64 = with_timers[row].value;
+        table += &format!("{timers:>9.2}  x {factor} + {allowance}\n");
+        let limit: Margin = match name.as_str() {
+            "statements per idle second" | "commands per idle second" => IDLE_TIMERS,
+            _ => *margin,
+        };
+        if timers > value * limit.0 + limit.1 {
+            table += "    WORSE with timers\n";
+            regressions.push(format!("{name} (with timers)"));
+        }
         for ((release, _), column) in BUILDS.iter().zip(releases) {
             if *value <= column[row].value * factor + allowance {
                 continue;

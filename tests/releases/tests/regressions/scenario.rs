@@ -27,13 +27,17 @@ struct Scenario {
     measured: Vec<Measurement>,
 }
 
-pub(crate) async fn run(program: &Path, database: Database) -> Vec<Measurement> {
+pub(crate) async fn run(program: &Path, database: Database, timers: bool) -> Vec<Measurement> {
     let mut scenario = Scenario {
         service: Deployment::new(program, database.url()),
         database,
         published: 0,
         measured: Vec::new(),
     };
+    scenario
+        .service
+        .arguments
+        .extend(timers.then(|| "timers".to_owned()));
     scenario.deploy().await;
     scenario.idle().await;
     // Release 0.4.0 adds an entry to `pg_stat_statements` for each call of a transactional handler, so the plain handler comes first.

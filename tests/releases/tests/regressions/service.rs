@@ -1,4 +1,4 @@
-//! An ordinary service: `service setup|work|publish <store> [scheduling]`.
+//! An ordinary service: `service setup|work|publish <store> [scheduling] [timers]`.
 //!
 //! This file is compiled against every compared release, so it may use only the API of release 0.4.0. The store is the path of a
 //! SQLite file, a `postgres://` URL, or a `mongodb://` URL that names a database.
@@ -60,15 +60,28 @@ struct Mail {
     account: String,
 }
 
+/// Lets this file compile against releases without timers. A builder's own method takes precedence.
+trait WithoutTimers: Sized {
+    fn timers(self, _: bool) -> Self {
+        self
+    }
+}
+
+impl<T> WithoutTimers for T {}
+
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [role, url, options @ ..] = &arguments[..] else {
-        return Err("usage: service setup|work|publish <store> [scheduling]".into());
+        return Err("usage: service setup|work|publish <store> [scheduling] [timers]".into());
     };
-    let scheduling: bool = !options.is_empty();
+    let [scheduling, timers]: [bool; 2] =
+        ["scheduling", "timers"].map(|name| options.iter().any(|option| option == name));
     if url.starts_with("postgres") {
-        let store = PostgresStore::builder(url).scheduling(scheduling).build()?;
+        let store = PostgresStore::builder(url)
+            .scheduling(scheduling)
+            .timers(timers)
+            .build()?;
         let own = async |bus: &RelayBus<PostgresStore>, order: Order| {
             let mut tx = bus.store().pool().begin().await?;
             bus.publish(&mut tx, order).await?;
@@ -76,7 +89,7 @@ async fn main() -> Result {
         };
         run(role, store, scheduling, own).await
     } else if url.starts_with("mongodb") {
-        let options = MongoOptions::new().scheduling(scheduling);
+        let options = MongoOptions::new().scheduling(scheduling).timers(timers);
         let own = async |bus: &RelayBus<MongoStore>, order: Order| {
             let mut session = bus.store().client().start_session().await?;
             session.start_transaction().await?;
@@ -85,7 +98,9 @@ async fn main() -> Result {
         };
         run(role, options.connect(url).await?, scheduling, own).await
     } else {
-        let builder = SqliteStore::builder(url).scheduling(scheduling);
+        let builder = SqliteStore::builder(url)
+            .scheduling(scheduling)
+            .timers(timers);
         let pool = SqlitePool::connect_lazy_with(SqliteConnectOptions::new().filename(url));
         let own = async |bus: &RelayBus<SqliteStore>, order: Order| {
             let mut tx = pool.begin_with("BEGIN IMMEDIATE").await?;
