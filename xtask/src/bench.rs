@@ -56,9 +56,9 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
                 .any(|wanted| group.starts_with(wanted) || wanted.starts_with(group))
     };
     let mut wanted = SERVERS.to_vec();
-    // The brokers get their events from PostgreSQL.
-    let has_broker = wants("kafka") || wants("rabbitmq");
-    wanted.retain(|server| wants(server.name) || has_broker && server.name == "postgres");
+    // These groups use PostgreSQL too.
+    let needs_postgres = wants("kafka") || wants("rabbitmq") || wants("timers");
+    wanted.retain(|server| wants(server.name) || needs_postgres && server.name == "postgres");
     let mut command = workspace::cargo();
     command.args(["run", "--release", "--package", "relaybus-bench"]);
     for server in &wanted {

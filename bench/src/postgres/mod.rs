@@ -16,6 +16,7 @@ mod report;
 mod scheduling;
 mod server;
 mod sustained;
+mod timers;
 mod watched;
 mod watching;
 mod workers;
@@ -41,6 +42,7 @@ pub(crate) const GROUPS: &[&str] = &[
     "postgres-peers",
     "postgres-sustained",
     "postgres-fleet",
+    "timers",
     #[cfg(feature = "kafka")]
     "kafka",
     #[cfg(feature = "rabbitmq")]
@@ -117,6 +119,7 @@ async fn group_of(
         "postgres-pages" => watched::pages(server, percent).await,
         "postgres-sustained" => sustained::run(percent).await,
         "postgres-fleet" => sustained::fleet::run(percent).await,
+        "timers" => timers::run(server, rounds.min(3), percent).await,
         "postgres-peers" => peers::run(server, run, rounds.min(3), percent).await,
         #[cfg(feature = "kafka")]
         "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,
