@@ -83,6 +83,7 @@ async fn answer(request: &AuthorizedRequest) -> Answer {
             json(admin.errors(handler.as_ref(), first..first + KINDS).await?)
         }
         "keys" => json(admin.held_keys(handler.as_ref(), after, ROWS).await?),
+        "timers" => json(admin.timers(after, ROWS).await?),
         "recurring" => json(admin.recurring().await?),
         "subscriptions" => {
             json(subscriptions::read(admin, &admin.workers().await?, handler.as_ref()).await?)

@@ -1,6 +1,7 @@
 //! The state that all requests to one dashboard share: its settings and the cached overview.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use relaybus::RelayBus;
 use relaybus::admin::{Admin, Level, Overview};
@@ -26,6 +27,7 @@ pub(crate) struct Site {
     pub(crate) settings: Settings,
     pub(crate) access: Access,
     overview: Arc<Shared<Overview>>,
+    has_timers: Arc<AtomicBool>,
 }
 
 impl Site {
@@ -34,20 +36,33 @@ impl Site {
             settings,
             access,
             overview: Arc::default(),
+            has_timers: Arc::default(),
         }
     }
 
     pub(crate) async fn overview(&self) -> Reading<Overview> {
         // Everybody gets it, so it has nothing that the lowest level may not see.
         let admin = self.settings.admin.clone().at_most(Level::Look);
+        let has_timers: Arc<AtomicBool> = self.has_timers.clone();
         let read = async move {
             match admin.overview().await {
                 // Where tables are missing, this error says how to make them.
                 Err(error) => Err(admin.verify().await.err().unwrap_or(error)),
-                read => read,
+                Ok(overview) => {
+                    // Only the menu depends on this query, so its failure must not hide the overview.
+                    if let Ok(page) = admin.timers(None, 1).await {
+                        has_timers.store(!page.items.is_empty(), Ordering::Relaxed);
+                    }
+                    Ok(overview)
+                }
             }
         };
         self.overview.read(read).await
+    }
+
+    /// Whether a timer was pending when the overview was last read.
+    pub(crate) fn has_timers(&self) -> bool {
+        self.has_timers.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_changed(&self) {

@@ -12,6 +12,8 @@ mod recurring;
 mod releases;
 #[path = "http/subscriptions.rs"]
 mod subscriptions;
+#[path = "http/timers.rs"]
+mod timers;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,7 +43,7 @@ const PAUSE: &str = r#"{"do":"pause","handler":"mail"}"#;
 const READABLE: &str = " /handlers /handlers?id=mail&span=90d /figures /deliveries?status=dead /delivery?id=mail%23e-1 \
     /dead /dead?handler=mail /keys /workers /find?q=e-1 /actions /save /api/v1/overview /api/v1/figures /api/v1/keys \
     /api/v1/deliveries?status=dead /api/v1/delivery?id=mail%23e-1 /api/v1/errors /api/v1/actions /api/v1/find?q=e-1 \
-    /subscriptions /api/v1/subscriptions";
+    /subscriptions /api/v1/subscriptions /timers /api/v1/timers";
 
 #[derive(Event, serde::Serialize, serde::Deserialize)]
 #[event("user.joined.v1")]

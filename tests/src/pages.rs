@@ -1,7 +1,7 @@
 //! Turns the examples in `docs` into doc tests. They are tested here because this
 //! crate depends on every store and on the test helpers. Only `docs/stores/clients.md` is tested
 //! elsewhere: in `tests/clients`, which has the other database clients. The README's blocks form
-//! one program, which `tests/readme.rs` runs.
+//! one program, which `tests/readme.rs` runs. `recipes.md` has the programs of recipes that the manual only describes.
 
 macro_rules! page {
     ($name:ident, $text:expr) => {
@@ -10,6 +10,8 @@ macro_rules! page {
     };
 }
 
+#[cfg(feature = "postgres")]
+page!(Recipes, include_str!("recipes.md"));
 page!(Contents, include_str!("../../docs/README.md"));
 page!(Installation, include_str!("../../docs/installation.md"));
 page!(Concepts, include_str!("../../docs/concepts.md"));
@@ -34,9 +36,9 @@ page!(Changing, include_str!("../../docs/changing.md"));
 page!(Scaling, include_str!("../../docs/scaling.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));
+page!(Timers, include_str!("../../docs/timers.md"));
 page!(Recurring, include_str!("../../docs/recurring.md"));
 page!(DataAtRest, include_str!("../../docs/data-at-rest.md"));
-#[cfg(feature = "postgres")]
 page!(Testing, include_str!("../../docs/testing.md"));
 page!(Production, include_str!("../../docs/production.md"));
 page!(Telemetry, include_str!("../../docs/telemetry.md"));

@@ -46,8 +46,16 @@ pub struct PaymentDue {
     pub order_id: Uuid,
 }
 
-/// The delayed events that the shop publishes for itself.
+/// The time to pay has run out. It is set as a timer, which a payment or a cancellation cancels.
+#[derive(Event, Serialize, Deserialize)]
+#[event("shop.payment_overdue.v1")]
+pub struct PaymentOverdue {
+    pub order_id: Uuid,
+}
+
+/// The delayed events and timers that the shop publishes for itself.
 #[catalog]
 pub enum Reminders {
     PaymentDue(PaymentDue),
+    PaymentOverdue(PaymentOverdue),
 }

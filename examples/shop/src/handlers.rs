@@ -3,7 +3,8 @@
 
 use relaybus::{BoxError, HandlerContext, RelayBus, State, consumer};
 
-use crate::events::{OrderEvents, OrderPaid, OrderPlaced, PaymentDue, Reminders};
+use crate::events::{OrderEvents, OrderPaid, OrderPlaced, PaymentDue, PaymentOverdue, Reminders};
+use crate::orders::{self, Error};
 use crate::partners::Partners;
 use crate::{Connection, Store};
 
@@ -11,7 +12,7 @@ use crate::{Connection, Store};
 relaybus::module! {
     name: pub fulfilment,
     consumes: [OrderEvents, Reminders],
-    handlers: [sum, confirm, ship, remind],
+    handlers: [sum, confirm, ship, remind, expire],
 }
 
 /// The projection. Its rows commit together with the completion of the delivery: no event counts
@@ -80,4 +81,18 @@ pub async fn remind(
     partners
         .mail(&context.idempotency_key(), &email, &text)
         .await
+}
+
+/// Cancels an order that was not paid in time.
+#[consumer(PaymentOverdue, id = "orders.expire", transactional)]
+pub async fn expire(
+    overdue: PaymentOverdue,
+    bus: State<RelayBus<Store>>,
+    tx: &mut Connection,
+) -> Result<(), BoxError> {
+    match orders::cancel_order(&bus, tx, overdue.order_id).await {
+        // The payment arrived after the timer had fired, but before this handler ran.
+        Ok(()) | Err(Error::Closed(_)) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }

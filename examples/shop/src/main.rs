@@ -29,7 +29,7 @@ const SCHEMA: &str = concat!(
 async fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt::init();
     let url = env::var("DATABASE_URL").map_err(|_| "DATABASE_URL names no database")?;
-    let store = Store::builder(url).build()?;
+    let store = Store::builder(url).timers(true).build()?;
     sqlx::raw_sql(SCHEMA).execute(store.pool()).await?;
 
     let partners = Partners {
@@ -55,13 +55,14 @@ async fn main() -> Result<(), BoxError> {
     bus.start().await?;
 
     let remind_after = parse_duration(&setting("REMIND_AFTER", "3d"))?;
+    let cancel_after = parse_duration(&setting("CANCEL_AFTER", "7d"))?;
     let app = orders::routes()
         // A client that stalls must not hold up the stop.
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, Duration::from_secs(10)))
         .layer(TraceLayer::new_for_http().make_span_with(DefaultMakeSpan::new().level(Level::INFO)))
         .route("/live", get(live))
         .route("/ready", get(ready))
-        .with_state(Shop { bus: bus.clone(), remind_after });
+        .with_state(Shop { bus: bus.clone(), remind_after, cancel_after });
     let listener = TcpListener::bind(setting("ADDRESS", "127.0.0.1:3000")).await?;
     tracing::info!("listening on http://{}", listener.local_addr()?);
 

@@ -12,7 +12,7 @@ use relaybus::RelayBus;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::events::{OrderCancelled, OrderPaid, OrderPlaced, PaymentDue};
+use crate::events::{OrderCancelled, OrderPaid, OrderPlaced, PaymentDue, PaymentOverdue};
 use crate::{Connection, Store};
 
 /// What the endpoints need.
@@ -20,6 +20,7 @@ use crate::{Connection, Store};
 pub struct Shop {
     pub bus: RelayBus<Store>,
     pub remind_after: Duration,
+    pub cancel_after: Duration,
 }
 
 pub fn routes() -> Router<Shop> {
@@ -52,6 +53,8 @@ pub(crate) async fn place(
             }
             shop.bus.publish(tx, OrderPlaced { order_id: id, email, total }).await?;
             shop.bus.publish(tx, PaymentDue { order_id: id }).delay(shop.remind_after).await?;
+            let overdue = shop.bus.publish(tx, PaymentOverdue { order_id: id });
+            overdue.delay(shop.cancel_after).timer(overdue_timer(id)).await?;
             Ok(StatusCode::CREATED)
         })
         .await
@@ -71,6 +74,7 @@ pub(crate) async fn pay(State(shop): State<Shop>, Path(id): Path<Uuid>) -> Resul
                         },
                     )
                     .await?;
+                shop.bus.cancel_timer(tx, overdue_timer(id)).await?;
             }
             Ok(StatusCode::OK)
         })
@@ -80,21 +84,32 @@ pub(crate) async fn pay(State(shop): State<Shop>, Path(id): Path<Uuid>) -> Resul
 pub(crate) async fn cancel(State(shop): State<Shop>, Path(id): Path<Uuid>) -> Result<StatusCode> {
     shop.bus
         .transaction(async |tx| -> Result<StatusCode> {
-            if let Some((email, total)) = close(tx.connection(), id, "cancelled").await? {
-                shop.bus
-                    .publish(
-                        tx,
-                        OrderCancelled {
-                            order_id: id,
-                            email,
-                            total,
-                        },
-                    )
-                    .await?;
-            }
+            cancel_order(&shop.bus, tx.connection(), id).await?;
             Ok(StatusCode::OK)
         })
         .await
+}
+
+/// Cancels an order for its customer, or because its timer has fired.
+pub(crate) async fn cancel_order(
+    bus: &RelayBus<Store>,
+    tx: &mut Connection,
+    id: Uuid,
+) -> Result<()> {
+    if let Some((email, total)) = close(tx, id, "cancelled").await? {
+        let cancelled = OrderCancelled {
+            order_id: id,
+            email,
+            total,
+        };
+        bus.publish(tx, cancelled).await?;
+        bus.cancel_timer(tx, overdue_timer(id)).await?;
+    }
+    Ok(())
+}
+
+fn overdue_timer(id: Uuid) -> String {
+    format!("overdue:{id}")
 }
 
 /// Ends an order that was only placed. `None`: it had ended this way already, and nobody needs

@@ -17,8 +17,8 @@ use tokio::net::TcpListener;
 use uuid::Uuid;
 
 use crate::Store;
-use crate::events::{OrderCancelled, OrderPaid, OrderPlaced};
-use crate::handlers::fulfilment;
+use crate::events::{OrderCancelled, OrderPaid, OrderPlaced, PaymentOverdue};
+use crate::handlers::{expire, fulfilment};
 use crate::orders::{Error, NewOrder, Shop, cancel, customer, pay, place};
 use crate::partners::Partners;
 
@@ -96,6 +96,50 @@ async fn only_who_has_not_paid_is_reminded() {
 }
 
 #[tokio::test]
+async fn only_an_unpaid_order_is_cancelled_by_its_timer() {
+    let test = Test::new(None).await;
+    let [paid, cancelled, unpaid] = [
+        test.place(1).await,
+        test.place(2).await,
+        test.place(3).await,
+    ];
+    let bus = &test.shop.bus;
+    test.days(6).await;
+    pay(test.shop(), Path(paid)).await.unwrap();
+    cancel(test.shop(), Path(cancelled)).await.unwrap();
+    assert!(published::<PaymentOverdue>(bus).await.is_empty());
+    test.days(1).await;
+    let fired = published::<PaymentOverdue>(bus).await;
+    assert_eq!(
+        Vec::from_iter(fired.iter().map(|event| event.payload.order_id)),
+        [unpaid]
+    );
+    assert!(matches!(
+        pay(test.shop(), Path(unpaid)).await,
+        Err(Error::Closed(_))
+    ));
+    let Json(ann) = customer(test.shop(), Path(ANN.to_owned())).await.unwrap();
+    assert_eq!((ann.owed, ann.spent), (0, 1000));
+}
+
+#[tokio::test]
+async fn a_payment_between_the_firing_and_the_handler_keeps_the_order() {
+    let test = Test::new(None).await;
+    let (bus, order_id) = (&test.shop.bus, test.place(1).await);
+    pay(test.shop(), Path(order_id)).await.unwrap();
+    let mut tx = bus.begin().await.unwrap();
+    let (state, connection) = (
+        relaybus::State(Arc::new(bus.clone())),
+        tx.store_transaction().connection(),
+    );
+    expire(PaymentOverdue { order_id }, state, connection)
+        .await
+        .unwrap();
+    tx.commit().await.unwrap();
+    assert!(published::<OrderCancelled>(bus).await.is_empty());
+}
+
+#[tokio::test]
 async fn duplicates_delays_and_lost_responses_change_nothing() {
     let scenario = async |run: &Run| {
         let test = Test::with(None, Some(run)).await;
@@ -133,7 +177,7 @@ impl Test {
     async fn with(answer: Option<StatusCode>, run: Option<&Run>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::builder(folder.path().join("test.db")).foreign_keys(true);
-        let store = store.build().await.unwrap();
+        let store = store.timers(true).build().await.unwrap();
         store.setup().await.unwrap();
         let done = Arc::default();
         let clock = FakeClock::new("2026-01-01T00:00:00Z");
@@ -158,6 +202,7 @@ impl Test {
             shop: Shop {
                 bus,
                 remind_after: 3 * DAY,
+                cancel_after: 7 * DAY,
             },
             clock,
             done,

@@ -7,7 +7,9 @@ use relaybus::Error;
 use relaybus::admin::{Action, ActionRecord, Actor, Admin, Count, PauseTarget};
 use relaybus::clock::{Clock, SystemClock};
 
-use super::arguments::{ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Target};
+use super::arguments::{
+    ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Target, TimersCommand,
+};
 use super::output::Output;
 use super::progress::with_progress;
 use super::selection::{self, Pending};
@@ -118,6 +120,15 @@ pub(super) async fn on_dead(
         }
     };
     act(admin, action, &consent, &reason, out).await
+}
+
+pub(super) async fn on_timer(
+    admin: &Admin,
+    TimersCommand::Cancel(deed): TimersCommand,
+    out: &Output,
+) -> Result<Outcome, Failure> {
+    let action: Action = Action::cancel_timer(deed.on.name);
+    act(admin, action, &deed.consent, &deed.reason, out).await
 }
 
 async fn act(

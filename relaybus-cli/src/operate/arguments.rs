@@ -33,6 +33,9 @@ pub(crate) struct Options {
     /// Pass this to `setup` to add what priorities, tenants and shared rate limits need.
     #[arg(long, global = true)]
     pub(super) scheduling: bool,
+    /// Pass this to `setup` to add the table that timers need.
+    #[arg(long, global = true)]
+    pub(super) timers: bool,
     /// Comma-separated payload and header fields to redact, in addition to the usual names of credentials and
     /// the fields in `RELAYBUS_HIDE`.
     #[arg(long, global = true, value_delimiter = ',')]
@@ -61,6 +64,17 @@ pub(crate) enum Command {
         command: Option<DeadCommand>,
         #[command(flatten)]
         listing: DeadListing,
+    },
+    /// List pending timers, with the earliest due time first, or cancel one.
+    Timers {
+        #[command(subcommand)]
+        command: Option<TimersCommand>,
+        /// The maximum number of timers per page, up to 100.
+        #[arg(long, default_value_t = 50)]
+        limit: usize,
+        /// Continue from the cursor that the previous page printed.
+        #[arg(long)]
+        after: Option<String>,
     },
     #[command(flatten)]
     Action(ActionCommand),
@@ -262,6 +276,18 @@ pub(crate) enum DeadAction {
     },
     /// Delete dead letters permanently.
     Discard(Deed<Selection>),
+}
+
+#[derive(Subcommand)]
+pub(crate) enum TimersCommand {
+    /// Cancel a timer, so that its event is never published. Exits with 1 if it was not pending.
+    Cancel(Deed<TimerName>),
+}
+
+#[derive(Args)]
+pub(crate) struct TimerName {
+    /// The timer's exact name, as listed by `relaybus timers`. Put `--` before a name that starts with a dash.
+    pub(super) name: String,
 }
 
 #[derive(Subcommand)]

@@ -16,6 +16,7 @@ mod store;
 mod subscriptions;
 mod tables;
 mod text;
+mod timers;
 mod top;
 mod views;
 mod warnings;
@@ -84,6 +85,14 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
             Some(DeadCommand::Action(command)) => {
                 return actions::on_dead(&open().await?, command, out).await;
             }
+        },
+        Command::Timers {
+            command,
+            limit,
+            after,
+        } => match command {
+            None => timers::list(options, after.as_deref(), limit, out).await?,
+            Some(command) => return actions::on_timer(&open().await?, command, out).await,
         },
         Command::Actions {
             command,

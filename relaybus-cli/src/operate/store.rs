@@ -1,6 +1,7 @@
 //! Selects and opens the store, and formats errors without revealing its password.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use relaybus::admin::words::printable;
 use relaybus::admin::{Admin, Level};
@@ -9,11 +10,15 @@ use relaybus::store::{AnyStore, EventStore};
 use relaybus::{Error, Result};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::SqliteStoreBuilder;
+use tokio::time::timeout;
 
 use super::arguments::Options;
 use super::output::Output;
 use super::text::Text;
 use crate::outcome::Failure;
+
+/// How long the dashboard's start waits to detect timers. After that, it shows them only with `--timers`.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 enum Place {
     Sqlite(SqliteStoreBuilder),
@@ -25,7 +30,7 @@ enum Place {
 
 /// A store that has its tables. Nothing is created.
 pub(super) async fn admin(options: &Options) -> Result<Admin> {
-    let admin = unverified(options).await?;
+    let admin = admin_over(open_with_detection(options).await?, options);
     match admin.verify().await {
         // A wrong address is likelier than missing tables, and `setup` would create an empty store there.
         Err(Error::Configuration { message, .. }) if is_missing(&message) => {
@@ -45,14 +50,23 @@ fn is_missing(message: &str) -> bool {
         && signs.iter().any(|sign| message.contains(sign))
 }
 
+#[allow(clippy::disallowed_methods, reason = "the CLI runs in real time")]
 pub(super) async fn unverified(options: &Options) -> Result<Admin> {
-    let mut admin = Admin::over(open(options).await?).hide(&options.hide);
+    let store: AnyStore = match timeout(DETECTION_TIMEOUT, open_with_detection(options)).await {
+        Ok(Ok(store)) => store,
+        _ => open(options).await?,
+    };
+    Ok(admin_over(store, options))
+}
+
+fn admin_over(store: AnyStore, options: &Options) -> Admin {
+    let mut admin = Admin::over(store).hide(&options.hide);
     if options.allow_unknown_handler {
         admin = admin.allow_unknown_handlers();
     }
-    Ok(also_hidden()
+    also_hidden()
         .iter()
-        .fold(admin, |admin, fields| admin.hide(fields.split(','))))
+        .fold(admin, |admin, fields| admin.hide(fields.split(',')))
 }
 
 /// Collects every `--hide` value and `RELAYBUS_HIDE`. With clap alone, an option after the subcommand replaces
@@ -71,6 +85,12 @@ fn also_hidden() -> Vec<String> {
         .map(str::to_owned)
         .chain(std::env::var("RELAYBUS_HIDE"))
         .collect()
+}
+
+pub(super) async fn has_timers(options: &Options) -> Result<bool> {
+    let store: AnyStore = open_with_detection(options).await?;
+    store.verify().await?;
+    Ok(store.capabilities().timers)
 }
 
 pub(super) fn capped(admin: Admin, read_only: bool) -> Admin {
@@ -155,6 +175,35 @@ pub(super) fn schema(options: &Options) -> Result<String> {
     }
 }
 
+/// Like [`open`], but enables timers if the store has their table or collection.
+async fn open_with_detection(options: &Options) -> Result<AnyStore> {
+    let store: AnyStore = match place(options)? {
+        Place::Sqlite(builder) => match builder.timers(true).build().await {
+            Ok(store) => AnyStore::new(Arc::new(store)),
+            Err(_) => return open(options).await,
+        },
+        #[cfg(feature = "postgres")]
+        Place::Postgres(builder) => AnyStore::new(Arc::new(builder.timers(true).build()?)),
+        #[cfg(feature = "mongodb")]
+        Place::MongoDb(builder, address) => {
+            AnyStore::new(Arc::new(builder.timers(true).connect(address).await?))
+        }
+    };
+    match store.verify().await {
+        Ok(()) => Ok(store),
+        Err(
+            error @ Error::Store {
+                retryable: true, ..
+            },
+        ) => Err(error),
+        // The table is missing, or this user may not read it.
+        Err(_) => {
+            store.close().await?;
+            open(options).await
+        }
+    }
+}
+
 async fn open(options: &Options) -> Result<AnyStore> {
     Ok(match place(options)? {
         Place::Sqlite(builder) => AnyStore::new(Arc::new(builder.build().await?)),
@@ -223,7 +272,8 @@ fn place(options: &Options) -> Result<Place> {
                 builder
                     .table_prefix(prefix)
                     .completion_history(history)
-                    .scheduling(options.scheduling),
+                    .scheduling(options.scheduling)
+                    .timers(options.timers),
             )));
         }
         #[cfg(feature = "mongodb")]
@@ -235,7 +285,8 @@ fn place(options: &Options) -> Result<Place> {
             let builder = builder
                 .collection_prefix(prefix)
                 .completion_history(history)
-                .scheduling(options.scheduling);
+                .scheduling(options.scheduling)
+                .timers(options.timers);
             return Ok(Place::MongoDb(Box::new(builder), address));
         }
         _ if address.starts_with("sqlite:") => SqliteStore::from_url(&address)?,
@@ -259,7 +310,8 @@ fn place(options: &Options) -> Result<Place> {
             .foreign_keys(false)
             .table_prefix(prefix)
             .completion_history(history)
-            .scheduling(options.scheduling),
+            .scheduling(options.scheduling)
+            .timers(options.timers),
     ))
 }
 

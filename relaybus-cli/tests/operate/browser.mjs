@@ -96,7 +96,7 @@ async function look() {
     "/plan?from=search.reindex&to=search.index", "/plan?dead=0s", "/find?q=nowhere",
     "/subscriptions", "/handlers?id=legacy.export", "/plan?backfill=legacy.export&since=7d",
     "/deliveries?status=retrying&handler=crm.sync", "/dead?handler=billing.invoice",
-    "/deliveries", "/deliveries?status=retrying", "/deliveries?status=dead", "/handlers?id=reminders.send"];
+    "/deliveries", "/deliveries?status=retrying", "/deliveries?status=dead", "/handlers?id=reminders.send", "/timers"];
   const error = "contact is locked by import 5512";
   const essentials = {
     "": ["leap_day_reminders", "30 2 29 2 *", "America/Los_Angeles", "northwind_traders"],
@@ -104,6 +104,7 @@ async function look() {
     "/deliveries?status=dead": ["503 Service Unavailable", "billing.invoice"],
     "/keys": [error, "customer-8841", "crm.sync"],
     "/find?q=customer-8841": ["customer.updated.v1"],
+    "/timers": ["trial:account-7", "trial.ending.v1", "Cancel timer"],
     "/actions": ["maria", "waiting for the import"],
   };
   for (const [number, path] of paths.entries()) {

@@ -57,6 +57,10 @@ fn every_page_is_accessible_and_harmless() {
     );
     subscribe(&evening, "crm.sync", &["customer.updated.v1"]);
     add_a_schedule_and_a_rate_limit(&evening);
+    evening.sh(0, "relaybus setup --timers");
+    let long: String = "x".repeat(1_024);
+    let timers = [("trial:account-7", "1m"), (HOSTILE, "3d"), (&long, "4d")];
+    crate::timers::set(&evening, "orders.db", &timers);
     evening.sh(
         0,
         "relaybus pause crm.sync --key customer-17 --reason 'waiting for the import' --yes",

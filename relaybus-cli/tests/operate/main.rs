@@ -20,3 +20,4 @@ mod recurring;
 mod releases;
 mod subscriptions;
 mod terminal;
+mod timers;

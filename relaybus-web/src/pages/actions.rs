@@ -25,6 +25,11 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     }
     let plan = actions::plan(request, asked_for(request).await?).await?;
     let verb = plan.action.verb();
+    // "Cancel" beside "Cancel timer" would be ambiguous.
+    let (back, decline) = match plan.action {
+        Action::CancelTimer { .. } => ("/timers", "Keep timer"),
+        _ => ("/", "Cancel"),
+    };
     let form = html! {
         form.body method="post" action=(request.to("/act")) {
             @for warning in &plan.warnings { p.warning { (prose(warning)) "." } }
@@ -39,7 +44,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
                 input type="hidden" name="plan" value=(packed(&plan));
                 label.field { "Reason" input name="reason" maxlength="500" value=[request.text("reason")]; }
                 (typed(plan.number_to_type()))
-                div.row { button.btn.main { (verb) } a.btn href=(request.to("/")) { "Cancel" } }
+                div.row { button.btn.main { (verb) } a.btn href=(request.to(back)) { (decline) } }
             }
         }
         (plan_options(request, &plan.action))

@@ -9,6 +9,7 @@ mod overview;
 mod rate_limits;
 mod recurring;
 mod subscriptions;
+mod timers;
 
 use maud::html;
 use relaybus::Error;
@@ -18,7 +19,7 @@ use crate::reading::in_time;
 use crate::request::AuthorizedRequest;
 use crate::view::frame::Page;
 
-pub(crate) const PATHS: [&str; 12] = [
+pub(crate) const PATHS: [&str; 13] = [
     "/",
     "/handlers",
     "/subscriptions",
@@ -27,6 +28,7 @@ pub(crate) const PATHS: [&str; 12] = [
     "/delivery",
     "/dead",
     "/keys",
+    "/timers",
     "/workers",
     "/find",
     "/actions",
@@ -43,6 +45,7 @@ pub(crate) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             "/delivery" => delivery::page(request).await?,
             "/dead" => dead::page(request, overview).await?,
             "/keys" => lists::keys(request, overview).await?,
+            "/timers" => timers::page(request, overview).await?,
             "/workers" => lists::workers(request, overview).await?,
             "/find" => lists::find(request, overview).await?,
             "/actions" => actions::record(request, overview).await?,

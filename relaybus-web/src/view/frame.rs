@@ -150,6 +150,7 @@ fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
             count(|all| all.totals.dead),
         ),
         ("/keys", "Blocked keys", "k", icons::KEY, held),
+        ("/timers", "Timers", "t", icons::TIMER, None),
         ("/workers", "Workers", "w", icons::WORKERS, workers),
         ("/actions", "Actions", "a", icons::HISTORY, None),
     ];
@@ -158,13 +159,14 @@ fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
     } else {
         &request.path
     };
+    let is_shown = |path: &str| path != "/timers" || path == here || request.site.has_timers();
     html! {
         div class="where" title=[overview.map(|all| &all.store)] {
             (icons::STORE) (overview.map_or("no store", |all| all.services.first().unwrap_or(&all.store)))
             @if let Some(name) = &request.site.settings.environment { span.env { (name) } }
         }
         nav.nav aria-label="Pages" {
-            @for (path, name, key, icon, count) in pages {
+            @for (path, name, key, icon, count) in pages.into_iter().filter(|page| is_shown(page.0)) {
                 a href=(request.to(path)) data-key=(key) aria-current=[(path == here).then_some("page")] {
                     (icon) (name) " "
                     @if let Some(count) = count { span.count.hot[path == "/dead"] { (count) } }

@@ -28,6 +28,7 @@ pub(crate) const WORKERS: Icon = Icon("M2.5 3h11v4h-11zM2.5 9h11v4h-11zM5 5h.01M
 pub(crate) const NO_WORKER: Icon =
     Icon("M2.5 3h8M13.5 3v4H9M2.5 3v4H6M2.5 9h4M2.5 9v4h9M13.5 9v2M2 2l12 12");
 pub(crate) const HISTORY: Icon = Icon("M2.5 8a5.5 5.5 0 1 0 1.8-4M2.5 2.5V5H5M8 5v3.2l2 1.3");
+pub(crate) const TIMER: Icon = Icon("M3 9a5 5 0 1 0 10 0A5 5 0 1 0 3 9M8 6.5V9M6.5 1.8h3");
 pub(crate) const LOCK: Icon = Icon("M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2");
 pub(crate) const THEME: Icon =
     Icon("M2.5 8a5.5 5.5 0 1 0 11 0a5.5 5.5 0 1 0-11 0M8 2.5v11M8 5h4M8 8h5.5M8 11h4");

@@ -194,6 +194,7 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                     (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
                     _ if need.kind == NeedKind::Impaired || need.command.starts_with("relaybus workers") => { a.btn href=(request.to("/workers")) { "View workers" } }
                     _ if need.kind == NeedKind::Database => {}
+                    _ if need.kind == NeedKind::Timer => { a.btn href=(request.to("/timers")) { "View timers" } }
                     // Only the pause of a backfill has no remedy.
                     (.., None) if need.kind == NeedKind::Paused => { a.btn href=(request.to("/actions")) { "View action" } }
                     (_, Some(id), _) => { a.btn href=(request.to("/handlers").with("id", id)) { "View handler" } }

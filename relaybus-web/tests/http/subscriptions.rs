@@ -85,6 +85,8 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
     while admin.overview().await.unwrap().totals.workers == 0 {
         tokio::task::yield_now().await;
     }
+    // A dashboard caches its overview, so each change of the store gets a new one.
+    let router: &Router = &dashboard(admin.clone()).router();
     for path in ["/subscriptions", "/handlers?id=%3Ci%3Eold"] {
         for who in [TOKEN, LOOK] {
             let html: String = ask(router, path, &[who], "").await.1;
@@ -101,6 +103,7 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
     }
 
     publish_without_handlers(&store).await;
+    let router: &Router = &dashboard(admin.clone()).router();
     let overview: String = page(router, "/").await;
     assert!(
         overview.contains("View handler") && !overview.contains("Unsubscribe…"),

@@ -1,5 +1,6 @@
 //! The table of `docs/changing.md`, row by row: the documented order on every store, and all orders in memory.
 
+mod pending_timers;
 mod rows;
 mod services;
 

@@ -1,0 +1,119 @@
+//! Timers in the CLI.
+
+use std::time::{Duration, SystemTime};
+
+use relaybus::admin::Action;
+use relaybus::admin::words::shell_word;
+use relaybus::clock::VirtualClock;
+use relaybus::{Event, RelayBus};
+use relaybus_stores::SqliteStore;
+use serde_json::Value;
+
+use crate::incident_drill::{Evening, HOSTILE, SECRET};
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("trial.ending.v1", key = account)]
+struct TrialEnding {
+    account: String,
+    note: String,
+}
+
+/// Sets timers as if an hour ago, each with its delay. The file must have the table.
+pub(crate) fn set(evening: &Evening, file: &str, timers: &[(&str, &str)]) {
+    evening.runtime.block_on(async {
+        let store = SqliteStore::builder(evening.folder.path().join(file)).timers(true);
+        let earlier: SystemTime = SystemTime::now() - Duration::from_secs(3_600);
+        let bus = RelayBus::builder(store.build().await.unwrap())
+            .clock(VirtualClock::starting_at(earlier.into()))
+            .build()
+            .unwrap();
+        for (name, delay) in timers {
+            let (account, note) = ("account-7".to_owned(), SECRET.to_owned());
+            let publish = bus.publish_detached(TrialEnding { account, note });
+            publish.delay(*delay).timer(*name).await.unwrap();
+        }
+    });
+}
+
+fn cli(evening: &Evening, code: i32, command: &str) -> String {
+    evening.sh(
+        code,
+        &format!("RELAYBUS_STORE=timers.db relaybus {command}"),
+    )
+}
+
+fn json(evening: &Evening, command: &str) -> Value {
+    serde_json::from_str(&cli(evening, 0, &format!("{command} --json"))).unwrap()
+}
+
+#[test]
+fn setup_adds_timers_and_the_list_has_pages() {
+    let evening = &Evening::on_sqlite();
+    cli(evening, 0, "setup");
+    assert!(!cli(evening, 0, "setup --print").contains("relaybus_timers"));
+    assert!(cli(evening, 0, "setup --print --timers").contains("relaybus_timers"));
+    assert!(cli(evening, 0, "timers").contains("relaybus setup --timers"));
+    assert_eq!(json(evening, "timers")["items"], Value::Array(Vec::new()));
+    assert!(cli(evening, 2, "timers cancel a --yes").contains("has no timers"));
+    cli(evening, 0, "setup --timers");
+    assert_eq!(cli(evening, 0, "timers"), "No pending timers.\n");
+
+    set(
+        evening,
+        "timers.db",
+        &[("trial:c", "3d"), (HOSTILE, "2d"), ("trial:a", "1d")],
+    );
+    let first: String = cli(evening, 0, "timers --limit 2");
+    for part in ["trial:a", "trial.ending.v1", "account-7", "\\u{202e}"] {
+        assert!(first.contains(part), "{first}");
+    }
+    for never in ["trial:c", SECRET, "\u{1b}", "\u{202e}"] {
+        assert!(!first.contains(never), "{first}");
+    }
+    let (_, after) = first.trim_end().split_once("more results: add ").unwrap();
+    let rest: Value = json(evening, &format!("timers {after}"));
+    assert_eq!(rest["items"][0]["name"], "trial:c");
+    assert_eq!(rest["items"][0]["eventType"], "trial.ending.v1");
+    assert!(
+        rest["items"][1].is_null() && rest["next"].is_null(),
+        "{rest}"
+    );
+    cli(evening, 2, "timers --after nonsense");
+    cli(evening, 0, "status");
+}
+
+#[test]
+fn an_overdue_timer_is_reported_and_a_cancel_is_confirmed_and_audited() {
+    let evening = &Evening::on_sqlite();
+    cli(evening, 0, "setup --timers");
+    set(
+        evening,
+        "timers.db",
+        &[("trial:late", "1m"), (HOSTILE, "1d")],
+    );
+    assert!(cli(evening, 1, "status").contains("The timer trial:late has been due"));
+
+    assert!(cli(evening, 0, "timers cancel trial:late --dry-run").contains("never published"));
+    assert!(cli(evening, 2, "timers cancel trial:late").contains("--yes"));
+    cli(evening, 2, "timers cancel '' --yes");
+    let cancel: &str = "timers cancel trial:late --reason refunded --yes";
+    assert!(cli(evening, 0, cancel).contains("The timer is cancelled"));
+    assert!(cli(evening, 1, cancel).contains("No timer with this name was pending"));
+    cli(evening, 0, "status");
+    let log: Value = json(evening, "actions");
+    assert_eq!((&log[1]["count"], &log[0]["count"]), (&1.into(), &0.into()));
+    assert_eq!(log[1]["reason"], "refunded");
+
+    // The name starts with a dash, so the printed command needs `--`.
+    let printed: String = Action::cancel_timer(HOSTILE).command();
+    assert_eq!(
+        printed,
+        format!("relaybus timers cancel -- {}", shell_word(HOSTILE))
+    );
+    cli(
+        evening,
+        0,
+        &printed.replacen("relaybus timers cancel", "timers cancel --yes", 1),
+    );
+    assert_eq!(cli(evening, 0, "timers"), "No pending timers.\n");
+}

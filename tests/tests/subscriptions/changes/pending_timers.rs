@@ -1,0 +1,203 @@
+//! The row "while timers are pending": handlers change between the set of a timer and its firing.
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::{Arc, Mutex, Once};
+
+use relaybus::admin::{Action, Actor, HandlerId, NeedKind};
+use relaybus::store::{AnyStore, EventQuery};
+use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
+use relaybus_stores::SqliteStore;
+use relaybus_tests::deployment::{Closed, Opened, closed, opened, start};
+use tracing_subscriber::filter::LevelFilter;
+
+use crate::place::Place;
+
+/// The versions of one service. Timers fire only in `fire`, because no other bus runs while one is pending.
+struct Service {
+    place: Place,
+    memory: MemoryStore,
+    /// The id of the handler of each call.
+    calls: Arc<Mutex<Vec<&'static str>>>,
+}
+
+impl Service {
+    async fn store(&self) -> AnyStore {
+        let Place { address, name, .. } = &self.place;
+        #[cfg(feature = "postgres")]
+        if address.starts_with("postgres") {
+            let builder = relaybus_stores::PostgresStore::builder(address).schema(name);
+            return AnyStore::new(Arc::new(builder.timers(true).build().unwrap()));
+        }
+        #[cfg(feature = "mongodb")]
+        if address.starts_with("mongodb") {
+            let options = relaybus_stores::mongodb::MongoOptions::new().database(name);
+            return AnyStore::new(Arc::new(
+                options.timers(true).connect(address).await.unwrap(),
+            ));
+        }
+        if self.place.is_memory() {
+            return AnyStore::new(Arc::new(self.memory.clone()));
+        }
+        let builder = SqliteStore::builder(Path::new(address).join(name)).timers(true);
+        AnyStore::new(Arc::new(builder.build().await.unwrap()))
+    }
+
+    /// A version with one handler.
+    async fn version<E: Event>(&self, id: &'static str, is_durable: bool) -> RelayBus {
+        let calls = Arc::clone(&self.calls);
+        let handler = Handler::new(id, move |_: Envelope<E>, _| {
+            calls.lock().unwrap().push(id);
+            async {}
+        });
+        let builder = RelayBus::builder(self.store().await).durable_subscriptions(is_durable);
+        builder.handler(handler).build().unwrap()
+    }
+
+    /// Runs the old version of the handler `id`, which leaves a due timer behind.
+    async fn set<E: Event>(&self, id: &'static str, is_durable: bool, event: E) {
+        let old: RelayBus = self.version::<E>(id, is_durable).await;
+        start(&old).await.unwrap();
+        old.stop().await.unwrap();
+        let setter: RelayBus = self.version::<E>(id, is_durable).await;
+        setter.drain().await.unwrap();
+        setter.publish_detached(event).timer(id).await.unwrap();
+        setter.stop().await.unwrap();
+    }
+
+    /// Drains a version with the handler `id`, and returns the calls of all handlers.
+    async fn fire<E: Event>(&self, id: &'static str) -> Vec<&'static str> {
+        let new: RelayBus = self.version::<E>(id, true).await;
+        new.drain().await.unwrap();
+        assert_eq!(new.admin().timers(None, 1).await.unwrap().items, []);
+        new.stop().await.unwrap();
+        std::mem::take(&mut self.calls.lock().unwrap())
+    }
+
+    async fn operator(&self) -> RelayBus {
+        RelayBus::builder(self.store().await).build().unwrap()
+    }
+
+    async fn act(&self, action: Action) {
+        let admin = self.operator().await.admin().allow_unknown_handlers();
+        let plan = admin.plan(action).await.unwrap();
+        admin.act(plan, &Actor::new("test"), "").await.unwrap();
+    }
+}
+
+fn id(handler: &str) -> HandlerId {
+    HandlerId::new(handler).unwrap()
+}
+
+fn hand_over(from: &str, to: &str) -> Action {
+    let (from, to) = (id(from), id(to));
+    Action::HandOver { from, to }
+}
+
+async fn check(place: fn() -> Place) {
+    let service = || Service {
+        place: place(),
+        memory: MemoryStore::new().timers(true),
+        calls: Arc::default(),
+    };
+    let services: [Service; 3] = [service(), service(), service()];
+    a_subscribed_handler_is_chosen_at_the_firing(&services[0]).await;
+    an_unsubscribed_handler_keeps_its_delivery(&services[1]).await;
+    a_retired_event_type_is_stored_and_logged(&services[2]).await;
+    for service in services {
+        service.place.remove().await;
+    }
+}
+
+async fn a_subscribed_handler_is_chosen_at_the_firing(service: &Service) {
+    service.set("old", true, opened(1)).await;
+    service.act(hand_over("old", "new")).await;
+    assert_eq!(service.fire::<Opened>("new").await, ["new"]);
+    let left = service.operator().await.statistics().await.unwrap();
+    assert_eq!(left.pending, 0, "the old id has a delivery");
+}
+
+async fn an_unsubscribed_handler_keeps_its_delivery(service: &Service) {
+    service.set("old", false, opened(1)).await;
+    assert!(service.fire::<Closed>("other").await.is_empty());
+    let needs = service.operator().await.admin().needs().await.unwrap();
+    let mut orphans = needs.iter().filter(|need| need.kind == NeedKind::NoWorker);
+    assert!(
+        orphans.any(|need| need.handler == Some(id("old"))),
+        "{needs:?}"
+    );
+    service.act(hand_over("old", "new")).await;
+    assert_eq!(service.fire::<Opened>("new").await, ["new"]);
+}
+
+async fn a_retired_event_type_is_stored_and_logged(service: &Service) {
+    static LOGGING: Once = Once::new();
+    // A subscriber of one thread would miss a line that another thread has reached first.
+    LOGGING.call_once(|| {
+        let subscriber = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
+        subscriber
+            .with_thread_names(true)
+            .with_writer(|| Log)
+            .init();
+    });
+    service.set("ledger", true, closed(1)).await;
+    let retire = Action::Unsubscribe {
+        handler: id("ledger"),
+        event_type: Some(Closed::TYPE),
+        discard: false,
+    };
+    service.act(retire).await;
+    assert!(service.fire::<Opened>("ledger").await.is_empty());
+
+    let log = String::from_utf8(LOG.lock().unwrap().clone()).unwrap();
+    let test = std::thread::current();
+    let parts = [
+        test.name().unwrap(),
+        "event has no handler and no route",
+        "account.closed.v1",
+    ];
+    let is_warning = |line: &str| parts.iter().all(|part| line.contains(part));
+    assert!(log.lines().any(is_warning), "{log}");
+    let stored = service
+        .operator()
+        .await
+        .list_events(&EventQuery::all())
+        .await;
+    assert_eq!(stored.unwrap().events.len(), 1);
+}
+
+static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+
+struct Log;
+
+impl Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        LOG.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn memory() {
+    check(Place::memory).await;
+}
+
+#[tokio::test]
+async fn sqlite() {
+    check(Place::sqlite).await;
+}
+
+#[cfg(feature = "postgres")]
+#[tokio::test]
+async fn postgres() {
+    check(Place::postgres).await;
+}
+
+#[cfg(feature = "mongodb")]
+#[tokio::test]
+async fn mongodb() {
+    check(Place::mongodb).await;
+}
