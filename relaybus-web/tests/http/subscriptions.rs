@@ -104,7 +104,7 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
 
     publish_without_handlers(&store).await;
     let router: &Router = &dashboard(admin.clone()).router();
-    let overview: String = page(router, "/").await;
+    let overview: String = page(router, "").await;
     assert!(
         overview.contains("View handler") && !overview.contains("Unsubscribe…"),
         "{overview}"
