@@ -21,7 +21,8 @@ use super::{Capabilities, EventStore, Family, IsolationLevel, NewEvent, Transact
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 
-/// The database ends the transaction of a frozen bus after this long, which releases its timers and keys.
+/// PostgreSQL ends the transaction of a frozen bus after this long, which releases its timers and keys. MongoDB applies
+/// its own limit of 60 seconds, and SQLite has none.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A timer as a store keeps it.
