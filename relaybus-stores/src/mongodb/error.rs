@@ -43,8 +43,9 @@ const WRITE_CONCERN_FAILED: i32 = 64;
 pub(super) const DUPLICATE: i32 = 11_000;
 
 /// The server error codes that count as a transaction conflict: `LockTimeout`, `WriteConflict`, `SnapshotTooOld`,
-/// `SnapshotUnavailable`, the two codes of [`is_aborted`], and the codes for a chunk or database that has moved to
-/// another shard (`StaleEpoch`, `StaleDbVersion`, `StaleChunkHistory`, `MigrationConflict` and `StaleConfig`).
+/// `SnapshotUnavailable`, `NoSuchTransaction`, `TransactionExceededLifetimeLimitSeconds`, and the codes for a chunk or
+/// database that has moved to another shard (`StaleEpoch`, `StaleDbVersion`, `StaleChunkHistory`, `MigrationConflict`
+/// and `StaleConfig`).
 const CONFLICTS: [i32; 11] = [24, 112, 239, 246, 251, 290, 150, 249, 250, 272, 13_388];
 /// The server error codes that mean an outage: the server is shutting down, is not the primary, or cannot reach enough
 /// members of the replica set.
@@ -84,7 +85,8 @@ pub(super) fn is_aborted(error: &DriverError) -> bool {
     matches!(code(error), Some(251 | 290))
 }
 
-/// Classifies a driver error by its message, because a wrapper such as `anyhow::Error` leaves nothing else of it.
+/// Classifies an error by parsing its message in the MongoDB driver's format. This is the fallback for a driver error
+/// that cannot be downcast, because a wrapper such as `anyhow::Error` hides its type.
 pub(super) fn fault_from_message(error: &dyn std::error::Error) -> Option<StoreFault> {
     let message: String = error.to_string();
     let (kind, rest) = message.strip_prefix("Kind: ")?.split_once(", labels: {")?;

@@ -37,17 +37,18 @@ pub(super) struct Inner {
     pub(super) transactions: Arc<Transactions>,
     pub(super) key_locks: KeyLocks,
     pub(super) subscriptions_version: Arc<SubscriptionsVersion>,
-    /// The lowest event position that this store has not assigned yet. It keeps positions increasing if the clock does
-    /// not.
+    /// The lowest position that this store may give to the next event. Positions are the numbers that order stored
+    /// events. They are derived from the clock, and this value keeps them increasing if the clock jumps back.
     pub(super) next_position: Mutex<i64>,
-    /// Where an unfinished purge resumes: the storage time and the position of the last event that it examined.
+    /// Where an unfinished purge of old events resumes: the storage time and the position (the number that orders
+    /// stored events) of the last event that it examined.
     pub(super) purge_cursor: Mutex<Option<(i64, i64)>>,
     pub(super) lease_observations: Mutex<LeaseObservations>,
-    /// The time of the last heartbeat of each session that this store lost and that no new session has replaced yet.
+    /// The time of the last heartbeat of each of this store's sessions that was taken over and has not been replaced
+    /// yet. The replacement session uses it to tell whether missed heartbeats caused the takeover.
     pub(super) lost_heartbeats: Mutex<Vec<relaybus::clock::Timestamp>>,
-    /// Set once the server has returned the keys of a per-key scan (`heads_query` in `claim::scan`) out of order. From
-    /// then
-    /// on, that query sorts its results explicitly.
+    /// Whether the query that pages through the head of every ordering key (`heads_query` in `claim::scan`) must sort
+    /// its results. It relies on the index order instead, until the server has once returned a page out of key order.
     pub(super) heads_need_sort: AtomicBool,
     pub(super) insert_batcher: Arc<InsertBatcher>,
     pub(super) admin_query_permits: Semaphore,

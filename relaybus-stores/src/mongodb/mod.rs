@@ -76,10 +76,11 @@ use crate::delegate::delegate;
 use crate::optional_steps::{Goal, require_indexes};
 use inner::Inner;
 
-/// The pool size of a client that the store creates, unless the URL sets `maxPoolSize`. It is large because each write
-/// occupies a connection while it waits for a majority.
+/// The connection pool size of a MongoDB client that the store creates, unless the URL sets `maxPoolSize`. It is large
+/// because each write occupies a connection until a majority of the replica set has acknowledged it.
 const CONNECTIONS: u32 = 100;
-/// How long `close` waits for the driver sessions and cursors of the store's own client to end.
+/// How long `close` waits for the MongoDB client to shut down, if the store created that client. The shutdown waits
+/// until all of the client's `ClientSession`s and cursors have been dropped.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The MongoDB store. See the [module documentation](self) for its guarantees.
@@ -148,8 +149,8 @@ impl MongoStore {
     /// # Cancel safety
     /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
-        // Verify first, so that a mistyped database name or prefix fails instead of creating and finalizing an empty
-        // store.
+        // Check first that the collections exist. With a mistyped database name or prefix, the setup below would
+        // otherwise create an empty store, and this call would finalize that one.
         self.verify().await?;
         require_indexes(&self.inner.missing_index_names().await?)?;
         self.complete_setup().await?;

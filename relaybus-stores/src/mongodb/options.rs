@@ -14,7 +14,7 @@ pub const DEFAULT_COLLECTION_PREFIX: &str = "relaybus_";
 pub const DEFAULT_PURGE_BATCH: usize = 500;
 /// The default time that other workers wait, after a worker's lease has expired, before they take over its deliveries.
 pub const DEFAULT_TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
-/// The default time that a worker may be silent before other workers take over its deliveries.
+/// The default time that a worker may miss its heartbeats before other workers take over its deliveries.
 pub const DEFAULT_SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
 const MAX_PURGE_BATCH: usize = 10_000;

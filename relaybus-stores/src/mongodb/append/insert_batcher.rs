@@ -1,8 +1,9 @@
-//! Combines concurrent detached publishes into one insert command, if each consists of a single document.
+//! Combines concurrent publishes that run outside the caller's transaction (`publish_detached`) into one insert
+//! command, if each consists of a single document.
 //!
-//! Publishes that are waiting for a free insert slot are sent together. Each document is atomic by itself, and each
-//! publisher gets its own result. The insert runs in a separate task, so cancelling one publisher does not affect the
-//! others.
+//! Only a few insert commands run at once, and the publishes that arrive in the meantime are sent together in the next.
+//! Each document is atomic by itself, and each publisher gets its own result. The insert runs in a separate task, so
+//! cancelling one publisher does not affect the others.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,8 +17,8 @@ use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::Server;
 use crate::mongodb::error::{DUPLICATE, STORING, cause, is_outage, store_error};
 
-/// The maximum number of concurrent insert commands. Each waits for a majority acknowledgement, so with a limit of one,
-/// a publish would wait for two of them: that of the running insert, and then its own.
+/// The maximum number of concurrent insert commands. Each waits until a majority of the replica set acknowledges it.
+/// With a limit of one, a publish would wait for two acknowledgements: that of the running insert, and then its own.
 const MAX_CONCURRENT_INSERTS: usize = 4;
 
 #[derive(Debug)]

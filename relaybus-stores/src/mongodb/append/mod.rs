@@ -99,7 +99,8 @@ impl Inner {
     }
 
     /// Rejects a batch whose handlers were chosen from outdated subscriptions. If the batch has already been written,
-    /// `written` is that result, and the error lists the events that were stored.
+    /// `written` is the result of that write, and the error lists the stored events so that the bus can add their
+    /// missing deliveries.
     async fn check_subscriptions(&self, batch: &AppendBatch, written: Option<&Appended>) -> Result {
         if self.subscriptions_version.is_current(batch).await? {
             return Ok(());
@@ -191,8 +192,9 @@ impl Inner {
                 _ => self.key_locks.try_lock(key, &state.name),
             };
             if guard.is_none() && state.may_rerun {
-                // Another transaction holds this key's in-process lock. As after a write conflict on the server, this
-                // transaction must not be able to commit without its event.
+                // Another transaction of this store is publishing to the same key and holds its in-process lock. Fail
+                // as a write conflict on the server would, so that the caller retries. The flag prevents a caller that
+                // ignores the error from committing without its event.
                 state.has_partial_publish.store(true, Ordering::Relaxed);
                 lock(&state.contended_keys).extend(lock_hashes(batch));
                 return Err(Error::SerializationFailure { source: None });
@@ -210,8 +212,10 @@ impl Inner {
         batch: &AppendBatch,
         now: Timestamp,
     ) -> Result<Appended> {
-        // Every server response sets the session's operation time, so a session without one has sent no command yet. A
-        // reused handler session already has one, so its transaction is never restarted here.
+        // After a conflict, the loop restarts the transaction only if this publish is its first command, because
+        // earlier work would be lost. Every server response sets the `ClientSession`'s operation time, so `None` means
+        // that nothing was sent yet. A `ClientSession` that is reused from an earlier handler call already has an
+        // operation time, so its transaction is never restarted here.
         let is_first = session.operation_time().is_none();
         let mut backoff = Backoff::new(state.budget.unwrap_or(TIMEOUT));
         let mut check = DuplicateCheck::SuppliedIds;
@@ -252,8 +256,9 @@ impl Inner {
         let mut plan = Plan::new(batch, known, now)?;
         self.assign_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;
-        // Add the new handlers to the existing events. A concurrent purge that has not seen the new deliveries then no
-        // longer matches those events.
+        // If an event was already stored and has now gained deliveries, add their handlers to its list of handlers. A
+        // concurrent purge deletes an event only if that list has not grown, so it cannot delete one that the new
+        // deliveries need.
         commands.update(plan.added_handlers()).await?;
         Ok(Appended {
             outcomes: plan.outcomes,
@@ -261,8 +266,9 @@ impl Inner {
     }
 }
 
-/// Returns the hashes of the in-process locks (see `key_locks`) that a publisher of this batch needs: one for each
-/// ordering key and one for each event id that the caller supplied.
+/// Returns the hashes that identify the in-process locks for this batch: one for each ordering key and one for each
+/// event id that the caller supplied. With these locks, publishers in one process wait for each other instead of
+/// failing with write conflicts on the server.
 fn lock_hashes(batch: &AppendBatch) -> BTreeSet<u64> {
     let keys = batch.events.iter().filter_map(NewEvent::order_key);
     // Two transactions that store the same id also conflict. The hash is inverted so that an id does not share its lock

@@ -146,15 +146,16 @@ impl<'b> Plan<'b> {
         }
     }
 
-    /// Converts a time from the publisher's clock to the clock of the storage time, in microseconds.
+    /// Converts a time on the publisher's clock to the store's clock, which may be the server's, in microseconds. `now`
+    /// and `publisher_time` are the time of this publish on those two clocks, so their difference is the offset.
     fn by_store_clock(&self, at: Timestamp) -> i64 {
         let now = self.now.as_micros();
         let shift = now.saturating_sub(self.publisher_time.as_micros());
         at.as_micros().saturating_add(shift)
     }
 
-    /// Returns a filter and an update for each existing event that gains handlers. The update appends them to the
-    /// event's list `hs`.
+    /// Returns a filter and an update for each existing event that gains handlers. The update appends them to `hs`, the
+    /// event's list of the handlers that have had a delivery of it.
     pub(super) fn added_handlers(&self) -> Vec<(Document, Document)> {
         let grown = self
             .events
@@ -201,8 +202,9 @@ impl<'b> Planned<'b> {
         }
     }
 
-    /// Plans a delivery for each handler of `copy` (one publication of this event) that the event does not have yet,
-    /// unless the event is erased. Returns the number of deliveries added.
+    /// Plans a delivery for each handler of `copy` that has none for this event yet, unless the event's payload was
+    /// erased. `copy` is one publication of the event, whose id may be published several times. Returns the number of
+    /// deliveries added.
     fn add(&mut self, copy: &'b NewEvent) -> usize {
         let before = self.added.len();
         for handler in copy.handlers.iter().filter(|_| !self.is_erased) {
@@ -219,7 +221,8 @@ impl<'b> Planned<'b> {
         self.added.iter().map(|(handler, _)| handler.as_str())
     }
 
-    /// Starts a document with the fields that an event and its separate delivery documents have in common.
+    /// Starts a document for this event, or for one of its deliveries that is stored separately, with the fields that
+    /// both kinds have: id, position, event type, ordering key and, for a large event, size.
     fn document(&self, id: RawBsonRef<'_>) -> RawDocumentBuf {
         let mut document = RawDocumentBuf::new();
         append_id(&mut document, cstr!("_id"), id);
@@ -257,7 +260,8 @@ impl<'b> Planned<'b> {
     }
 }
 
-/// Appends an event id or a delivery id. bson 2 and bson 3 have no common method for appending a `RawBsonRef`.
+/// Appends an event id or a delivery id. It matches on the type because the driver can be built with version 2 or 3 of
+/// the `bson` crate, and those have no common method for appending a `RawBsonRef`.
 fn append_id(document: &mut RawDocumentBuf, key: &CStr, id: RawBsonRef<'_>) {
     match id {
         RawBsonRef::Binary(bytes) => document.append(key, bytes.to_binary()),

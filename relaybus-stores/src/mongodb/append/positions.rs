@@ -17,8 +17,9 @@ use crate::mongodb::encoding::documents::{long, number_at, position_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 
-/// The first and last time-based position of one key's events in a batch, and the offset that raises them above the
-/// key's counter.
+/// The positions (the numbers that order stored events) of one ordering key's events in a batch. `first` and `last` are
+/// derived from the clock. `raise` is added to each position, so that all exceed the key's stored counter, which is the
+/// position of its previous event.
 struct Span {
     first: i64,
     last: i64,
@@ -32,9 +33,9 @@ impl Inner {
         plan: &mut Plan<'_>,
         now: Timestamp,
     ) -> Result<()> {
-        // The keys are written in sorted order, so that one of two concurrent batches with the same keys locks them
-        // all. On a sharded cluster, each batch can lock its keys on a different shard. Both then conflict, and random
-        // delays separate their retries.
+        // Each ordering key has a counter document, which this transaction locks by updating it. The map sorts the
+        // keys, so that of two concurrent batches with the same keys, one gets all the locks. On a sharded cluster, the
+        // two can still each lock a counter on a different shard. Both then fail, and retry after random delays.
         let mut spans = BTreeMap::new();
         let first = self.reserve(plan.events.len(), now);
         for (position, event) in (first..)

@@ -22,13 +22,14 @@ use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 
 const LIFETIME: Duration = Duration::from_secs(2);
-/// Extra waiting time after a version change, because the clocks of other processes may run at slightly different
-/// rates.
+/// A process that changes the subscriptions waits until every publisher's cached version of them has expired. It waits
+/// this much longer, because the clocks of other processes may run at slightly different rates.
 const MARGIN: Duration = Duration::from_millis(20);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// The background refresh stops when the process has not published for this long.
+/// The background task that refreshes the cached version of the subscriptions stops when the process has not published
+/// for this long.
 const IDLE: Duration = Duration::from_secs(60);
-/// The `_id` of the document in the collection `meta` that holds the version.
+/// The `_id` of the document in the collection `meta` that holds the version of the durable subscriptions.
 const ID: &str = "subscriptions";
 
 #[derive(Debug)]
@@ -39,9 +40,9 @@ pub(crate) struct SubscriptionsVersion {
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the last read of the version was sent, and the version that it returned.
+    /// When the last query for the version of the durable subscriptions was sent, and the version that it returned.
     read: Option<(Instant, i64)>,
-    /// When the last publish began. This is `Some` exactly while the background refresh task is running.
+    /// When the last publish began. This is `Some` exactly while the background task that refreshes `read` is running.
     published_at: Option<Instant>,
 }
 
@@ -83,8 +84,8 @@ impl SubscriptionsVersion {
                 .first()
                 .and_then(|one| number_at(one, "version"))
                 .unwrap_or(0),
-            // A database user with privileges only on the collections of release 0.2.0 cannot read `meta`. It keeps
-            // working, without durable subscriptions.
+            // A database user may have privileges only on the collections that relaybus 0.2.0 used, which do not
+            // include `meta`. Such a process keeps working, without durable subscriptions.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
                 if lock(&self.state).read.is_none() {
                     tracing::warn!(
@@ -103,8 +104,9 @@ impl SubscriptionsVersion {
         Ok(version)
     }
 
-    /// Changes the version, then waits until every publisher's cached version has expired. The new version is random,
-    /// so that a database restored from a backup is unlikely to repeat a version that a publisher has cached.
+    /// Changes the version of the durable subscriptions, then waits until every publisher's cached version has expired.
+    /// The new version is random, so that a database restored from a backup is unlikely to repeat a version that a
+    /// publisher has cached.
     pub(crate) async fn advance(&self) -> Result {
         let version = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
         let update =
@@ -128,7 +130,8 @@ async fn renew(version: Weak<SubscriptionsVersion>) {
         if lock(&version.state).published_at.take_if(is_idle).is_some() {
             return;
         }
-        // After a failure, the next publish reads the version itself and reports the error.
+        // Ignore a failed refresh. Once the cached version has expired, the next publish reads it and reports the
+        // error.
         let _ = version.read().await;
     }
 }

@@ -16,10 +16,11 @@ use crate::mongodb::encoding::documents::{PARKED, id_of};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 
-/// A backward clock jump of at most this size is not corrected. The deliveries simply wait.
+/// A backward clock jump of at most this size is ignored: due times that it has put in the future are not reset, and
+/// those deliveries wait until the clock catches up.
 pub(super) const JUMP_TOLERANCE: Duration = Duration::from_millis(500);
-/// The maximum number of due times that one dispatch cycle resets per handler. It applies separately to deliveries with
-/// and without a key.
+/// The maximum number of due times that one dispatch cycle resets per handler after the clock has jumped back. It
+/// applies separately to deliveries with and without a key.
 const MAX_CORRECTED: usize = 2_000;
 
 impl Inner {

@@ -6,8 +6,8 @@ use relaybus::registry::HandlerId;
 use relaybus::store::queues::{QueueClaim, QueueSearch};
 use relaybus::store::{ClaimRequest, TurnRequest};
 
-/// The maximum number of deliveries that a session holds. Its document lists them all, with ids of up to 1.3 kB each,
-/// and is rewritten by every claim.
+/// The maximum number of deliveries that a session holds. The limit bounds the size of the session's document, which
+/// lists them all, with ids of up to 1.3 kB each, and is rewritten by every claim.
 const MAX_HELD: usize = 4_000;
 
 #[derive(Clone, Debug)]

@@ -48,8 +48,9 @@ impl Inner {
         let renews_first = session.was_interrupted && request.renew.is_some();
         let sweeps = prepare(session, request);
         if renews_first && session.reserved.is_empty() {
-            // The previous cycle was interrupted, so renew before reading. Otherwise a read that fails in every cycle
-            // would let the lease expire.
+            // The previous dispatch cycle failed or was cancelled, so renew the lease before reading deliveries,
+            // instead of at the end of the cycle. Otherwise a read that fails in every cycle would let the lease
+            // expire.
             match self
                 .write_session(session, &[], Vec::new(), request.renew)
                 .await
@@ -79,7 +80,7 @@ impl Inner {
     }
 
     /// Scans for due deliveries, then records the new claims and the lease renewal in the session's document. Fails
-    /// with `SessionLost` if it finds that document deleted.
+    /// with `SessionLost` if a takeover has deleted that document.
     async fn claim(
         &self,
         session: &mut MongoSession,
@@ -113,7 +114,8 @@ impl Inner {
             .await?;
         turn.more |= limits.queues.is_some() && turn.runs.len() < chosen;
         session.release_idle_buckets();
-        // An empty request is the dispatcher's check that the session still exists, so it must write the document.
+        // The dispatcher sends a request with nothing to claim or complete to check that its session still exists. Such
+        // a cycle must write the session's document, because that write fails if a takeover has deleted it.
         let is_bare = request.claim.is_none()
             && request.completed.is_empty()
             && request.finished.is_empty()
@@ -123,8 +125,8 @@ impl Inner {
         let renew: Option<Timestamp> = request
             .renew
             .or(beats.then(|| request.steady.after(session.lease)));
-        // Writes are slow just after an election, so a cycle that has already renewed the lease does not write again
-        // only to renew it.
+        // A cycle that follows a failed one has already renewed the lease at its start (`has_renewed`). Do not write
+        // again only to renew it: the failure may have been the election of a new primary, after which writes are slow.
         let must_renew = renew.is_some() && !has_renewed;
         if !held.is_empty() || session.document.is_dirty || must_renew || is_bare {
             self.write_session(session, &held, Vec::new(), renew)
@@ -182,8 +184,8 @@ impl Inner {
         if took && session.document.is_dirty {
             turn.look_again = Some(RECHECK_AFTER_RACE);
         }
-        // An event that was stored while this cycle was running does not indicate a clock jump, so allow for the time
-        // that has elapsed.
+        // `scanned.ahead` is the newest event's storage time, if that is later than `request.now`. It suggests that the
+        // clock jumped back, unless the event was simply stored during this cycle, so allow for the elapsed time.
         let present = request.now.after(elapsed_since(began) + JUMP_TOLERANCE);
         let ahead = scanned.ahead.filter(|&stored| stored > present);
         let corrected = self.handle_clock_jump(session, ahead, request.now).await?;
@@ -198,8 +200,9 @@ impl Inner {
         self.scan(session, limits, Vec::new()).await
     }
 
-    /// Reads the runs of the candidate keys, adds the scanned deliveries without a key, and returns those that fit the
-    /// claim's limits. Subtracts them from `limits`.
+    /// Chooses the runs to claim. It reads the runs of the ordering keys that scans have found to have due deliveries,
+    /// adds each scanned delivery without a key as a run of its own, and returns the runs that fit `limits`. It
+    /// subtracts them from `limits`.
     async fn find(
         &self,
         session: &mut MongoSession,

@@ -2,7 +2,8 @@
 //! far it has read each.
 //!
 //! The queries are combined into the dispatch cycle's single scan command, so they cannot have index hints. They sort
-//! by `q`, which only the index `queued` can do without reading every match, so the query planner prefers that index.
+//! by the queue name `q`, which only the index `queued` can do without reading every match, so the query planner
+//! prefers that index.
 
 use mongodb::bson::{Bson, RawDocument, doc};
 use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};
@@ -55,8 +56,9 @@ impl Inner {
         reads.collect()
     }
 
-    /// Builds the query for a handler's oldest due deliveries without a key. Each result is tagged with `index`, the
-    /// index of the search in the request, because several searches share one command.
+    /// Builds the query for a handler's oldest due deliveries without a key, from which the dispatcher learns which
+    /// queues have work. The dispatcher can request several such searches, which share one command, so each result is
+    /// tagged with `index`, the number of its search.
     pub(super) fn oldest_queued(&self, search: &QueueSearch, index: usize, now: i64) -> Query<'_> {
         let fields = doc! { "_id": 0, "is": "queued", "search": { "$literal": long(index) }, "q": 1, "u": 1 };
         self.server

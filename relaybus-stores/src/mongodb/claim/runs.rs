@@ -1,5 +1,5 @@
-//! Reads the runs of candidate keys. A run is always read from the key's head, regardless of which delivery made the
-//! key a candidate.
+//! Reads the runs of *candidate keys*: the ordering keys that may have due deliveries, according to a scan. A run is
+//! always read from the key's head, regardless of which of its deliveries the scan found.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -27,8 +27,8 @@ pub(super) struct CandidateRun {
     pub(super) exhausts_key: bool,
 }
 
-/// The keys of one handler that are read by one query, in index order. `limit` bounds the documents for all keys
-/// together.
+/// One query for the unfinished deliveries of several ordering keys of one handler. `keys` is sorted as the server
+/// returns them, and `limit` bounds the number of deliveries for all keys together.
 struct RunQuery<'w> {
     handler: &'w HandlerId,
     keys: Vec<Candidate>,
@@ -36,8 +36,9 @@ struct RunQuery<'w> {
 }
 
 impl Inner {
-    /// Reads the runs of the next candidate keys. Keys that became due after `before` stay queued, because the claim
-    /// has already found enough older deliveries without a key.
+    /// Takes ordering keys from the session's in-memory queues of keys that may have due deliveries, and reads a run
+    /// for each. Keys that became due after `before` stay queued, because the claim has already found enough older
+    /// deliveries without a key.
     pub(super) async fn read_runs(
         &self,
         session: &mut MongoSession,
@@ -81,7 +82,8 @@ impl Inner {
                         rows.truncate(length);
                         found.push(CandidateRun { rows, exhausts_key });
                     }
-                    // Earlier keys used up the query's limit, so this key was not read. Keep it for the next claim.
+                    // Several keys shared one query, and the earlier ones used up its row limit, so this key may have
+                    // deliveries that were not returned. Keep it for the next claim.
                     None if limit == 0 => scanner.put_back(key, due),
                     None => {}
                 }
@@ -101,7 +103,8 @@ impl Inner {
 
 /// Returns how many of a key's deliveries form the run. A run ends before a delivery that is not due or has a different
 /// claim counter than the head. A delivery that was claimed before runs alone, so that no other delivery uses up an
-/// attempt if it crashes its worker again. The exceptions are released runs, which `settle` marks with `rj`.
+/// attempt if it crashes its worker again. The exception is a run whose deliveries were released without a crash: the
+/// release sets their `rejoins_at` to their new claim counter, which lets them form a run again.
 fn run_length(rows: &[Row], limits: &ClaimLimits<'_>) -> usize {
     let fresh = rows.iter().take_while(|row| {
         let may_join = row.claims == row.rejoins_at && row.attempts == 0;
@@ -145,8 +148,8 @@ fn next_keys<'w>(
     next
 }
 
-/// Groups the candidate keys into queries. Planning each query costs the server time, so keys that probably have few
-/// deliveries share one.
+/// Groups the ordering keys whose runs are about to be read into queries. Planning each query costs the server time, so
+/// keys that probably have few deliveries share one. A key that may have more than one run (`is_long`) gets its own.
 fn run_queries<'w>(
     next: BTreeMap<&'w HandlerId, Vec<Candidate>>,
     limits: &ClaimLimits<'_>,

@@ -1,6 +1,7 @@
 //! The first read of a dispatch cycle. It finds due deliveries without a key and keys that have due deliveries. In a
 //! sweep, it also reads the other sessions and the pauses. These queries are combined into one command, so an idle
-//! worker's poll needs only one read. `scan::state` explains the two ways to find keys, the *window* and the *walk*.
+//! worker's poll needs only one read. Keys are found among the oldest due deliveries (the *window*) or, if that is
+//! full, by reading the head of every key (the *walk*): see `scan::state`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -25,15 +26,15 @@ use crate::mongodb::lease::session::{MongoSession, SessionHandler};
 use crate::mongodb::scan::state::{Candidate, Scanner};
 use crate::mongodb::settle::rate_limits::rate_limit_in;
 
-/// `WINDOW` is the number of oldest due deliveries that one scan reads to discover keys. `PAGE` is the number of keys
-/// that one query of a key-by-key scan (a walk) returns.
+/// A scan finds the ordering keys that have work by reading the `WINDOW` oldest due deliveries. If it gets that many,
+/// they may hide other keys, so the session also reads the head of every key, `PAGE` keys per query.
 const WINDOW: usize = 256;
 const PAGE: usize = 1_000;
 /// The maximum number of handlers that share one query. Each adds an index range, and the server merges at most 200
 /// ranges without an in-memory sort.
 const MAX_HANDLERS_PER_QUERY: usize = 64;
-/// How far before the present the next scan starts after a scan has caught up, in microseconds. The overlap finds
-/// deliveries that committed late and that no change stream reported.
+/// After a scan has read all due deliveries, the next one starts at a due time this many microseconds before that scan.
+/// The overlap finds deliveries that committed late and that no change stream reported.
 const SCAN_OVERLAP: i64 = 1_000_000;
 
 #[derive(Debug, Default)]
@@ -45,8 +46,8 @@ pub(super) struct Scanned {
     pub(super) server_time: Option<Timestamp>,
     /// When the newest event was stored, if that time is in the future. It indicates that the clock jumped backwards.
     pub(super) ahead: Option<Timestamp>,
-    /// One list for each queue search in the request: the oldest due deliveries if the search asks for those, otherwise
-    /// empty.
+    /// One list for each of the dispatcher's searches for priority and tenant queues that have work. It holds the
+    /// handler's oldest due deliveries, or stays empty if the search goes by queue name, which needs its own command.
     pub(super) found: Vec<Vec<QueueEntry>>,
     paused: PauseSet,
     rate_limits: Vec<RateLimit>,
@@ -151,8 +152,9 @@ impl Inner {
         Ok(scanned)
     }
 
-    /// Reads the next page of keys for each handler with a key-by-key scan (a walk) in progress, if the handler still
-    /// needs candidate keys or this cycle is a sweep.
+    /// Continues each handler's paged scan over the heads of all its ordering keys, if one is in progress, and queues
+    /// the keys that are due. It reads a page only if the handler has too few keys queued for this claim, or in a
+    /// sweep.
     async fn scan_heads(
         &self,
         session: &mut MongoSession,
@@ -178,8 +180,9 @@ impl Inner {
         {
             let heads = of_handler(&heads, id);
             if heads.len() == PAGE && !heads.is_sorted_by_key(|head| head.key.as_str()) {
-                // The server did not skip through the index in key order, so this page may be an arbitrary subset of
-                // the keys. The next cycle reads it again with an explicit sort.
+                // The query has no final sort, and relies on the server returning the keys in index order. This page is
+                // unsorted, so it may be an arbitrary subset, and continuing after its highest key could skip keys. The
+                // next cycle reads the page again with an explicit sort.
                 self.heads_need_sort.store(true, Ordering::Relaxed);
                 continue;
             }
@@ -251,9 +254,9 @@ fn any_of(ids: &[&HandlerId]) -> Document {
     doc! { "$in": ids.iter().map(|id| id.as_str()).collect::<Vec<_>>() }
 }
 
-/// Returns the groups of handlers that share a query for deliveries without a key, and the handlers that need more
-/// candidate keys. A handler with fewer free slots than the claim's total gets its own query, because otherwise its
-/// backlog could fill the shared result and hide the other handlers' deliveries.
+/// Returns the groups of handlers that share a query for deliveries without a key, and the handlers for which the scan
+/// must also look for ordering keys with due deliveries. A handler with fewer free slots than the claim's total gets
+/// its own query, because otherwise its backlog could fill the shared result and hide the other handlers' deliveries.
 fn groups<'w>(
     session: &mut MongoSession,
     limits: &ClaimLimits<'w>,
@@ -323,9 +326,10 @@ fn advance_keyed(
         let Some(handler) = session.handlers.get_mut(*id) else {
             continue;
         };
-        // A key-by-key scan (a walk) in progress may already have passed keys whose deliveries lie beyond this window
-        // of due deliveries, and it can last as long as the backlog. So the window keeps advancing during the walk, by
-        // one window per scan.
+        // `is_full` means that the query for the oldest due deliveries reached its limit, at the due time `end`. That
+        // starts a paged scan over the heads of all keys (`head_cursor`), which can last as long as the backlog and
+        // does not revisit keys that it has passed. To find those keys' deliveries in the meantime, the next query by
+        // due time continues after `end` instead of jumping to the present.
         let recent = limits.now.saturating_sub(SCAN_OVERLAP);
         let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
         handler.scanner.keyed_low_water_mark =
@@ -337,14 +341,15 @@ fn advance_keyed(
     }
 }
 
-/// What a scan has found out about one ordering key, either from the oldest due deliveries (the window) or from the
-/// key's head (the walk).
+/// What a scan has found out about one ordering key, either from those of its deliveries that are among the handler's
+/// oldest due ones, or from its head alone.
 struct ScannedKey {
     key: OrderingKey,
     bucket: u8,
     due: i64,
     last_due: i64,
-    /// The highest position among the key's scanned deliveries, or `i64::MAX` if the scan read only the key's head.
+    /// The highest position (the number that orders a key's events) among the key's scanned deliveries, or `i64::MAX`
+    /// if the scan read only the key's head.
     last: i64,
     rows: usize,
 }
@@ -356,7 +361,8 @@ fn of_handler(keys: &[RawDocumentBuf], id: &HandlerId) -> Vec<ScannedKey> {
     keys.filter_map(|key| ScannedKey::read(key)).collect()
 }
 
-/// Offers the scanned keys to the handler's queue of candidate keys, earliest due time first.
+/// Adds the scanned ordering keys to the handler's in-memory queue of keys to claim from, earliest due time first.
+/// Skips keys that are not due, are already claimed, or are in a bucket that the session does not claim from.
 fn offer(mut keys: Vec<ScannedKey>, handler: &mut SessionHandler, limits: &ClaimLimits<'_>) {
     keys.sort_by_key(|key| (key.due, key.last));
     for key in keys {

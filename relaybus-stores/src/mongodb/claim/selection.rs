@@ -20,8 +20,9 @@ const UNREADABLE: &str = "the event of this delivery cannot be read, because ano
 
 type Events = HashMap<EventId, (Arc<Envelope<RawPayload>>, Timestamp)>;
 
-/// Keeps in `found` the runs that fit the limits in `left`, earliest due time first. A claim from queues keeps the
-/// order of its reads instead. The next claim finds the dropped runs again.
+/// Keeps in `found` the runs that fit the limits in `left`, earliest due time first. A claim from priority and tenant
+/// queues is not sorted, because the dispatcher has chosen the order of those queues. The next claim finds the dropped
+/// runs again.
 pub(super) fn choose(
     session: &mut MongoSession,
     left: &mut ClaimLimits<'_>,
@@ -30,7 +31,7 @@ pub(super) fn choose(
     if left.queues.is_none() {
         found.sort_by_key(|run| run.rows.first().map(|row| (row.due, row.position)));
     }
-    // A query that yields on the server can return the same document twice.
+    // Deduplicate the runs: MongoDB can return a document twice if a concurrent write moves it within the index.
     let mut seen = HashSet::new();
     found.retain_mut(|CandidateRun { rows, exhausts_key }| {
         let Some(

@@ -68,7 +68,8 @@ pub(crate) struct Commands<'a> {
 }
 
 impl Server {
-    /// Returns a command sender for `operation`, which error messages name: "could not ...".
+    /// Returns a sender of MongoDB commands. `operation` describes their purpose, for the error message "could not
+    /// ...".
     pub(crate) fn commands(&self, operation: &'static str) -> Commands<'_> {
         Commands {
             server: self,
@@ -97,8 +98,8 @@ impl<'a> Commands<'a> {
     }
 
     /// Makes all shards serve a read from the same snapshot, so that it sees either all writes of a transaction or
-    /// none. An unsharded replica set does that anyway. Other reads do not use this, because a lagging shard must first
-    /// advance its clock with a write.
+    /// none. An unsharded replica set does that anyway. It is not the default because it can be slow: a shard whose
+    /// cluster time is behind the snapshot must first advance it with a write.
     pub(crate) fn in_one_snapshot(mut self) -> Self {
         if self.server.is_sharded() {
             self.read_concern = "snapshot";

@@ -14,27 +14,30 @@ use relaybus::Result;
 use super::lock;
 use super::server::Server;
 
-/// The maximum number of driver session ids that are recorded. Only sessions that were discarded after errors can make
-/// the list this long, so the oldest ids are dropped.
+/// The maximum number of `ClientSession` ids that a worker records, so that a takeover can abort its handlers' open
+/// transactions. `ClientSession`s are reused, so only those discarded after errors can make the list this long, and the
+/// oldest ids are dropped.
 const MAX_REGISTERED: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct HandlerSessions {
     idle: Mutex<Vec<ClientSession>>,
-    /// The recorded driver session ids. The lock is held while they are written to a dispatcher's session document, so
-    /// that a dispatcher that starts concurrently cannot miss an id.
+    /// The ids of the handlers' `ClientSession`s. Each dispatcher's session document lists them, so that a takeover can
+    /// abort their transactions. The lock is held while ids are written to those documents, so that a dispatcher that
+    /// starts concurrently cannot miss an id.
     pub(crate) registry: tokio::sync::Mutex<Registry>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     ids: Vec<Document>,
-    /// The names of the open sessions of this store's dispatchers, whose documents must list every id.
+    /// The names of the open sessions of this store's dispatchers, whose documents must each list all of `ids`.
     owners: Vec<Weak<str>>,
 }
 
 impl Registry {
-    /// Registers a dispatcher's session, and returns the driver session ids that its new document must list.
+    /// Registers a dispatcher's session, and returns the ids of the handlers' `ClientSession`s. The new session's
+    /// document must list them, so that a takeover can abort their transactions.
     pub(crate) fn add_owner(&mut self, owner: &Arc<str>) -> Vec<Document> {
         self.owners.retain(|owner| owner.strong_count() > 0);
         self.owners.push(Arc::downgrade(owner));
@@ -43,7 +46,8 @@ impl Registry {
 }
 
 impl HandlerSessions {
-    /// Takes an idle driver session from the pool. Its id is already recorded in the dispatchers' session documents.
+    /// Takes an idle `ClientSession` for a handler's transaction. It was used before, so it needs no call to
+    /// `register`.
     pub(crate) fn take(&self) -> Option<ClientSession> {
         lock(&self.idle).pop()
     }
@@ -52,12 +56,14 @@ impl HandlerSessions {
         lock(&self.idle).push(session);
     }
 
-    /// Drops the idle sessions, which would delay the shutdown of the client.
+    /// Drops the idle `ClientSession`s, because the MongoDB client's shutdown waits until all of them are dropped.
     pub(crate) fn clear(&self) {
         lock(&self.idle).clear();
     }
 
-    /// Records the id of a new driver session in the session documents of this store's dispatchers.
+    /// Records the id of a handler's new `ClientSession` in the session documents of this store's dispatchers. If this
+    /// worker dies, the takeover uses the id to abort the handler's open transaction, which would keep documents
+    /// locked.
     pub(crate) async fn register(&self, server: &Server, id: Document) -> Result<()> {
         let mut registry = self.registry.lock().await;
         if registry.ids.contains(&id) {

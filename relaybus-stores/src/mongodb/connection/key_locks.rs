@@ -1,8 +1,8 @@
 //! In-process locks on ordering keys. The transactions of one store that publish to the same key wait in a queue.
 //!
-//! MongoDB never makes one transaction wait for another: the second writer of a key's counter fails immediately.
-//! Publishers of a hot key that simply retried would spend their time on write conflicts. The locks only avoid that
-//! wasted work. The counter guarantees the order with or without them.
+//! MongoDB never makes one transaction wait for another: every publish updates its key's counter document, and the
+//! second transaction that tries fails immediately. Publishers of a hot key that simply retried would spend their time
+//! on write conflicts. The locks only avoid that wasted work. The counter guarantees the order with or without them.
 //!
 //! A transaction waits for a lock only before it has sent a command, and it acquires its locks in the order of the
 //! keys' hashes. Transactions therefore cannot deadlock on these locks.

@@ -35,7 +35,7 @@ pub(crate) struct Server {
     pub(crate) meta: String,
     pub(crate) clock: ServerClock,
     /// The operation time of this store's latest acknowledged write command or commit. Reads pass it as
-    /// `afterClusterTime`.
+    /// `afterClusterTime`, so that they see that write even after a failover.
     last_write_time: Mutex<Option<bson::Timestamp>>,
     is_supported: AtomicBool,
     is_sharded: AtomicBool,
@@ -70,7 +70,7 @@ impl Server {
         self.db.run_command(command).selection_criteria(PRIMARY)
     }
 
-    /// Whether the server is a `mongos`, as far as [`Self::hello`] has found.
+    /// Whether the server is a `mongos`, the router of a sharded cluster. `false` until [`Self::hello`] has checked.
     pub(crate) fn is_sharded(&self) -> bool {
         self.is_sharded.load(Ordering::Relaxed)
     }
@@ -167,8 +167,8 @@ impl Server {
     }
 }
 
-/// Sends a read once more if a failover interrupted it. The driver does that for a publish's insert, but not for the
-/// generic commands that precede it.
+/// Sends a read once more if a failover interrupted it. The driver retries a publish's insert by itself, but not the
+/// reads that precede it, because the store sends those as raw commands.
 pub(crate) async fn retry_read<T, F: Future<Output = Result<T>>>(
     read: impl Fn() -> F,
 ) -> Result<T> {

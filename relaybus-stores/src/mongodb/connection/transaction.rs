@@ -80,14 +80,16 @@ pub struct MongoTransaction {
 /// The store's state for a transaction that it opened itself, as opposed to one that the application started.
 #[derive(Debug)]
 pub(crate) struct TransactionState {
-    /// Identifies the transaction. `Database::is_around` uses it to detect code that runs inside this transaction.
+    /// Identifies the transaction as the holder of in-process locks on ordering keys. A publish uses it to detect that
+    /// it is nested inside the transaction that holds the lock it needs, where waiting would deadlock.
     pub(crate) name: Database,
     pub(crate) budget: Option<Duration>,
     pub(crate) key_locks: Mutex<Vec<KeyLockGuard>>,
     /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can retry the
     /// transaction.
     pub(crate) may_rerun: bool,
-    /// The hashes of the keys and ids of a publish that conflicted. A retry waits for their in-process locks first.
+    /// The hashes of the ordering keys and event ids of a publish that conflicted with another transaction. A retry of
+    /// this transaction first acquires the in-process lock for each, so that it waits instead of conflicting again.
     pub(crate) contended_keys: Mutex<BTreeSet<u64>>,
     /// Set while a publish is running, and left set if it fails midway or is cancelled. The transaction must then not
     /// commit.
@@ -307,7 +309,8 @@ impl EndingTransaction {
             let is_unknown = error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT);
             if is_transient(&error) && !is_unknown {
                 return Err(CommitError::RolledBack(match overrun {
-                    // Omit the source, because its `TransientTransactionError` label would cause a retry.
+                    // An earlier try of this commit exceeded the transaction's timeout, so report that. Omit the
+                    // driver's error, because its `TransientTransactionError` label would cause a retry.
                     Some(budget) => Error::TransactionTimeout {
                         budget,
                         source: None,
@@ -350,11 +353,13 @@ impl EndingTransaction {
         if self.state.start(&mut self.session).await.is_ok() {
             let server = &self.all.server;
             let nothing = server.command(match server.is_sharded() {
-                // The filter has no shard key, so the query reaches every shard where the old transaction may start.
+                // This query matches nothing. It only starts a new transaction, which makes the server abort or reject
+                // the previous one of this `ClientSession`. It has no shard key, so that it reaches every shard.
                 true => doc! { "find": server.outbox.name(), "filter": { "at": i64::MIN } },
                 false => doc! { "find": &server.keys, "filter": { "_id": 0 } },
             });
-            // If this command does not reach the server, `transactionLifetimeLimitSeconds` ends the old transaction.
+            // Ignore the result. If this command does not reach the server, the previous transaction of this
+            // `ClientSession` may stay open until the server aborts it after `transactionLifetimeLimitSeconds`.
             drop(timeout(TIMEOUT, nothing.session(&mut *self.session).into_future()).await);
             abort(&mut self.session).await;
             self.keep_session();

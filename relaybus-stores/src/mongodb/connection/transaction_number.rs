@@ -13,7 +13,8 @@ pub(super) fn transaction_number(session: &ClientSession) -> Option<u64> {
         has_seen_name: false,
         number: None,
     };
-    // The reader stops the formatting with an error, before it reaches the much longer description of the client.
+    // `Reader` picks `txn_number` out of the `Debug` output, then returns an error on purpose. That stops the
+    // formatting before it reaches the much longer description of the client.
     let _stopped: fmt::Result = write!(reader, "{session:?}");
     reader.number
 }

@@ -46,12 +46,14 @@ use relaybus::store::{DeliveryId, ERASED_HEADERS, Lease, LeaseToken, StoredCopy,
 
 use crate::ids::{uuid_bytes, uuid_text};
 
-/// The size of payload and headers, in bytes, above which an event's document holds no delivery. A claim can then
-/// choose deliveries before it loads a large payload, and a completion never rewrites a large document.
+/// The size of payload and headers, in bytes, above which all of an event's deliveries get their own documents. A
+/// smaller event keeps its first delivery in the event's document. With separate documents, a claim can choose
+/// deliveries before it loads a large payload, and a completion never rewrites a large document.
 pub(crate) const MAX_INLINE_BYTES: usize = 4_096;
 
-/// The due time of a parked dead letter. An extremely long delay saturates at `i64::MAX`, so this value is one less: a
-/// query can then distinguish the two from the index alone.
+/// The due time of a dead letter that parks its key, chosen so that it never becomes due. The due time of an extremely
+/// long delay saturates at `i64::MAX`, so this value is one less: a query can then tell parked deliveries from delayed
+/// ones by the index alone.
 pub(crate) const PARKED: i64 = i64::MAX - 1;
 
 /// The number of buckets per handler. A bucket is a group of eight lanes, and is the unit that a session owns.
@@ -71,6 +73,8 @@ pub(crate) fn due_field(key: Option<&OrderingKey>) -> &'static str {
 }
 
 /// Returns the queue (field `q`) and the tenant (field `tn`) of a delivery without a key, given its event's headers.
+/// The queue is `None` for the default queue. The tenant is returned only for high priority, because the names of the
+/// other queues already include it.
 pub(crate) fn queue_fields(headers: &Headers) -> (Option<QueueId>, Option<String>) {
     if headers.is_empty() {
         return (None, None);
@@ -255,7 +259,8 @@ impl Row {
         ))
     }
 
-    /// Builds the lease for a claim of this delivery. `epoch` identifies the claiming session in the fencing token.
+    /// Builds the `Lease`, the value that identifies one claim of this delivery. `epoch` identifies the claiming
+    /// session in the fencing token.
     pub(crate) fn lease(&self, epoch: i64) -> Option<Lease> {
         let event = self.event_id.clone()?;
         let token = LeaseToken {
@@ -336,8 +341,8 @@ fn failure_in(failure: RawBsonRef<'_>) -> Option<(i64, String)> {
 
 fn event_in(id: RawBsonRef<'_>) -> Option<EventId> {
     match id {
-        // Ignore a UUID that is stored as a string. `event_id` would encode it as binary, so a completion could never
-        // match the document.
+        // Ignore a UUID that is stored as a string. The store converts every UUID to binary when it filters by `_id`,
+        // so the write that completes the delivery could never match this document.
         RawBsonRef::String(text) if uuid_bytes(text).is_none() => {
             Some(EventId::stored(text.to_owned()))
         }

@@ -24,8 +24,8 @@ use crate::lanes::expired_leases::PeerLease;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::encoding::documents::{Row, elements, field, handlers_in, number, number_at};
 
-/// Encodes a handler and one of its buckets as one number, for the field `own` of a session's document. The low five
-/// bits are the bucket, and the rest is a hash of the handler.
+/// Encodes a handler and one of its 32 buckets as one number, for the list of owned buckets in a session's document.
+/// The low five bits are the bucket, and the rest is a hash of the handler.
 pub(crate) fn bucket_id(handler: &HandlerId, bucket: u8) -> i64 {
     ((stable_hash(handler.as_str()) & !31) | u64::from(bucket)).cast_signed()
 }
@@ -45,8 +45,8 @@ pub(crate) struct SessionDocument {
     pub(crate) handlers: Vec<HandlerId>,
     pub(crate) wants: Vec<HandlerId>,
     pub(crate) full: Option<Vec<HandlerId>>,
-    /// Whether the session's document lists any claimed delivery. Only set if the document was read with
-    /// `all_sessions`.
+    /// Whether the session's document lists any claimed delivery. The query `all_sessions` computes this flag instead
+    /// of returning the list. After any other query it is `false`.
     pub(crate) holds_deliveries: bool,
     pub(crate) bucket_ids: HashSet<i64>,
     groups: Vec<Group>,
@@ -104,8 +104,8 @@ impl SessionDocument {
                 .ids
                 .iter()
                 .filter_map(|id| rows.remove(&format!("{id:?}")));
-            // A delivery that was rescheduled or released still counts for `index`, because the deliveries after it in
-            // the run never started.
+            // Only the first unfinished delivery of a run can have started. Number the deliveries before dropping those
+            // whose claim has ended: if the first was rescheduled or released, the ones after it never started.
             for (index, row) in unfinished.enumerate() {
                 if row.claims == group.claims && self.owns(&row) {
                     held.push(InFlight {

@@ -19,8 +19,8 @@ use relaybus::store::SessionRequest;
 
 use super::document::SessionDocument;
 
-/// The minimum number of sweep intervals that must fit into the silence limit. Otherwise the session sends no
-/// heartbeats.
+/// The minimum number of heartbeats, one per sweep, that must fit into `silence_limit`, the time without a heartbeat
+/// after which a session is taken over. A session that sweeps less often sends none, and relies on its lease alone.
 const HEARTBEATS: u32 = 3;
 const PROBATION: Duration = Duration::from_secs(600);
 
@@ -30,28 +30,32 @@ pub(crate) struct Heartbeat {
     /// How long this session may miss its heartbeats before another session takes it over.
     pub(crate) limit: Duration,
     /// After one of its own sweeps has failed or was late, the session ignores its peers' missed heartbeats for this
-    /// long.
+    /// long, because the cause may be a database outage that affected them too.
     takeover_backoff: Duration,
     takeovers_resume_at: Timestamp,
-    /// When the probation ends, if there is one. Until then, the session's document omits the silence limit, so peers
-    /// take the session over only when its lease has expired.
+    /// Set if this session replaces one that was taken over for missed heartbeats. Until this time, the session is on
+    /// *probation*: peers take it over only when its lease has expired, so that a worker that often stalls does not
+    /// lose its session every time.
     probation_ends: Option<Timestamp>,
     swept_at: Timestamp,
     sent_at: Timestamp,
     has_peers: bool,
-    /// For each peer, the last write sequence number (`t`) seen in its document, and when that number was first seen.
+    /// For each other session, the statement number last seen in its document, and when that number was first seen.
+    /// Every heartbeat increments the number, so an unchanged number means that the session has sent none since.
     seen: HashMap<String, (i64, Timestamp)>,
 }
 
 impl Heartbeat {
-    /// Creates the heartbeat state. Returns `None` if the session sweeps too rarely for the silence limit, or if its
-    /// lease is not longer than that limit. Peers then take it over only when its lease has expired.
+    /// Creates the heartbeat state. `limit` is how long the session may miss its heartbeats before it is taken over.
+    /// Returns `None` if the session sweeps too rarely to meet that limit, or if its lease is not longer than the
+    /// limit. Peers then take it over only when its lease has expired.
     pub(crate) fn of(request: &SessionRequest, limit: Duration) -> Option<Self> {
         let fits: bool =
             request.sweep_interval?.saturating_mul(HEARTBEATS) <= limit && limit < request.lease;
         fits.then(|| Self {
             limit,
-            // Twice the command timeout, so that the peers' commands can time out and be retried.
+            // How long this session ignores missed heartbeats after a suspected outage. A command times out after a
+            // third of the lease, so this lets the other sessions' commands time out and be retried.
             takeover_backoff: request.lease / 3 * 2,
             takeovers_resume_at: request.steady,
             probation_ends: None,
@@ -62,9 +66,9 @@ impl Heartbeat {
         })
     }
 
-    /// Called for a session that replaces a lost one, whose last heartbeat was at `last_heartbeat`. If the gap since
-    /// then has reached the silence limit, starts a probation, during which peers ignore this session's missed
-    /// heartbeats.
+    /// Called for a session that replaces one that was taken over, whose last heartbeat was at `last_heartbeat`. If the
+    /// gap since then is long enough to have caused the takeover, the worker may stall again. This session then starts
+    /// a *probation*: a period in which other workers ignore its missed heartbeats and wait for its lease to expire.
     pub(crate) fn replace_lost_session(&mut self, last_heartbeat: Timestamp) {
         if self.sent_at.since(last_heartbeat) >= self.limit {
             self.probation_ends = Some(self.sent_at.after(PROBATION));
@@ -81,14 +85,16 @@ impl Heartbeat {
         }
     }
 
-    /// Returns the silence limit to write to the session's document, in microseconds, or `None` during a probation.
+    /// Returns how many microseconds without a heartbeat allow other workers to take this session over, for its
+    /// document. Returns `None` during a probation: the period after such a takeover in which they must wait for the
+    /// lease instead.
     pub(crate) fn stated_limit(&self) -> Option<i64> {
         let micros: i64 = Timestamp::EPOCH.after(self.limit).as_micros();
         self.probation_ends.is_none().then_some(micros)
     }
 
-    /// Ends the probation if its time is up, so that the session's document states the silence limit again. Returns
-    /// whether it ended.
+    /// Ends the probation (the period in which other workers ignore this session's missed heartbeats) if its time is
+    /// up. Returns whether it ended, in which case the caller must rewrite the session's document to tell them.
     pub(crate) fn passes_probation(&mut self) -> bool {
         self.probation_ends
             .take_if(|ends| self.swept_at >= *ends)
@@ -99,8 +105,9 @@ impl Heartbeat {
         self.sent_at
     }
 
-    /// Records that a dispatch cycle of this session failed or was late. That suspends its takeovers of silent peers,
-    /// and restarts a probation in progress.
+    /// Records that a dispatch cycle of this session failed or was late. The cause may be a database outage, so the
+    /// session stops taking over others for missed heartbeats for a while. If it is on probation (exempt from such
+    /// takeovers until it has swept on time for long enough), that period restarts.
     pub(crate) fn record_failure(&mut self, now: Timestamp) {
         self.takeovers_resume_at = now.after(self.takeover_backoff);
         self.probation_ends = self.probation_ends.map(|_| now.after(PROBATION));
@@ -115,8 +122,8 @@ impl Heartbeat {
         read_at: Timestamp,
     ) {
         let limits = peers.iter().filter_map(|peer| peer.silence_limit);
-        // A longer gap between this session's own sweeps is nearly the shortest silence limit, so this sweep counts as
-        // late.
+        // Each limit is how long a session may miss its heartbeats. If this session itself has not swept for 5/6 of the
+        // shortest, whatever stalled it may have stalled the others too, so it suspends takeovers as after a failure.
         let longest_gap: Duration = limits.fold(self.limit, Duration::min) / 6 * 5;
         if now.since(std::mem::replace(&mut self.swept_at, now)) > longest_gap {
             self.record_failure(now);
@@ -136,8 +143,9 @@ impl Heartbeat {
         self.has_peers = !self.seen.is_empty();
     }
 
-    /// Whether the peer had missed its heartbeats for its whole silence limit at the last sweep. Always `false` shortly
-    /// after a failed or late sweep of this session.
+    /// Whether, at the last sweep, the session `peer` had sent no heartbeat for the `silence_limit` in its document, so
+    /// that it may be taken over. Always `false` shortly after a failed or late sweep of this session, because an
+    /// outage may have stopped the peer's heartbeats too.
     pub(crate) fn finds_silent(&self, peer: &SessionDocument) -> bool {
         let (Some(limit), Some((_, since))) =
             (peer.silence_limit, self.seen.get(&peer.lease.owner))
@@ -147,8 +155,8 @@ impl Heartbeat {
         self.swept_at >= self.takeovers_resume_at && self.swept_at.since(*since) >= limit
     }
 
-    /// Whether a sweep at `now` must write a heartbeat. None is needed without peers, or within a tenth of the silence
-    /// limit after the last one.
+    /// Whether a sweep at `now` must write a heartbeat. None is needed if no other bus has a session that would read
+    /// it, or if the last one is recent: younger than a tenth of `limit`, the gap that causes a takeover.
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
         self.has_peers && now.since(self.sent_at) >= self.limit / 10
     }

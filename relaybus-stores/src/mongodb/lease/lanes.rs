@@ -75,8 +75,8 @@ impl Inner {
             return Ok(false);
         }
         match self.write_session(session, &[], taken, None).await {
-            // Another session took one of the buckets first. `is_dirty` stays set, so the caller schedules a
-            // retry.
+            // Another session took one of the buckets first, so the unique index rejected the whole write. The failed
+            // write leaves `session.document.is_dirty` set, which tells the sweep to try again soon.
             Err(error) if code_in(&error) == Some(DUPLICATE) => return Ok(true),
             result => result?,
         }
@@ -91,8 +91,8 @@ impl Inner {
     }
 }
 
-/// Summarizes how one handler's buckets are distributed among the sessions, as input for `lanes::sharing`. Also returns
-/// the buckets that have no owner.
+/// Summarizes how one handler's buckets are distributed among the sessions, as input for the decision which buckets
+/// this session takes or gives up. Also returns the buckets that have no owner.
 fn bucket_ownership(
     id: &HandlerId,
     mine: LaneSet,

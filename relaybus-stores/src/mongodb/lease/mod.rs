@@ -39,7 +39,8 @@ impl Inner {
     }
 
     pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
-        // If the collection were missing, the insert would create it without the unique index on bucket ownership.
+        // Check that setup has run. Otherwise inserting the session's document would create the collection `sessions`
+        // without the unique index that gives each bucket only one owner.
         self.verify().await?;
         let mut session = MongoSession::new(request, self.wakeups.earliest_notified());
         session.listener = self.wakeups.listeners.add(request);
@@ -81,8 +82,8 @@ impl Inner {
             .heartbeat
             .iter()
             .for_each(Heartbeat::warn_about_probation);
-        // The session exists now and may own buckets, so do not fail if acquiring them fails. The first dispatch cycle
-        // recovers as it does after an interrupted cycle.
+        // The session exists now and may own buckets, so do not fail if acquiring them fails. Setting `was_interrupted`
+        // makes the first dispatch cycle sweep, which tries to acquire buckets again.
         let first_turn = TurnRequest::new(request.now);
         session.was_interrupted = self
             .rebalance(&mut session, &others, &first_turn, &mut None)
@@ -91,7 +92,8 @@ impl Inner {
         Ok(session)
     }
 
-    /// Passes on the result of a dispatch cycle, and remembers the last heartbeat of a session that it reports as lost.
+    /// Returns the result of a dispatch cycle unchanged. If the session was taken over, it first stores the time of the
+    /// last heartbeat, from which the replacement session can tell whether missed heartbeats were the cause.
     pub(super) fn track_session_loss<T>(
         &self,
         session: &MongoSession,
@@ -119,8 +121,8 @@ impl Inner {
         });
         let mut fields =
             doc! { "t": session.document.statement_number, "f": session.in_flight(runs) };
-        // Write the buckets only if they may have changed, because each write of `own` makes the server compare all its
-        // index keys.
+        // Write the buckets only if they may have changed, because their array `own` is indexed, and each write of it
+        // makes the server compare the index entries of all its elements.
         if std::mem::replace(&mut session.document.is_dirty, true) || !taken.is_empty() {
             if let Some(limit) = session.heartbeat.as_ref().and_then(Heartbeat::stated_limit) {
                 fields.insert("sl", limit);

@@ -1,5 +1,6 @@
-//! A session's cached copy of the pauses. The session does not query a paused handler's deliveries, and discards a
-//! paused key when it takes that key from its queue of candidates. When the pauses change, it scans from the beginning.
+//! A session's cached list of the handlers and ordering keys that operators have paused. The session does not query a
+//! paused handler's deliveries. A scan still finds a paused key, but the session drops it before reading its run. When
+//! the pauses change, the session scans from the beginning, to find the deliveries that it skipped.
 
 use mongodb::bson::RawDocument;
 use relaybus::event::OrderingKey;

@@ -41,8 +41,9 @@ use crate::mongodb::inner::Inner;
 const FINISHING: &str = "finish deliveries after a takeover";
 
 impl Inner {
-    /// Whether a takeover has reserved deliveries for this session, so that it may still finish them. Loads them into
-    /// `session.reserved`, unless that is already filled.
+    /// Whether this session was taken over for missed heartbeats but may still finish some deliveries. Such a takeover
+    /// *reserves* those of non-transactional handlers, by delaying them and writing the session's name into them. Loads
+    /// them into `session.reserved`, unless that is already filled.
     pub(crate) async fn find_reservations(&self, session: &mut MongoSession) -> Result<bool> {
         if session.reserved.is_empty() && session.heartbeat.is_some() && !session.has_global_limit {
             let held = session.handlers.values().flat_map(|own| own.held.leases());
@@ -64,8 +65,9 @@ impl Inner {
         Ok(!session.reserved.is_empty())
     }
 
-    /// Repeats updates whose fencing filter matched nothing, for those deliveries that a takeover has reserved for this
-    /// session. Returns how many matched.
+    /// Repeats updates that matched nothing because a takeover had invalidated their fencing tokens. It repeats them
+    /// only for the deliveries that the takeover *reserved* for this session, so that a worker that had only stalled
+    /// can still record their outcome. Returns how many matched.
     pub(crate) async fn write_reserved(
         &self,
         session: &mut MongoSession,
@@ -87,9 +89,10 @@ impl Inner {
             .await
     }
 
-    /// Finishes a dispatch cycle for a session that was taken over and holds only reserved deliveries. It claims
-    /// nothing, extends the reservations by postponing their due times, and counts an attempt for the first delivery of
-    /// each run.
+    /// Finishes a dispatch cycle for a session that was taken over after a stall, but may still finish the deliveries
+    /// that the takeover *reserved* for it. It claims nothing, and postpones their due times so that no other worker
+    /// claims them. It also counts an attempt for the first delivery of each run, because no second takeover would
+    /// count one after a crash.
     pub(crate) async fn extend_reservations(
         &self,
         session: &mut MongoSession,
@@ -115,7 +118,8 @@ impl Inner {
         let sent: usize = changes.len();
         let matched: usize = self.commands(session, FINISHING).update(changes).await?;
         let is_late: bool = request.steady.after(elapsed_since(began)) >= session.expires_at;
-        // If no reservation is left but this cycle has completions, it still returns their results. The next cycle then
+        // This session was taken over, and lasts only while it can postpone all its remaining deliveries in time. If
+        // none is left (`sent == 0`) but this cycle has completions, return their results first. The next cycle then
         // reports the session as lost.
         if matched < sent || is_late || (sent == 0 && completed.is_empty()) {
             return Err(Error::SessionLost);
@@ -129,8 +133,8 @@ impl Inner {
     }
 }
 
-/// Adapts a verdict's update for a delivery that a takeover has reserved and delayed: a release must also restore the
-/// original due time.
+/// Adapts the update `change` for a delivery that a takeover has delayed so that its stalled worker can finish it. If
+/// that worker releases the delivery instead, the update must also restore the original due time.
 pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdict) -> Document {
     if matches!(verdict, Verdict::Release) {
         let due = doc! { due_field(lease.key.as_ref()): lease.due_at.as_micros() };
@@ -139,8 +143,9 @@ pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdi
     change
 }
 
-/// Returns the fencing filter for a delivery that a takeover has reserved. It matches only while the delivery is
-/// reserved for this session and is not yet due by the server's clock.
+/// Returns the fencing filter for a delivery that a takeover has delayed so that this session can still finish it. It
+/// matches only while the delivery names this session (in `ro`) and is not yet due by the server's clock, because
+/// another worker may claim it once it is due.
 fn reservation_fence(session: &MongoSession, lease: &Lease) -> Document {
     // Keep a safety margin: workers only estimate the server's clock, so one may consider the delivery due a little
     // early.

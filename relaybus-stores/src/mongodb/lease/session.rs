@@ -25,8 +25,8 @@ use crate::waking::Listener;
 #[derive(Debug)]
 pub struct MongoSession {
     pub(crate) owner: String,
-    /// A copy of `owner`. `HandlerSessions` holds a weak reference to it, and so forgets the session when it is
-    /// dropped.
+    /// A shared copy of the session's name `owner`. The store's list of open sessions (in `HandlerSessions`) holds a
+    /// weak reference to it, so dropping the session removes it from that list.
     pub(crate) owner_name: Arc<str>,
     pub(crate) heartbeat: Option<Heartbeat>,
     pub(crate) epoch: i64,
@@ -42,7 +42,8 @@ pub struct MongoSession {
     /// to give the others time to renew their leases.
     pub(crate) takeover_backoff: Option<Timestamp>,
     pub(crate) handlers: BTreeMap<HandlerId, SessionHandler>,
-    /// The deliveries that a takeover has reserved for this session so that it can finish them, each with its attempt
+    /// A takeover for missed heartbeats *reserves* the deliveries of non-transactional handlers, so that a worker that
+    /// had only stalled can still finish them. These are this session's reserved deliveries, each with its attempt
     /// count before the takeover. Empty until the session discovers such a takeover.
     pub(crate) reserved: HashMap<DeliveryId, i64>,
     pub(crate) document: DocumentState,
@@ -50,7 +51,7 @@ pub struct MongoSession {
     /// The handlers whose deliveries without a key are claimed only through priority and tenant queues.
     pub(crate) scheduled: Vec<HandlerId>,
     /// Whether the previous dispatch cycle failed or was cancelled. It is set when a cycle starts and cleared when its
-    /// claim succeeds, so it stays set while the session only finishes reserved deliveries.
+    /// claim succeeds, so it stays set while a session that was taken over only finishes its remaining deliveries.
     pub(crate) was_interrupted: bool,
     pub(crate) earliest_notified: Arc<AtomicI64>,
     pub(crate) listener: Option<Arc<Listener>>,
@@ -60,7 +61,8 @@ pub struct MongoSession {
 /// Tracks the writes to the session's document.
 #[derive(Debug, Default)]
 pub(crate) struct DocumentState {
-    /// The sequence number of the last write to the session's document. The write's filter ignores an outdated number.
+    /// The sequence number of the last write to the session's document. A write applies only if its number is higher
+    /// than the stored one, so a delayed write cannot overwrite a newer one.
     pub(crate) statement_number: i64,
     /// Whether the document may differ from the session's in-memory state, so that the dispatch cycle must rewrite it.
     pub(crate) is_dirty: bool,
@@ -69,8 +71,8 @@ pub(crate) struct DocumentState {
 /// The wall-clock times that a session has observed, with which it detects a backward clock jump.
 #[derive(Debug)]
 pub(crate) struct ClockWatch {
-    /// The time of the last dispatch cycle. After a backward jump, it keeps its old value until the due times are
-    /// corrected.
+    /// The time of the last dispatch cycle. After a backward jump, it keeps its value from before the jump, until the
+    /// session has reset the due times that the jump left in the future.
     pub(crate) last: Timestamp,
     /// The highest time of any dispatch cycle.
     pub(crate) latest: Timestamp,
@@ -104,8 +106,8 @@ pub(crate) struct Held {
 #[derive(Debug)]
 pub(crate) struct HeldRun {
     pub(crate) leases: Vec<Lease>,
-    /// The position of the run's last delivery, if the key had no further deliveries when it was read. `None` if it may
-    /// have more, in which case the key is read again when the run ends.
+    /// The position (the number that orders a key's events) of the run's last delivery, if the key had no further
+    /// deliveries when it was read. `None` if it may have more, in which case the key is read again when the run ends.
     pub(crate) last_of_key: Option<i64>,
 }
 
@@ -124,13 +126,14 @@ impl Held {
 }
 
 impl SessionHandler {
-    /// Returns the buckets that the session claims from, as values for a filter on the field `l`.
+    /// Returns the buckets that the session claims from, as values for a filter on a delivery's bucket field `l`.
     pub(crate) fn active_buckets(&self) -> Vec<i32> {
         self.buckets.active().lanes().map(i32::from).collect()
     }
 }
 
-/// Selects which other deliveries a session stops tracking together with a lease: none, or those after it in its run.
+/// When a session removes a delivery from its in-memory list of claimed deliveries, this selects which others it
+/// removes too: none, or those after it in its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AlsoUntrack {
     Nothing,
@@ -223,8 +226,8 @@ impl MongoSession {
         if also == AlsoUntrack::RestOfRun && index < run.leases.len() {
             run.leases.truncate(index);
             run.last_of_key = None;
-            // The document must stop listing the dropped deliveries. Otherwise a takeover would count an attempt for
-            // the first of them, which never started.
+            // The session's document must stop listing the rest of the run as claimed. Otherwise a takeover would count
+            // an attempt for the first of those deliveries, which never started.
             self.document.is_dirty = true;
         }
         if run.leases.is_empty() {
@@ -235,8 +238,8 @@ impl MongoSession {
         }
     }
 
-    /// Stops tracking a lease and the rest of its run, and makes sure that a later claim finds the delivery, which may
-    /// be due again at `due_at`.
+    /// Removes a delivery and the rest of its run from the session's claimed deliveries, and makes sure that a later
+    /// claim finds the delivery, which may be due again at `due_at`.
     pub(crate) fn untrack_and_rescan(&mut self, lease: &Lease, due_at: Timestamp) {
         if let Some(SessionHandler { held, scanner, .. }) = self.handlers.get_mut(&lease.handler) {
             match lease.key.as_ref().and_then(|key| held.runs.get_mut(key)) {

@@ -38,11 +38,13 @@ pub(crate) fn own_clock() -> i64 {
     stable_hash(clock_or_process_name()).cast_signed()
 }
 
-/// The times that a takeover needs to compute new due times. They are wall-clock times, like the due times.
+/// The times from which a takeover computes when the dead session's deliveries become due again. They are wall-clock
+/// times, like the due times.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Takeover {
     pub(crate) at: Timestamp,
-    /// When the lease would have expired, plus the takeover margin. Only set for a takeover after missed heartbeats.
+    /// When the lease would have expired, plus `takeover_margin`. Only set for a takeover after missed heartbeats: the
+    /// worker may still be running its non-transactional handlers, so their deliveries are delayed until this time.
     pub(crate) lease_ends: Option<Timestamp>,
 }
 
@@ -161,8 +163,8 @@ impl Inner {
             if ids.is_empty() {
                 return Ok(());
             }
-            // All dispatchers of one store list the same driver sessions. If one of them is still alive, it may be
-            // using them, so do not kill them.
+            // `ids` are the `ClientSession`s of the dead session's handlers. All dispatchers of one store share them,
+            // so do not kill them if a session that is not dead lists them too: its handlers may be using them.
             let sharing = doc! { "_id": { "$nin": dead }, "ss": &ids[0] };
             let sharing =
                 Query::on(&self.server.sessions, sharing).then(doc! { "$project": { "_id": 1 } });
@@ -195,7 +197,8 @@ impl Inner {
         }
     }
 
-    /// Runs [`Self::remove_session`] in a new transaction. Returns whether a session document matched `filter`.
+    /// Deletes the session document that matches `filter` and ends its claims, in a new transaction. Returns whether a
+    /// document matched. `by` is the session that does the takeover, or that closes itself.
     async fn end_session(
         &self,
         by: &MongoSession,

@@ -158,8 +158,8 @@ impl Inner {
         }
         let found = commands.row_states(ids).await?;
         let holders = self.holders_of(commands, &found).await?;
-        // Compare the position too, because an event that was purged and published again under the same id has a new
-        // one.
+        // Compare the position (the number that orders stored events) too. If an event was purged and published again
+        // under the same id, only its new position may distinguish it from the one that the operator selected.
         let mut free: HashMap<_, _> = found
             .into_iter()
             .filter(|row| holders.of(row).is_none())
@@ -210,7 +210,8 @@ pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Resul
     Ok(commands.update(changes).await? + commands.delete(filters(separate)).await?)
 }
 
-/// Returns a separate delivery document with the fields of `original`, overridden by those of `changed`.
+/// Builds the document for a delivery of `event` to `handler` that is stored separately from the event. It has the
+/// fields of `original`, overridden by those of `changed`.
 pub(super) fn copy_for(
     original: RawDocumentBuf,
     event: &EventId,

@@ -13,23 +13,23 @@ use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 
-/// The number of extra documents that are read for each page. Processes that publish in the same microsecond may assign
-/// the same position, and the index does not order such ties. The extra documents cover ties at the page boundaries,
-/// and a hash of the event id then orders them.
+/// The number of extra documents that are read for each page. Processes that publish in the same microsecond may give
+/// their events the same position (the number that orders stored events), and the index does not order such ties. The
+/// extra documents cover ties at the page boundaries, and a hash of the event id then orders them.
 const MAX_POSITION_TIES: usize = 8;
 
 /// A range of an outbox index to page through, with its sort order.
 pub(super) struct IndexRange {
     pub(super) index: &'static str,
     pub(super) filter: Document,
-    /// The numeric fields to sort by. The last one is always the position `n`.
+    /// The numeric fields to sort by. The last one is always `n`, the number that orders events as they were stored.
     pub(super) order: &'static [&'static str],
     /// The sort direction: 1 for ascending, -1 for descending.
     pub(super) direction: i64,
 }
 
-/// The sort key of an entry: its sort values, each multiplied by the direction, followed by a hash of its event id. It
-/// increases from page to page in both directions.
+/// The sort key of a listed document: the values of its sort fields, followed by a hash of its event id to break ties.
+/// The values are negated in a descending listing, so the key always increases from page to page.
 type PageCursor = Vec<i64>;
 
 impl Inner {

@@ -12,9 +12,10 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
 use crate::mongodb::inner::Inner;
 
-/// The number of adjacent error groups that are first counted by one shared query. Planning a query costs the server as
-/// much as reading a hundred index entries, and if there are many groups, most are small. The shared query reads up to
-/// twice the count limit per group. Groups that it does not count completely get their own query.
+/// The number of error groups (dead letters with the same kind of error) whose sizes one shared query counts. Planning
+/// a query costs the server as much as reading a hundred index entries, and if there are many groups, most are small.
+/// Counts stop at a maximum, and the shared query reads at most twice that maximum times its number of groups. A group
+/// that it does not count completely gets its own query.
 const GROUPS_PER_QUERY: usize = 25;
 
 impl Inner {

@@ -24,8 +24,9 @@ use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::bucket_id;
 
 impl Inner {
-    /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many `from` has lost.
-    /// Returns `None`, and changes nothing, while any session runs the handler `from`.
+    /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many it removed from `from`,
+    /// including duplicates that it deleted because `to` already had the event. Returns `None`, and changes nothing,
+    /// while any session runs the handler `from`.
     pub(super) async fn hand_over(
         &self,
         commands: &mut Commands<'_>,
@@ -43,8 +44,9 @@ impl Inner {
         }
         self.hold_buckets(commands, from).await?;
         let next = self.next_to_hand_over(commands, from, limit.max(1)).await?;
-        // Also read the separate deliveries of `to`. One can exist even if another program has deleted its event, and
-        // its `_id` would collide with the copy.
+        // Find out which of these events the new handler `to` already has. The event's document lists its handlers, but
+        // another program may have deleted it, so also look for a delivery of `to` in its own document. The reassigned
+        // delivery would otherwise be inserted under the same `_id`.
         let events = next.iter().filter_map(|(row, _)| row.event_id.as_ref());
         let ids = events
             .flat_map(|event| [event_id(event), separate_id(event, to)])
@@ -120,8 +122,8 @@ impl Inner {
                 .then(doc! { "$unset": ["p", "hd"] });
             for document in commands.fetch_hinted(index, first).await? {
                 let row = Row::read(&document).map_err(malformed)?;
-                // A parked dead letter is in two of the indexes. Take it only from `order`, so that it moves in its
-                // key's order.
+                // A dead letter that parks its key is found twice: by key (the index `order`) and among the dead
+                // letters (`dead_order`). Take it only from `order`, so that it moves in its key's order.
                 if index == "order" || !row.is_parked() {
                     next.push((row, document));
                 }

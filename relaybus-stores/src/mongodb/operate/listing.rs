@@ -24,8 +24,9 @@ const LISTING: &str = "list what is stored";
 
 type Processing = HashMap<DeliveryId, Lease>;
 
-/// Returns a filter for the deliveries that have the numeric field `time`: `u`, `d`, `x`, `z` or `e` (see `documents`).
-/// The conditions are ranges that match every value, so that one partial index can serve the filter.
+/// Returns a filter for the deliveries that have the numeric field named by `time`: `u` or `d` (the due time without or
+/// with an ordering key), `x` (time of dead-lettering), `z` (time of completion) or `e` (error group). The conditions
+/// are ranges that match every value, so that one partial index can serve the filter.
 pub(crate) fn with_field(time: &str) -> Document {
     doc! { "h": { "$gte": "" }, time: { "$gte": i64::MIN } }
 }
@@ -47,8 +48,9 @@ impl Inner {
         found.dedup_by(|a, b| a.1.id == b.1.id);
         let mut next = None;
         if let Some((first_omitted, _)) = found.get(limit) {
-            // Two processes may have assigned the same position. Do not end the page between two deliveries with the
-            // same cursor value, because the next page would skip the second.
+            // A cursor consists of a handler and an event's position in the storage order, and two publishers may have
+            // assigned the same position. Do not end the page between two deliveries with equal cursors, because the
+            // next page would skip the second.
             let before = found.partition_point(|(cursor, _)| cursor < first_omitted);
             found.truncate(if before == 0 { limit } else { before });
             next = found.last().map(|(cursor, _)| cursor.clone());

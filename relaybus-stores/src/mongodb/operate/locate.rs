@@ -50,7 +50,8 @@ impl Inner {
             .collect();
         let mut separate: Vec<Row> = commands.row_states(separate).await?;
         let events: HashMap<_, &Row> = found.iter().map(|row| (&row.event_id, row)).collect();
-        // A delivery in a document of its own takes these fields from its event.
+        // For a delivery that is stored in its own document, copy the storage time and the event type from its event's
+        // document. Drop the delivery if that event no longer exists.
         separate.retain_mut(|row| {
             let Some(event) = events.get(&row.event_id) else {
                 return false;

@@ -34,8 +34,8 @@ impl Inner {
         Ok(queues)
     }
 
-    /// Counts one handler's due, delayed and dead deliveries. The indexes also contain claimed deliveries, so those are
-    /// subtracted. `held` lists their due times.
+    /// Counts one handler's due, delayed and dead deliveries. A claim does not change a delivery's document, so the
+    /// counts would include claimed deliveries. `held` lists their due times, to subtract them.
     async fn queue(
         &self,
         handler: HandlerId,
@@ -115,7 +115,9 @@ impl Inner {
             })
     }
 
-    /// Returns each handler that has a delivery with one of these `fields`, together with the fields that occur.
+    /// Returns each handler that has a delivery with one of these `fields`, together with the fields that occur. A
+    /// field indicates a delivery's state: `u` and `d` are the due time without and with an ordering key, and `e` is a
+    /// dead letter's error group.
     pub(super) async fn handlers_with(
         &self,
         fields: &[&str],

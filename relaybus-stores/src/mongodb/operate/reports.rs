@@ -1,5 +1,5 @@
-//! The collection `reports`. If two concurrent upserts collide in its unique index, the server retries one of them, so
-//! the store needs no retry of its own.
+//! The collection `reports`, which stores worker status and the built-in metrics. If two concurrent upserts collide in
+//! its unique index, the server retries one of them, so the store needs no retry of its own.
 
 use std::ops::Range;
 

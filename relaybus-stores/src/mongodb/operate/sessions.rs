@@ -46,8 +46,9 @@ impl Inner {
             let left = if lease.clock == own_clock() {
                 lease.expires_at.saturating_sub(steady.as_micros())
             } else {
-                // The session's expiry refers to another monotonic clock, so estimate the remaining lease from the
-                // server time that has passed since its last renewal.
+                // The session's expiry was measured on the monotonic clock of another machine or process, which cannot
+                // be compared with this one. So estimate the remaining lease from the server time that has passed since
+                // its last renewal.
                 let passed: i64 = number_at(&document, "millis").unwrap_or(0);
                 lease.lease.saturating_sub(passed.saturating_mul(1_000))
             };

@@ -23,7 +23,7 @@ use crate::mongodb::lease::takeover::Takeover;
 use crate::mongodb::retention::purge::PurgeCursor;
 use crate::mongodb::wakeups::{RESCAN_ALL, wake_up_document};
 
-/// The result of a step's changes.
+/// The result of the changes that one transaction of an admin action has made.
 #[derive(Default)]
 struct Done {
     affected: u64,
@@ -36,7 +36,8 @@ struct Done {
 impl Inner {
     pub(super) async fn apply_step(&self, edits: Edits<'_>) -> Result<Record> {
         if edits.step.steps_before == 0 {
-            // An insert would create a missing collection, but without the unique index that deduplicates steps.
+            // Before an action's first transaction, check that setup has run. Otherwise inserting the audit log entry
+            // would create its collection without the unique index that stops a step from being applied twice.
             self.verify().await?;
         }
         let mut backoff = Backoff::new(TIMEOUT);
@@ -72,7 +73,8 @@ impl Inner {
             commands.insert(&[wake_up_document(id)]).await?;
             commands.delete(vec![doc! { "_id": id }]).await?;
         }
-        // Even a step that wrote nothing commits, because only the commit confirms that a majority has what it read.
+        // Even a step that wrote nothing commits, because only the commit confirms that the data that it read has
+        // reached a majority of the replica set, so that a failover cannot roll it back.
         transaction.commit().await?;
         if let Some(cursor) = done.purge_cursor {
             *lock(&self.purge_cursor) = cursor;

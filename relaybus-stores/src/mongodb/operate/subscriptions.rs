@@ -99,7 +99,8 @@ impl SubscriptionStore for Inner {
 }
 
 impl Inner {
-    /// Sends one statement for each subscription. `statement` returns all its fields except the filter.
+    /// Sends an `update` or `delete` command with one statement for each subscription. The closure `statement` builds
+    /// each statement, and this function adds the filter that selects the subscription's document.
     fn change_all<'a>(
         &'a self,
         operation: &'static str,
@@ -123,8 +124,9 @@ impl Inner {
         })
     }
 
-    /// Describes each open transaction, in all databases. The server does not report what an idle transaction has
-    /// written, so the list cannot be narrowed to publishers.
+    /// Describes each open transaction, in all databases. A new subscription waits for them, because they may publish
+    /// events without its deliveries. The server does not report what an idle transaction has written, so the list
+    /// cannot be narrowed to publishers.
     async fn all_transactions(&self, all_users: bool) -> Result<Vec<String>> {
         let pipeline = [
             doc! { "$currentOp": { "allUsers": all_users, "idleSessions": true } },

@@ -21,7 +21,7 @@ use crate::mongodb::encoding::documents::{Row, event_id, long};
 use crate::mongodb::inner::Inner;
 
 const ERASING: &str = "erase payloads";
-/// The number of events that `unerased_events` examines per page.
+/// The number of events that are examined per page when listing those whose payload has not been erased.
 const PAGE: usize = 2_000;
 
 impl Inner {

@@ -25,8 +25,8 @@ use crate::mongodb::encoding::documents::{Row, long, separate_id, without_delive
 use crate::mongodb::inner::Inner;
 use crate::mongodb::settle::COMPLETION_SLACK;
 
-/// Where a purge resumes: the storage time and the position of the last event that it examined. `None` starts from the
-/// oldest event.
+/// Where a purge resumes: the storage time and the position (the number that orders stored events) of the last event
+/// that it examined. `None` starts from the oldest event.
 pub(crate) type PurgeCursor = Option<(i64, i64)>;
 
 impl Inner {
@@ -38,8 +38,8 @@ impl Inner {
         Ok(purged)
     }
 
-    /// Runs one purge step. Also returns where the next step resumes, which the caller stores only after this step has
-    /// committed.
+    /// Purges one batch of old dead letters and events. Also returns the cursor at which the next batch starts. The
+    /// caller stores it only after the deletes have committed, so that a rolled-back batch is not skipped.
     pub(crate) async fn purge_by(
         &self,
         commands: &mut Commands<'_>,

@@ -1,3 +1,3 @@
-//! A session's positions in the search for due deliveries. This is pure state without I/O: `claim` runs the search.
+//! Where a session's next search for due deliveries starts. This is pure state without I/O: `claim` runs the search.
 
 pub(super) mod state;

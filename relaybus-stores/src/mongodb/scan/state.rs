@@ -12,7 +12,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use relaybus::event::OrderingKey;
 
-/// While this many candidate keys are queued, a sweep does not force a scan for more.
+/// A sweep normally scans for ordering keys with due deliveries, and queues them in memory for later claims. It does
+/// not force that scan while this many keys are already queued.
 const MAX_KEYS: usize = 10_000;
 
 #[derive(Debug)]
@@ -21,7 +22,9 @@ pub(crate) struct Scanner {
     /// `keyed_low_water_mark` for the others.
     pub(crate) unkeyed_low_water_mark: i64,
     pub(crate) keyed_low_water_mark: i64,
-    /// The key after which the key-by-key scan (the walk) resumes, or `None` if no walk is in progress.
+    /// The ordering key after which the paged scan over the heads of all keys resumes, or `None` if none is in
+    /// progress. That scan starts when there are too many due deliveries to find all their keys with one query by due
+    /// time.
     pub(crate) head_cursor: Option<String>,
     queue: VecDeque<Candidate>,
     queued: HashSet<OrderingKey>,
@@ -74,7 +77,8 @@ impl Scanner {
 
     pub(crate) fn sweep(&mut self) {
         self.unkeyed_low_water_mark = i64::MIN;
-        // A key-by-key scan (a walk) in progress already visits every key, so the scan by due time need not restart.
+        // Restart the scan by due time for deliveries with a key too, unless a paged scan over the heads of all keys is
+        // in progress (`head_cursor`), which finds overlooked deliveries anyway.
         if self.head_cursor.is_none() {
             self.keyed_low_water_mark = i64::MIN;
         }
@@ -82,8 +86,9 @@ impl Scanner {
         self.is_sweeping = self.queue.len() < MAX_KEYS;
     }
 
-    /// Whether a claim of up to `limit` runs should scan for more candidate keys. Keys that were queued again after a
-    /// run do not count, because otherwise a few hot keys would starve all others.
+    /// Whether a claim of up to `limit` runs should scan for more ordering keys with due deliveries: at a sweep, or if
+    /// fewer than `limit` are queued. Keys that were queued again after a run do not count, because otherwise a few hot
+    /// keys would starve all others.
     pub(crate) fn needs_keys(&mut self, limit: usize) -> bool {
         let new = self
             .queue

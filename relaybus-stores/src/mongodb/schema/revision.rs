@@ -16,8 +16,8 @@ impl Inner {
     /// Reads the schema revision of the collections, and fails if this code is too old for it. Collections that release
     /// 0.2.0 created have no revision document, and count as that release's revision.
     ///
-    /// Returns `None` if the user may not read `meta`, so that a role with privileges on each of the
-    /// collections of release 0.2.0 keeps working.
+    /// Returns `None` if the database user may not read the collection `meta`, which holds the revision. Release 0.2.0
+    /// had no such collection, and a user with privileges only on that release's collections must keep working.
     pub(crate) async fn schema_marker(&self) -> Result<Option<SchemaVersion>> {
         let query = Query::on(&self.server.meta, doc! { "_id": "schema" });
         let found = match self.server.commands(READING).fetch(vec![query]).await {

@@ -19,8 +19,8 @@ use crate::mongodb::inner::Inner;
 use crate::optional_steps::Goal;
 use crate::revision::{MINIMUM_READER, REVISION};
 
-/// The TTL of an ordering key's position counter: it is deleted after a week without an event. A new counter starts
-/// from the current time, which is far beyond the deleted value.
+/// The TTL of the counter document that numbers an ordering key's events: it is deleted after a week without an event.
+/// That keeps the order, because the numbers are derived from the clock, so a new counter starts far above the old one.
 const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
 /// The timeout of an index build. It is long because a dropped index must be rebuilt over all stored documents.
 const INDEX_BUILD_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -57,7 +57,8 @@ impl Inner {
         }
         if marker.is_some_and(|marker| marker.revision < REVISION) {
             match self.raise_marker(MINIMUM_READER).await {
-                // The user may not write `meta`. The collections are usable without the revision: see `schema_marker`.
+                // The database user may not write the collection `meta`, which records the schema revision. Continue,
+                // because the store also works without that record.
                 Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {}
                 raised => raised?,
             }
@@ -106,7 +107,8 @@ impl Inner {
             self.indexes(&self.server.rate_limits).await?;
         }
         match self.indexes(&self.server.meta).await {
-            // A user that was created for release 0.2.0 may have no privileges on this collection.
+            // Release 0.2.0 had no collection `meta`, so a database user that was created for it may have no privileges
+            // on it. The store also works without that collection.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(()),
             listed => listed.map(drop),
         }
@@ -143,7 +145,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Lists the indexes. Rejects a collection with a default collation, which its index `_id_` shows.
+    /// Lists a collection's indexes. Fails if the collection has a default collation, under which different keys or ids
+    /// could compare as equal. The built-in index `_id_` inherits that collation, and so reveals it.
     pub(crate) async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
         let indexes: Vec<Bson> = self.list_indexes(collection).await?;
         let has_collation = |index: &Document| {
@@ -197,8 +200,9 @@ impl Inner {
             outbox.push(partial("history", &["z", "h"], &["z", "h"]));
         }
         if self.options.scheduling {
-            // This index covers only documents with `n`. Claims that do not use queues have no condition on `n`, so the
-            // query planner cannot choose it for them.
+            // Every delivery has the field `n`, but requiring it in this partial index restricts the index to queries
+            // with a condition on `n`. Claims that do not use priority or tenant queues have none, so the query planner
+            // cannot choose this index for them by mistake.
             outbox.push(partial("queued", &["h", "q", "u", "l", "n"], &["u", "n"]));
         }
         let idle =

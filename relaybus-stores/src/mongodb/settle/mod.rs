@@ -41,9 +41,9 @@ use crate::mongodb::encoding::documents::{
     PARKED, Row, due_field, fence, id_of, is_separate, is_stored_before, long,
 };
 
-/// A separate delivery document that completes within this time after its event was stored is deleted, unless the
-/// completion history is kept. Its completion time is then unknown, so the retention period starts no earlier than this
-/// long after the event was stored.
+/// If a delivery has its own document and completes within this time after its event was stored, the document is
+/// deleted, unless the completion history is kept. A purge then cannot know when the delivery completed, so it assumes
+/// the latest possible time: an event's retention period starts no earlier than this long after it was stored.
 pub(super) const COMPLETION_SLACK: Duration = Duration::from_secs(3_600);
 
 const COMPLETING: &str = "complete deliveries";
@@ -179,8 +179,8 @@ impl Inner {
         leases: &[&Lease],
         now: Timestamp,
     ) -> Result<bool> {
-        // If the handler has ended the transaction, the completion would be committed independently of the handler's
-        // writes.
+        // Fail if the handler has committed or aborted the transaction itself, because the completion would then be
+        // committed independently of the handler's writes.
         relaybus::store::StoreTransaction::check_open(transaction).await?;
         let mut commands = self.server.commands(COMPLETING).inside(transaction);
         Ok(self.write_completions(&mut commands, leases, now).await? == leases.len())
@@ -290,8 +290,8 @@ fn verdict_update(
         Verdict::Bury { error, .. } => (dead_letter_update(&lease.handler, due, error, now), error),
         Verdict::Release => return doc! { "$inc": counts, "$unset": { "y": 1 } },
     };
-    // BSON documents compare by their first field, here the claim counter, so `$min` keeps the earliest failure in
-    // `ff`.
+    // The field `ff` keeps the delivery's first failure, and `fl` its latest ones. `$min` selects the first because
+    // BSON documents compare by their first field, here the claim counter `c`, which only increases.
     let failure = doc! { "c": lease.token.claims, "m": Failure::line(now, error) };
     let last = doc! { "$each": [&failure], "$slice": 1 - long(FAILURES_KEPT) };
     change.extend(doc! { "$inc": counts, "$min": { "ff": failure }, "$push": { "fl": last } });
@@ -312,8 +312,8 @@ pub(super) fn dead_letter_update(
     }
 }
 
-/// Like [`dead_letter_update`], but the dead letter stays the head of its key and blocks the later deliveries. `due` is
-/// the due time that it had.
+/// Returns the update that dead-letters a delivery and parks its key: the delivery stays the head of the key, with a
+/// due time that never arrives. `due` is its previous due time, which is kept to show to operators.
 pub(super) fn park_update(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
     doc! {
         "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0, "d": PARKED, "pv": due, "y": true },

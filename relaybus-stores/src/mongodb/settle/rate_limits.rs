@@ -1,8 +1,8 @@
 //! The collection `rate_limits`. Each document limits a handler, or one tenant of a handler, until the time in its
 //! field `until`.
 //!
-//! Rate limits are not stored in the collection `pauses`, because release 0.2.0 would read such a document as a
-//! permanent pause of the whole handler.
+//! Rate limits are not stored in the collection `pauses`, because a worker that still runs relaybus 0.2.0 would read
+//! such a document as a permanent pause of the whole handler.
 
 use mongodb::bson::{Document, RawDocument, doc};
 use relaybus::store::{RateLimit, Settlement};
@@ -66,7 +66,8 @@ impl Inner {
         commands: &mut Commands<'_>,
         handler: &HandlerId,
     ) -> Result<usize> {
-        // Check outside the transaction first, because an authorization error inside it would abort it.
+        // `commands` runs in an admin action's transaction, and the database user may lack access to this collection.
+        // Check for limits outside that transaction first, because an authorization error inside it would abort it.
         let limits = self.list_rate_limits().await?;
         if !limits.iter().any(|limit| limit.handler == *handler) {
             return Ok(0);

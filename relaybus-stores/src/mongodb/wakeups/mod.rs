@@ -33,14 +33,16 @@ use super::error::{DriverError, timed_out};
 use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
 use crate::waking::{Listeners, WakeTargets};
 
-/// How long the server waits for changes before it answers a `getMore`. An idle stream costs one command per interval.
+/// How long the server waits for changes before it responds to the change stream's request for more (`getMore`). An
+/// idle stream costs one command per interval.
 const MAX_AWAIT_TIME: Duration = Duration::from_secs(10);
 /// The initial delay before a failed change stream is reopened. It doubles with each failure, up to [`TIMEOUT`].
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-/// If a test command takes this long while a new stream is open, the stream is suspected of occupying the pool's last
-/// connection.
+/// After opening a change stream, the store sends a test command. If that takes this long, the stream is suspected of
+/// occupying the last connection of the client's connection pool.
 const EXHAUSTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the store waits before it reopens a stream that had occupied the pool's last connection.
+/// How long the store waits before it reopens a change stream that it closed because the stream left no connection in
+/// the pool for other commands. The store polls in the meantime.
 const EXHAUSTION_BACKOFF: Duration = Duration::from_secs(3_600);
 
 /// A special due time in a wake-up, meaning that anything may have changed. Sessions then scan from the beginning and
@@ -61,7 +63,7 @@ pub(super) struct Wakeups {
 
 impl Wakeups {
     /// Registers `wake` to be called when deliveries become available, and opens the change stream if necessary. If
-    /// `server` is `None`, no stream is opened, and only this store's own commits wake.
+    /// `server` is `None`, no stream is opened, and only this store's own commits call `wake`.
     pub(super) async fn watch(
         self: &Arc<Self>,
         server: Option<&Arc<Server>>,
@@ -175,8 +177,8 @@ impl Wakeups {
         self.is_stream_slow
             .store(server.is_sharded(), Ordering::Relaxed);
         self.is_listening.store(true, Ordering::Relaxed);
-        // If `watch` is still waiting for the stream, its caller claims afterwards anyway. Otherwise wake all sessions,
-        // because changes may have been missed.
+        // Deliveries may have been inserted while no stream was open, so wake all sessions. That is unnecessary if a
+        // starting dispatcher is still waiting on `opened`, because it claims afterwards anyway.
         if opened.is_none_or(|opened| opened.send(()).is_err()) {
             self.notify_all(RESCAN_ALL);
         }
@@ -191,8 +193,9 @@ impl Wakeups {
             let commit = change.get_timestamp("clusterTime").ok();
             let due = change.get_i64("due").unwrap_or(RESCAN_ALL);
             let targets = targets_of(&change).unwrap_or_else(WakeTargets::everything);
-            // A transaction's inserts arrive as separate changes. Report the due time only for the first, or if it is
-            // earlier than before. For the others, it is enough to wake the sessions that own their buckets.
+            // A transaction's inserts arrive as separate changes. `notify` makes every session restart its scan at
+            // `due`, so call it only for a transaction's first change, or for an earlier due time. For the other
+            // changes, it is enough to wake the sessions that own their buckets.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
                 last = Some((commit, due));
                 self.notify(due, &targets);
@@ -218,7 +221,8 @@ impl Wakeups {
     }
 }
 
-/// Returns the handler and bucket that a change names. Returns `None` for a [`wake_up_document`], which has no handler.
+/// Returns the handler and bucket of the inserted delivery that a change stream event reports. Returns `None` for the
+/// dummy document with which an admin action wakes all workers ([`wake_up_document`]), because that has no handler.
 fn targets_of(change: &Document) -> Option<WakeTargets> {
     let bucket = u8::try_from(change.get_i32("l").ok()?).ok()?;
     Some(WakeTargets::one(change.get_str("h").ok()?, bucket))

@@ -1,5 +1,5 @@
-//! Converts an event of the TypeScript package and its deliveries into outbox documents. Each delivery becomes a
-//! separate document.
+//! Converts an event and its deliveries, as the TypeScript implementation of relaybus stored them, into this store's
+//! outbox documents. Each delivery gets its own document.
 
 use mongodb::bson::{Document, RawBsonRef, RawDocument, doc};
 use relaybus::event::{EventId, OrderingKey};
@@ -14,12 +14,14 @@ use crate::mongodb::encoding::documents::{
 };
 use crate::mongodb::options::MongoOptions;
 
-/// A migrated event's position is its sequence number within its key, times this factor, plus a running number that
-/// distinguishes events of different keys in listings. The result is below every position that is derived from the
-/// clock, so the keys' counters need not be migrated.
+/// The factor for computing the position (the number that orders stored events) of an event that is migrated from the
+/// TypeScript implementation: its sequence number within its key, times this factor, plus a running number that breaks
+/// ties between keys. New events get much higher positions, derived from the clock, so they sort after all migrated
+/// ones, and the old per-key counters need not be migrated.
 const SPREAD: i64 = 1 << 22;
 
-/// Converts one event, and returns its id and the documents to insert. `number` is its running number in the migration.
+/// Converts one event that the TypeScript implementation of relaybus stored, and returns its id and the documents to
+/// insert. `number` is its running number in the migration.
 pub(crate) fn documents(
     event: &RawDocument,
     number: i64,
@@ -58,8 +60,8 @@ fn convert(
         shared.insert("b", long(bytes));
     }
 
-    // TypeScript releases after 0.1.0 delete completed deliveries, and store `handlers`, `createdAt` and `completedAt`
-    // in the event instead.
+    // This document was written by the TypeScript implementation of relaybus. Its releases after 0.1.0 delete completed
+    // deliveries, and store `handlers`, `createdAt` and `completedAt` in the event instead.
     let mut handlers = field(old.0, "handlers")
         .map(handlers_in)
         .unwrap_or_default();
@@ -98,7 +100,7 @@ fn convert(
 }
 
 fn envelope(old: OldDocument<'_>) -> Read<Document> {
-    // `required` would treat null as missing, but null is a valid payload.
+    // Read the payload directly: `old.required` would treat null as missing, but null is a valid payload.
     let payload = field(old.0, "payload").and_then(text_of).ok_or("payload")?;
     let mut event = doc! { "p": payload, "s": old.required("source", text)?, "oc": old.required("occurredAt", time)? };
     for (name, value) in [
@@ -123,8 +125,8 @@ fn state(old: OldDocument<'_>, event: &EventId, key: Option<&OrderingKey>) -> Re
             due if due > created_at => doc! { "l": bucket, due_field(key): due, "y": true },
             due => doc! { "l": bucket, due_field(key): due },
         },
-        // The delivery becomes pending, because its TypeScript worker has stopped. That worker's claim has already
-        // counted the attempt.
+        // A worker of the TypeScript implementation had claimed this delivery. Those workers are stopped before the
+        // migration, so it becomes pending. They count an attempt when they claim, so none is added here.
         "processing" => doc! { "l": bucket, due_field(key): created_at },
         "dead" => doc! { "v": created_at, "x": changed_at },
         "completed" => {
@@ -167,7 +169,8 @@ fn time(value: RawBsonRef<'_>) -> Option<i64> {
     value.as_datetime()?.timestamp_millis().checked_mul(1_000)
 }
 
-/// Reads an unsigned integer of at most 32 bits, whichever numeric BSON type the JavaScript driver chose for it.
+/// Reads an unsigned integer of at most 32 bits from a document that the TypeScript implementation of relaybus wrote.
+/// JavaScript has only one number type, so the value may be stored as a BSON integer or as a double.
 fn count(value: RawBsonRef<'_>) -> Option<i64> {
     text_of(value)?.parse::<u32>().ok().map(i64::from)
 }

@@ -1,5 +1,5 @@
-//! Converts a payload that the TypeScript package stored as BSON into the JSON text that `JSON.stringify` would
-//! produce.
+//! Converts a payload that the TypeScript implementation of relaybus stored as BSON into the JSON text that
+//! `JSON.stringify` would produce.
 
 use mongodb::bson::RawBsonRef;
 
@@ -32,8 +32,9 @@ pub(crate) fn text_of(value: RawBsonRef<'_>) -> Option<String> {
     })
 }
 
-/// Formats a double as JavaScript does. JavaScript stores integers beyond 32 bits as doubles, so they must be written
-/// without `.0`, or they could not be deserialized as `i64`.
+/// Formats a double as `JSON.stringify` does, because it comes from a payload that the TypeScript implementation of
+/// relaybus stored. That implementation stores integers beyond 32 bits as doubles, so they must be written without
+/// `.0`, or they could not be deserialized as `i64`.
 fn format_number(number: f64) -> String {
     match number.abs() {
         0.0 | 1e-6..1e21 => number.to_string(),

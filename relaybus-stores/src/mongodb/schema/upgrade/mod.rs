@@ -1,5 +1,5 @@
-//! Migrates the data that the TypeScript package stored in `<prefix>events` and `<prefix>deliveries` into the outbox.
-//! Those two collections are only read.
+//! Migrates the data that the TypeScript implementation of relaybus (the *TypeScript package*) stored in
+//! `<prefix>events` and `<prefix>deliveries` into the outbox. Those two collections are only read.
 //!
 //! Each event is copied once, with its deliveries. No bus starts before all events are copied, because a new event
 //! could overtake an older one with the same key that has not been copied yet.
@@ -25,14 +25,17 @@ use crate::mongodb::error::{UNAUTHORIZED, can_retry_transaction, code_in, malfor
 use crate::mongodb::inner::Inner;
 
 const UPGRADING: &str = "copy the events of the TypeScript package";
-/// `BATCH` is the maximum number of events that one transaction copies. It stops earlier once it exceeds `BATCH_BYTES`.
+/// `BATCH` is the maximum number of events that one transaction copies from the collections of the TypeScript
+/// implementation into the outbox. The transaction stops earlier once the events exceed `BATCH_BYTES`.
 const BATCH: usize = 200;
 const BATCH_BYTES: usize = 4 << 20;
-/// How long a process keeps retrying a batch that conflicts with another process's migration.
+/// How long a process keeps retrying when its transaction conflicts with another process that is copying the same
+/// events from the TypeScript implementation's collections.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// Returns the `_id` of the document that records the migration's progress. It is stored in the collection `keys`,
-/// where it cannot collide with an ordering key, whose `_id` is a string. It lacks the TTL field, so it never expires.
+/// Returns the `_id` of the document that records how far the migration from the TypeScript implementation has come. It
+/// shares the collection `keys` with the ordering keys' counters, but cannot collide with them, because their `_id`s
+/// are strings. It lacks the field by which idle counters expire, so it is never deleted.
 fn marker_id() -> Bson {
     doc! { "upgrade": "typescript" }.into()
 }
@@ -66,12 +69,13 @@ impl Inner {
 
     async fn must_upgrade(&self) -> Result<bool> {
         let indexes = match self.indexes(&self.old("deliveries")).await {
-            // A database user with privileges only on this store's collections cannot read the old ones. Skip the
-            // migration.
+            // A database user with privileges only on this store's collections cannot read those of the TypeScript
+            // implementation of relaybus. Skip the migration of their events.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(false),
             indexes => indexes?,
         };
-        // The application may have its own collection with this name, so recognize the TypeScript package by its index.
+        // The application may have its own collection with this name, so migrate it only if it has the index that the
+        // TypeScript implementation of relaybus creates.
         let has_index = indexes
             .iter()
             .filter_map(|index| index.as_document()?.get_document("key").ok())
@@ -86,14 +90,15 @@ impl Inner {
         Ok(has_index)
     }
 
-    /// Warns if the old collection seems to hold TypeScript deliveries but lacks the index by which the store
-    /// recognizes them. A restore from a backup can omit that index.
+    /// Warns if `<prefix>deliveries` seems to hold deliveries from the TypeScript implementation of relaybus, but lacks
+    /// the index by which the store recognizes that collection, so that they are not migrated. A restore from a backup
+    /// can omit that index.
     async fn warn_about_missing_index(&self, commands: &mut Commands<'_>) {
         let (name, exists) = (self.old("deliveries"), doc! { "$exists": true });
         let sample = Query::on(&name, doc! {})
             .then(doc! { "$limit": 1 })
             .then(doc! { "$match": { "eventId": &exists, "handler": &exists } });
-        // A check that fails must not prevent the start.
+        // This query only decides whether to log a warning, so its failure must not prevent the bus from starting.
         let found = commands.fetch(vec![sample]).await.unwrap_or_default();
         if !found.is_empty() {
             tracing::warn!(
