@@ -50,7 +50,8 @@ async fn publish(bus: &RelayBus<SqliteStore>, events: usize, bytes: usize) {
     }
 }
 
-/// A counter in `/proc`, summed over the threads of the store's connections.
+/// Reads one of Linux's per-thread I/O counters, such as `syscr:` (read calls), and sums it over the threads on which
+/// sqlx runs the store's connections.
 #[cfg(target_os = "linux")]
 fn io(store: &SqliteStore, counter: &str) -> usize {
     let name: String = super::connection::files::thread_name(store.path());
@@ -72,11 +73,13 @@ async fn an_event_costs_four_statements_to_publish_and_to_handle() {
     bus.drain().await.unwrap();
     SENT.take();
     publish(&bus, EVENTS, 1).await;
-    // Three calls with four statements per event: `BEGIN`; the insert; the connection state check with `COMMIT`.
+    // Each event takes three round trips with four statements: `BEGIN`; the insert; and a check that the connection's
+    // settings are unchanged, sent together with `COMMIT`.
     assert_eq!(SENT.take(), (3 * EVENTS, 4 * EVENTS));
     bus.drain().await.unwrap();
-    // Two calls with four statements per event: `BEGIN`; the completion with the state check and `COMMIT`. One claim
-    // covers many events, so the division rounds the claims away.
+    // Handling an event takes two round trips with four statements: `BEGIN`; then the completion, the check of the
+    // connection's settings and `COMMIT` together. One claim covers many events, so the division rounds the claims
+    // away.
     let (calls, statements): (usize, usize) = SENT.take();
     let per_event = (calls / EVENTS, statements / EVENTS);
     assert_eq!(per_event, (2, 4), "{calls}, {statements}");
@@ -113,8 +116,8 @@ async fn a_purge_does_not_read_the_payloads_that_it_keeps() {
     assert!(0 < read && read < BYTES, "it read {read} bytes");
 }
 
-/// Whether a worker that has held the write lock long enough pauses for other connections, after a fresh search for
-/// them.
+/// Whether a worker that has held the write lock for 600 ms takes a *break*: a pause that lets connections which no
+/// store has opened, such as the application's pool, write. The test first searches the system for such connections.
 #[cfg(target_os = "linux")]
 async fn takes_break(store: &SqliteStore) -> bool {
     use futures_util::FutureExt;
@@ -194,8 +197,8 @@ async fn a_backlog_takes_breaks_only_beside_other_connections() {
             bus.publish(&mut own, note).await.unwrap();
         }
         own.close().await.unwrap();
-        // After a publish, the marker file stays locked although the connection is closed. A worker in another
-        // container relies on that file.
+        // Publishing through the application's own connection makes the store lock a marker file, which tells workers
+        // in other containers that such connections exist. The file stays locked after the connection has closed.
         assert_eq!(takes_break(store).await, publishes || always);
     }
 }

@@ -21,7 +21,7 @@ const FULL: u32 = 13;
 const CANTOPEN: u32 = 14;
 const TOOBIG: u32 = 18;
 const NOTADB: u32 = 26;
-/// The commit hook rejected a commit.
+/// The store's commit hook rejected a commit that the store had not asked for, such as a `COMMIT` in application code.
 const CONSTRAINT_COMMITHOOK: u32 = 531;
 /// A trigger raised an error.
 const CONSTRAINT_TRIGGER: u32 = 1811;
@@ -92,7 +92,8 @@ pub(super) fn fault_in(error: &(dyn sqlx::error::DatabaseError + 'static)) -> Op
     }
 }
 
-/// Whether a completion matched no delivery. The trigger of the view `completions` in `schema.sql` raises this error.
+/// Whether completing a delivery failed because no row matched its fencing token, as after a takeover. Completions run
+/// in a trigger (see the view `completions` in `schema.sql`), which raises this error.
 pub(super) fn is_unmatched(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(CONSTRAINT_TRIGGER)
 }

@@ -51,7 +51,8 @@ pub(super) struct Inner {
     pub(super) purge_cursor: AtomicI64,
     /// The device and inode of the database file, once known. They reveal when the file was deleted or replaced.
     pub(super) file: Mutex<Option<(u64, u64)>>,
-    /// Whether the warning about foreign keys has been logged.
+    /// Whether the store has logged its one-time warning that the file has foreign keys which its connections do not
+    /// enforce.
     pub(super) has_warned: AtomicBool,
 }
 

@@ -201,7 +201,8 @@ impl SqliteStore {
     /// # Cancel safety
     /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
-        // A mistyped name must fail, not create and finalize an empty store.
+        // Verify first: with a mistyped path or table prefix, `setup` would create an empty store, and this call would
+        // finalize that one.
         self.verify().await?;
         self.setup().await?;
         crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;

@@ -222,8 +222,8 @@ fn decoded_path(text: &str) -> Result<PathBuf> {
     let options = format!("sqlite://{path}")
         .parse::<SqliteConnectOptions>()
         .ok();
-    // Use sqlx's result only to decode percent-escapes. sqlx replaces `:memory:` with a generated name, but `resolve`
-    // must see the original name to reject it with a clear error.
+    // Use the path that sqlx parsed only if there are percent-escapes to decode. sqlx replaces `:memory:` with a
+    // generated name, but the later path check (`resolve`) must see `:memory:` to reject it with a clear error.
     let decoded = options.filter(|_| path.contains('%'));
     Ok(decoded.map_or_else(|| path.into(), |options| options.get_filename().into()))
 }

@@ -148,7 +148,8 @@ statements! {
 }
 
 statements! {
-    /// The statements that need the tables of `scheduling(true)`.
+    /// The statements for priority and tenant queues and for rate limits. Their tables exist only with the option
+    /// `scheduling(true)`.
     Queues {
         add_rate_limit;
         all_rate_limits;
@@ -158,7 +159,8 @@ statements! {
     }
 }
 
-/// A call's position within its transaction, which determines whether the call includes `BEGIN` or `COMMIT`.
+/// The position of a call (one round trip to SQLite) within its transaction. It determines whether the call's SQL
+/// includes `BEGIN` or `COMMIT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallPosition {
     /// The transaction's only call, which includes both `BEGIN` and `COMMIT`.
@@ -183,7 +185,8 @@ impl CallPosition {
         matches!(self, Self::Whole | Self::First)
     }
 
-    /// Returns the template parts `begin` and `commit`, each enabled if a call at this position needs it.
+    /// Returns how many times (0 or 1) a call at this position includes the optional sections `begin` and `commit` of
+    /// its SQL template.
     pub(super) fn parts(self) -> [Part; 2] {
         let commits = matches!(self, Self::Whole | Self::Last);
         [
@@ -196,10 +199,12 @@ impl CallPosition {
 /// The name of an optional or repeated section of a SQL template, and how many times to include it.
 type Part = (&'static str, usize);
 
-/// A template's name and its parts, which together identify one generated statement in the cache.
+/// The cache key of a generated statement: the name of its SQL template, and the optional or repeated sections that it
+/// includes.
 type VariantKey = (&'static str, SmallVec<[Part; 10]>);
 
-/// An example's name, the name of its SQL template, and the parts to include.
+/// A sample statement for the query plan tests: its name, the name of its SQL template, and the template sections to
+/// include.
 type Example = (&'static str, &'static str, &'static [Part]);
 
 /// Representative variants of the statements that are generated on demand, so that tests can check their query plans.
@@ -328,7 +333,8 @@ impl Sql {
         self.history
     }
 
-    /// Returns the statement for the template `name` with these parts. It is generated at first use, and then cached.
+    /// Builds a statement from the SQL template `name`. `parts` says how many times to include each optional or
+    /// repeated section. The statement is generated at first use, and then cached.
     pub(super) fn variant(&self, name: &'static str, parts: &[Part]) -> Statement {
         let mut variant = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
         let make = || self.texts.statement(name, parts);
@@ -372,7 +378,8 @@ impl Sql {
     }
 }
 
-/// Returns the parts of the template `list` that select the deliveries of one status, or of every status for `all`.
+/// Chooses the optional sections of the SQL template `list`, so that it lists the deliveries of one status, or of every
+/// status if `status` is `all`.
 pub(super) fn statuses(status: &str) -> [Part; 5] {
     ["pending", "processing", "completed", "dead", "all"]
         .map(|part| (part, usize::from(part == status || status == "all")))

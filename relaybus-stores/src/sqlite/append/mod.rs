@@ -42,7 +42,7 @@ const CONSTRAINT_NOT_NULL: u32 = 1299;
 /// The number of bind parameters per event.
 const BINDS_PER_EVENT: usize = 13;
 
-/// A piece of a batch that is written by one call.
+/// A piece of a batch of events that is written in one round trip to SQLite.
 enum Chunk<'a> {
     /// Events with newly generated ids, which cannot be duplicates.
     Fresh(&'a [NewEvent]),
@@ -59,7 +59,7 @@ enum FollowUp<'a> {
     Handlers(&'a NewEvent),
 }
 
-/// Splits a batch into pieces that take one call each, and keeps the order of the events.
+/// Splits a batch into pieces that take one round trip to SQLite each, and keeps the order of the events.
 fn chunks(events: &[NewEvent]) -> impl Iterator<Item = Chunk<'_>> {
     events
         .chunk_by(|a, b| a.fresh_id && b.fresh_id)
@@ -77,7 +77,8 @@ pub(super) fn needs_savepoint(batch: &AppendBatch) -> bool {
     batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
 }
 
-/// Builds the calls that write a batch in its own transaction. [`needs_savepoint`] must be false for the batch.
+/// Builds the SQL scripts that write a batch in its own transaction. They cannot undo part of the batch, so it must be
+/// one that an id conflict cannot reject halfway ([`needs_savepoint`] is false).
 fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
     let chunks: Vec<Chunk<'_>> = chunks(&batch.events).collect();
     let mut calls = Vec::with_capacity(chunks.len());
@@ -90,7 +91,8 @@ fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
 
 impl Inner {
     /// Rejects a connection without an open transaction, because the events would commit on their own. The store's own
-    /// transactions need no check, because their hooks reject such a commit.
+    /// transactions need no check, because the store installs a SQLite commit hook on their connections that rejects
+    /// such a commit.
     pub(super) async fn require_open(
         &self,
         connection: &mut SqliteConnection,
@@ -166,8 +168,9 @@ impl Inner {
         }
     }
 
-    /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false
-    /// for the batch. Returns `None` if nothing was written because the batch needs [`Self::append_in`].
+    /// Writes a batch in its own transaction on the store's write connection. The batch must be one that an id conflict
+    /// cannot reject halfway ([`needs_savepoint`] is false). Returns `None`, with nothing written, if the event is a
+    /// duplicate whose missing deliveries need a second statement. The caller then uses [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
         let calls = calls_alone(&self.sql, batch);
         let results = self.writer.run(Role::Foreground, calls).await;

@@ -88,13 +88,16 @@ impl Inner {
                 turn.more = true;
                 break;
             }
-            // Skip the probe for due deliveries if this cycle only searches queues and has no handler to claim for.
+            // A cycle with nothing to write first checks with a plain read (`is_due`) whether anything is due. Skip
+            // even that read if the dispatcher only asked which priority or tenant queues have deliveries, there is no
+            // handler to claim for, and the paused handlers, which that read would load, are known.
             let only_searches =
                 handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
             if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {
                 continue;
             }
-            // In a session's first cycle, the pauses have only just been loaded, so filter the handlers again.
+            // Remove paused handlers again. In a session's first cycle, the list of pauses may have been loaded only
+            // after `handlers` was chosen.
             handlers.retain(|slots| session.may_claim(slots));
             let plan = match &request.claim {
                 Some(claim) if !handlers.is_empty() => {
@@ -122,7 +125,7 @@ impl Inner {
     }
 
     /// Returns whether one of the handlers has a due delivery, without taking the write lock. Fails with `SessionLost`
-    /// if the session is fenced or deleted.
+    /// if a takeover has fenced the session (marked it as ended) or deleted it.
     async fn is_due(
         &self,
         session: &mut SqliteSession,
@@ -224,7 +227,8 @@ impl Inner {
             });
             self.untrack([&done.lease]);
         }
-        // Repeat the renewal, which was rolled back with the batch, and check that the session is still alive.
+        // The lease renewal was rolled back together with the failed batch of completions, so repeat it. This also
+        // checks that the session has not been taken over.
         let call = statement::turn(self, session.id, request, &[], None);
         let results = self.write("renew a session", vec![call]).await?;
         let result = results.first().map_or(&[][..], Vec::as_slice);
@@ -241,8 +245,9 @@ impl SqliteSession {
         slots.limit > 0 && !paused.is_some_and(|paused| paused.blocks(&slots.handler, None))
     }
 
-    /// Splits the claimable handlers into groups of at most [`MAX_HANDLERS_PER_STATEMENT`]. Always returns at least one
-    /// group, which may be empty. The first group rotates from cycle to cycle, so that no group starves.
+    /// Splits the claimable handlers into groups of at most [`MAX_HANDLERS_PER_STATEMENT`], one for each claim
+    /// statement. Always returns at least one group, which may be empty. The first group rotates from cycle to cycle,
+    /// because it can use up the claim's limit and would starve the others.
     fn groups<'a>(&mut self, claim: Option<&ClaimRequest<'a>>) -> Vec<Vec<&'a HandlerSlots>> {
         let claimable: Vec<&HandlerSlots> = match claim {
             Some(claim) if claim.limit > 0 => claim

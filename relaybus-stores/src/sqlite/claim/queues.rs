@@ -44,7 +44,9 @@ fn entry(row: &SqliteRow) -> sqlx::Result<QueueEntry> {
     Ok(QueueEntry::new(queue, due_at))
 }
 
-/// Adds the binds of `queued_candidates`. The statement has `padded` queue reads, and the unused ones are padded.
+/// Binds the parameters of the SQL fragment `queued_candidates`, which selects due deliveries from the priority and
+/// tenant queues that the dispatcher chose. The statement has room for `padded` queues, and each unused place gets a
+/// null name and a limit of 0.
 pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padded: usize) {
     binds.push("handler", claim.handler.as_str());
     let skipped = json_list(claim.skipped_tenants.iter().map(String::as_str));
@@ -52,9 +54,10 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
     binds.push("paused", paused);
     for index in 0..padded {
         let read = claim.reads.get(index);
-        // A read's cursor is the position up to which the queue may be skipped. SQLite keeps no index entries of
-        // deleted rows, so only the high-priority queue gains from it, by not rereading skipped tenants. The default
-        // queue must ignore it, because a key's next head can be older than the previous one.
+        // `read.after` is the dispatcher's hint that the scan may start at that due time. Only the high-priority queue
+        // uses it: all tenants share that queue, and the hint avoids rereading the rows of rate-limited ones. Other
+        // queues gain nothing, because SQLite keeps no index entries of deleted rows. The default queue, which holds
+        // the heads of keys, must ignore it, because a key's next head can be due earlier than the previous one.
         let cursor = read
             .filter(|read| read.queue.priority() == Priority::High)
             .and_then(|read| read.after);
@@ -65,7 +68,8 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
     }
 }
 
-/// Sets the queue on the head of each run, by the same rule with which the triggers fill the table `queued`.
+/// Records on the first delivery of each run which queue it came from: the default queue if it has an ordering key,
+/// otherwise the one that its headers name. This must match the SQL triggers that fill the table `queued`.
 pub(super) fn name_queues(runs: &mut [Run]) {
     for head in runs.iter_mut().filter_map(|run| run.deliveries.first_mut()) {
         head.queue = Some(match head.lease.key {

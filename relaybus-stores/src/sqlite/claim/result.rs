@@ -45,11 +45,12 @@ pub(crate) struct UnreadableRow {
     pub(crate) reason: String,
 }
 
-/// How many comma-separated numbers start each packed delivery.
+/// A claim returns its deliveries concatenated in one value. Each delivery starts with this many comma-separated
+/// numbers, such as its due time and the lengths of its text fields.
 const NUMBERS: usize = 16;
 
-/// Decodes packed deliveries one at a time. Consecutive deliveries share the allocation of an equal handler id, event
-/// type or source.
+/// Decodes the deliveries that a claim query returns concatenated in one value, one at a time. Consecutive deliveries
+/// share the allocation of an equal handler id, event type or source.
 #[derive(Debug)]
 pub(crate) struct Unpacker<'r> {
     rest: &'r [u8],
@@ -59,13 +60,14 @@ pub(crate) struct Unpacker<'r> {
     source: Option<Arc<str>>,
 }
 
-/// The packed value is truncated or does not have the expected format, which indicates a fault in SQLite or the file.
+/// The value in which a claim query concatenates its deliveries is truncated or does not have the expected format,
+/// which indicates a fault in SQLite or the file.
 #[derive(Debug)]
 pub(crate) struct Malformed;
 
 impl<'r> Unpacker<'r> {
-    /// Creates a decoder. `cap` must be the size limit that the claim used: the headers and payload of a larger event
-    /// are not in `packed`.
+    /// Creates a decoder for `packed`, the value in which a claim query concatenates its deliveries. `cap` must be the
+    /// query's size limit for one event: the query leaves out the headers and payload of a larger one.
     pub(crate) fn new(packed: &'r [u8], cap: usize) -> Self {
         Self {
             rest: packed,
@@ -207,7 +209,8 @@ impl<'r> Unpacker<'r> {
     }
 }
 
-/// Whether the packed delivery is subject to per-key ordering.
+/// Whether a delivery is subject to per-key ordering. The claim query returns that flag as the last of the delivery's
+/// numeric fields.
 fn is_ordered(numbers: &[Option<i64>; NUMBERS]) -> bool {
     numbers[15] == Some(1)
 }

@@ -49,8 +49,9 @@ impl Claim {
 }
 
 impl Inner {
-    /// Records the leases of `runs` as held. Call this only after the whole dispatch cycle has succeeded, so that the
-    /// rows claimed by a failed cycle stay unknown and the next cycle releases them.
+    /// Records in memory that the deliveries of `runs` are returned to the dispatcher. Call this only after the whole
+    /// dispatch cycle has succeeded. After a failed cycle, the next one releases every claimed row that is not recorded
+    /// here, because no handler will run it.
     pub(super) fn track_leases(&self, runs: &[Run]) {
         if runs.is_empty() {
             return;
@@ -72,7 +73,8 @@ impl Inner {
         }
     }
 
-    /// Decodes the result row of the statement `turn`. Returns `None` if the session is fenced or deleted.
+    /// Decodes the result row of a dispatch cycle's transaction into the claimed heads and their followers. Returns
+    /// `None` if a takeover has fenced the session (marked it as ended) or deleted it.
     pub(super) fn read_claim(
         &self,
         outcomes: &[Outcome],

@@ -16,15 +16,17 @@ use crate::sqlite::lease::paused::{KeyList, key_list};
 use crate::sqlite::lease::session::{LastClaim, SqliteSession};
 use crate::sqlite::retention::purge::late_completion_threshold;
 
-/// The maximum number of binds in a dispatch cycle, not counting those of its completions and handlers.
+/// The maximum number of bind parameters in a dispatch cycle's SQL, not counting those that repeat for each completion
+/// and each handler. It is only used to reserve capacity.
 const FIXED_BINDS: usize = 7;
 /// The number of bind parameters per completion.
 const COMPLETION_BINDS: usize = 7;
-/// The maximum total size of the heads' payloads and headers in a claim's result, in bytes. It is divided by the
-/// claim's limit, and an event that exceeds its share is read separately.
+/// The maximum total size of the heads' payloads and headers in a claim's result, in bytes. Each head that the claim
+/// may take gets an equal share, and a larger event is fetched with a separate query.
 const CLAIM_BYTES: usize = 32 * 1024 * 1024;
-/// The minimum byte budget for payloads in a claim's result. Without it, a claim with a low byte limit would have to
-/// read even small events separately.
+/// The minimum number of bytes that a claim's result may use for payloads. An event that exceeds its share of those
+/// bytes needs a separate query, so without this minimum a claim with a low byte limit would need one even for small
+/// events.
 const MIN_INLINE_BYTES: usize = 1024 * 1024;
 /// The maximum size of one head's payload and headers in a claim's result, in bytes. Larger ones are read separately.
 const HEAD_BYTES: usize = 256 * 1024;
@@ -35,7 +37,8 @@ const FOLLOWERS_BYTES: usize = 64 * 1024 * 1024;
 /// The maximum number of heads and followers in a claim that reads followers. It bounds how long the claim holds the
 /// write lock.
 const MAX_DELIVERIES: usize = 10_240;
-/// A claim that [`ClaimPlan::narrow`] reduces may take twice as many runs as the previous claim found, plus this many.
+/// If a claim could return too many deliveries, [`ClaimPlan::narrow`] limits it to twice as many runs as the previous
+/// claim found, plus this many. The addition lets the limit grow again after an empty claim.
 const EXTRA_RUNS: usize = 32;
 
 /// The handlers and the limits of one claim statement.
@@ -74,8 +77,9 @@ impl<'a> ClaimPlan<'a> {
         plan
     }
 
-    /// Reduces a claim that could exceed [`MAX_DELIVERIES`], using the previous claim as an estimate. With few keys
-    /// the runs stay long. With many keys or large events they get shorter.
+    /// Lowers the number and the length of the runs of a claim that could read more than [`MAX_DELIVERIES`] deliveries,
+    /// and so hold the write lock for too long. The previous claim, `last`, is the estimate: if it found few keys, the
+    /// runs stay long, and with many keys or large events they get shorter.
     fn narrow(&mut self, last: &LastClaim) {
         self.limit = self.limit.min(2 * last.runs + EXTRA_RUNS);
         let run_bytes = RUN_BYTES.min(self.at_most(FOLLOWERS_BYTES) / self.limit);
@@ -105,13 +109,13 @@ impl<'a> ClaimPlan<'a> {
         bytes.min(self.bytes.max(MIN_INLINE_BYTES))
     }
 
-    /// Whether some handler's own limit is below the claim's.
+    /// Whether some handler may take fewer runs than the claim as a whole. The SQL then needs a `LIMIT` per handler.
     fn limited(&self) -> bool {
         self.handlers.iter().any(|slots| slots.limit < self.limit)
     }
 
-    /// Adds the claim's binds. The statement has `padded` places for handlers, or for queues, and the unused ones are
-    /// padded.
+    /// Binds the claim's parameters. Statements are prepared for a few fixed sizes only, so this one has room for
+    /// `padded` handlers or queues, and the unused places get a null name, which matches nothing.
     fn bind(&self, binds: &mut Binds, padded: usize) {
         binds.push("limit", integer(self.limit));
         if self.followers {
@@ -137,8 +141,8 @@ impl<'a> ClaimPlan<'a> {
     }
 }
 
-/// Builds the call for a dispatch cycle's transaction, which renews the lease, completes `completed` and claims
-/// `plan`.
+/// Builds the SQL script for a dispatch cycle's transaction. It renews the lease if `request` asks for that, completes
+/// the deliveries in `completed`, and claims due deliveries within the limits of `plan`.
 pub(crate) fn turn(
     inner: &Inner,
     session: i64,
@@ -232,7 +236,8 @@ fn paused_keys(session: &SqliteSession, handlers: &[&HandlerSlots]) -> Vec<KeyLi
     }
 }
 
-/// Binds the handler at `index`, or null as padding. Also binds its paused keys if any handler has some.
+/// Binds the id of the handler at `index`, or null if the statement has more places than there are handlers. If any
+/// handler has paused keys, it also binds this handler's, which the statement skips.
 fn bind_handler(binds: &mut Binds, handlers: &[&HandlerSlots], paused: &[KeyList], index: usize) {
     let slots = handlers.get(index);
     binds.push("handlers.id", slots.map(|slots| slots.handler.as_str()));
@@ -272,8 +277,9 @@ pub(crate) fn bind_completions(
             RunPart::Continues => Some(known.and_then(|known| known.next).unwrap_or(0)),
         };
         binds.push("done.next", next);
-        // Have the trigger record the completion time for the purge if the event is older than `purge::SLACK`. If the
-        // event's age is unknown here, the trigger checks it.
+        // Retention counts from an event's last completion. To save a write, that time is recorded only for events
+        // stored before `latest`, a minute ago (`purge::SLACK`). A non-null `done.late` tells the SQL trigger to
+        // compare the event's age and record the time, so it is also set if the age is unknown here.
         let is_late = known.is_none_or(|known| known.stored_at.as_micros() < latest);
         binds.push("done.late", is_late.then_some(latest));
     }

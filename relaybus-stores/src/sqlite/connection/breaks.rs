@@ -18,8 +18,9 @@ use crate::background::{elapsed_since, instant, sleep};
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
-/// After a transaction this long, a waiting connection might time out during the next one. The worker then awaits the
-/// search for other connections before it decides on a break, instead of using the previous search's result.
+/// A worker pauses between transactions so that the application's own connections can write, but only if a background
+/// search has found such connections. After a transaction this long, one of them might time out during the next, so the
+/// worker waits for a new search instead of using the previous result.
 const LONG_HOLD: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug)]
@@ -32,9 +33,10 @@ pub(crate) struct Breaks {
 struct Account {
     owed: Duration,
     was_long: bool,
-    /// The number of breaks so far.
+    /// How many breaks (pauses that leave the write lock to the application's own connections) have ended so far.
     taken: u64,
-    /// Whether another connection wrote during the last break.
+    /// Whether another connection wrote during the worker's last pause. If so, the worker pauses for a larger share of
+    /// the time.
     was_used: bool,
     free_since: Instant,
 }
@@ -57,16 +59,16 @@ impl Breaks {
         self.neighbours.has_others()
     }
 
-    /// Records that a writer of this process wants the write lock. Half of the time for which the lock was free is
-    /// deducted from the break time owed.
+    /// Records that a writer of this process wants the write lock. Other connections could write while the lock was
+    /// free, so half of that time is deducted from `owed`, the time for which the worker must pause for them.
     pub(crate) fn wanted(&self) {
         let mut account = self.account();
         let since: Instant = std::mem::replace(&mut account.free_since, instant());
         account.owed = account.owed.saturating_sub(elapsed_since(since) / 2);
     }
 
-    /// Records that the write lock is free again, and adds a share of `held`, the time for which a worker held it, to
-    /// the break time owed.
+    /// Records that the write lock is free again after a worker held it for `held`. A share of that time is added to
+    /// `owed`, the time for which the worker must pause so that the application's own connections can write.
     pub(crate) fn released(&self, held: Duration) {
         let mut account = self.account();
         let share: Duration = held / if account.was_used { 2 } else { 5 };
@@ -75,7 +77,9 @@ impl Breaks {
         account.free_since = instant();
     }
 
-    /// Sleeps for the break time owed, if that has reached [`MIN_BREAK`] and the file has other connections.
+    /// Pauses the worker so that connections which no store has opened, such as the application's pool, can get the
+    /// write lock. It sleeps only if such connections exist and the accumulated pause time, `owed`, has reached
+    /// [`MIN_BREAK`].
     pub(crate) async fn take(&self) {
         let owed: Duration = self.account().owed;
         if owed >= MIN_BREAK {
@@ -87,7 +91,8 @@ impl Breaks {
                 let (number, written_at) = (self.account().taken, self.neighbours.written_at());
                 sleep(owed).await;
                 let mut account = self.account();
-                // Several writers can join one break, and the first to return ends it.
+                // Several writers can sleep through the same pause. Only the first to wake counts it and resets the
+                // pause time owed.
                 if account.taken == number {
                     account.taken += 1;
                     account.owed = Duration::ZERO;

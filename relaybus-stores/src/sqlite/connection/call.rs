@@ -26,7 +26,7 @@ impl Call {
     }
 }
 
-/// The result of one statement of a call.
+/// The result of one statement of a SQL script.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     /// The number of rows that the statement inserted, updated or deleted. It is meaningless for other statements.
@@ -35,7 +35,7 @@ pub(crate) struct Outcome {
     pub(crate) rows: Vec<SqliteRow>,
 }
 
-/// The rows of the first statement of a call.
+/// The rows that the first statement of a SQL script returned.
 pub(crate) fn rows(outcomes: &[Outcome]) -> &[SqliteRow] {
     outcomes.first().map_or(&[], |outcome| &outcome.rows)
 }
@@ -45,12 +45,12 @@ pub(crate) fn changes(outcomes: &[Outcome], statement: usize) -> u64 {
     outcomes.get(statement).map_or(0, |outcome| outcome.changes)
 }
 
-/// The rows of the last statement of a call.
+/// The rows that the last statement of a SQL script returned.
 pub(crate) fn last_rows(outcomes: &[Outcome]) -> &[SqliteRow] {
     outcomes.last().map_or(&[], |outcome| &outcome.rows)
 }
 
-/// The first row that any statement of a call returned.
+/// The first row that any statement of a SQL script returned.
 pub(crate) fn first_row(outcomes: &[Outcome]) -> Option<&SqliteRow> {
     outcomes.iter().flat_map(|outcome| &outcome.rows).next()
 }
@@ -60,13 +60,13 @@ pub(crate) fn first_row(outcomes: &[Outcome]) -> Option<&SqliteRow> {
 /// sqlx's connection thread sends each row and each statement's completion as a separate message, about one per
 /// microsecond. If every message woke the reading task, the two threads would spend most of their time on wake-ups.
 const MAX_POLLS: u32 = 24;
-/// The number of results after which [`run`] starts to poll in that way. Each poll costs a system call, which is not
-/// worthwhile for a short response.
+/// The number of rows and statement results after which [`run`] starts to yield and poll for the next one, instead of
+/// waiting to be woken. Each poll costs a system call, which is not worthwhile for a short response.
 const LONG_RESPONSE: usize = 8;
 
 #[cfg(test)]
 thread_local! {
-    /// The number of calls that this thread has sent, and the total number of statements in them.
+    /// The number of SQL scripts that this thread has sent, and the total number of statements in them.
     pub(crate) static SENT: std::cell::Cell<(usize, usize)> = const { std::cell::Cell::new((0, 0)) };
 }
 

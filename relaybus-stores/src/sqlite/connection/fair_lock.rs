@@ -43,27 +43,31 @@ use super::neighbours::Neighbours;
 use crate::background::{elapsed_since, instant, timeout};
 use crate::sqlite::options::BUSY_TIMEOUT;
 
-/// How long a writer waits for the gate's file lock before it continues without it.
+/// How long a writer waits for the gate, the file lock with which processes take turns to write. After that it relies
+/// on SQLite's own write lock alone.
 const GATE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a writer waits for the other writers of its process. It also limits how long handlers keep retrying a gate
-/// that another process holds.
+/// How long a writer waits for the other writers of its process. It also limits how long handlers keep retrying the
+/// gate, the file lock with which processes take turns to write, while another process holds it.
 const IN_PROCESS_TIMEOUT: Duration = BUSY_TIMEOUT;
-/// Replaces [`GATE_TIMEOUT`] while an earlier wait for the gate has timed out and is still pending. That indicates that
-/// another process is frozen or has a long transaction open.
+/// The shorter timeout for the gate (the file lock with which processes take turns to write) while an earlier wait for
+/// it has timed out and is still pending. Another process is then probably frozen or in a long transaction.
 const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
-/// Appended to the database's path to name the queue file, which a process locks while it waits for the gate.
+/// Appended to the database's path to name the queue file. A process locks it while it waits for its turn to write, so
+/// that the process that has just written cannot overtake it.
 const QUEUE_SUFFIX: &str = ".relaybus-queue";
 
-/// The kind of writer that asks for the gate. It determines how the writer queues, and whether it takes breaks.
+/// The kind of writer that waits for its turn to write. It determines how the writer queues, and whether it regularly
+/// pauses so that the application's own connections can get the write lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// A handler's transaction.
     Handler,
     /// The store's own work, such as a dispatch cycle or a purge.
     Background,
-    /// A caller that waits for the result, such as a publisher. It never pauses for other connections (see `breaks`).
+    /// A caller that waits for the result, such as a publisher. Unlike a worker, it never pauses to leave the write
+    /// lock to the application's own connections (see `breaks`).
     Foreground,
 }
 
@@ -72,17 +76,18 @@ pub(crate) enum Role {
 pub(crate) struct FairLock {
     /// Admits one writer of this store at a time, in FIFO order.
     writer_slot: Arc<Semaphore>,
-    /// Lets only one handler transaction at a time hold or wait for `writer_slot`.
+    /// Lets only one handler transaction at a time hold or wait for the turn to write (`writer_slot`), so that other
+    /// writers, such as a lease renewal, wait behind at most one handler.
     handlers: Arc<Semaphore>,
     opened: Mutex<Option<Opened>>,
     paths: [PathBuf; 2],
-    /// Whether the last attempt to lock the gate found another process holding it or waiting for it.
+    /// Whether this store's last attempt to get its turn to write found another process writing or waiting to write.
     is_contended: AtomicBool,
     breaks: Arc<Breaks>,
 }
 
-/// The open lock files, and the channel to the helper thread that waits for their locks. The thread exits when this
-/// value is dropped.
+/// The open lock files with which processes take turns to write, and the channel to the helper thread that does the
+/// blocking wait for their locks. The thread exits when this value is dropped.
 #[derive(Debug)]
 struct Opened {
     files: Arc<Files>,
@@ -100,12 +105,13 @@ struct Files {
 struct Waiting {
     /// When the helper thread began to wait for the file locks, or `None` if it is idle.
     since: Option<Instant>,
-    /// The channel to the writer that receives the gate once the helper thread has locked it.
+    /// The channel to the waiting writer. The helper thread sends it the guard of the file lock that gives this process
+    /// its turn to write.
     wanted: Option<oneshot::Sender<Locked>>,
 }
 
-/// A guard for the locked gate file. Dropping it unlocks the file, so the gate is also released if the writer has timed
-/// out and never receives the guard.
+/// A guard for the locked gate file, which gives this process its turn to write. Dropping it unlocks the file, so other
+/// processes also get their turn if the writer has timed out and never receives the guard.
 #[derive(Debug)]
 struct Locked(Arc<Files>);
 
@@ -115,7 +121,7 @@ impl Drop for Locked {
     }
 }
 
-/// A writer's permission to start its transaction. Dropping it releases the gate.
+/// A writer's turn to run a transaction. Dropping it lets the next writer, in this process or another, take its turn.
 #[derive(Debug)]
 pub(crate) struct WritePermit {
     _locked: Option<Locked>,
@@ -127,8 +133,8 @@ pub(crate) struct WritePermit {
 }
 
 impl WritePermit {
-    /// Records that SQLite has granted the write lock. The time before that does not count as holding the lock, because
-    /// other connections could still take it.
+    /// Records that SQLite has granted the write lock. A worker later pauses for other connections in proportion to how
+    /// long it held that lock. The wait before this call does not count, because those connections could still write.
     pub(crate) fn has_begun(&mut self) {
         self.breaks.wanted();
         self.since = instant();
@@ -174,20 +180,22 @@ impl FairLock {
         };
         let takes_breaks: bool = role != Role::Foreground;
         if takes_breaks && !self.is_contended.load(Ordering::Relaxed) {
-            // Take a due break before entering the gate, so that it does not delay the application's transactions.
+            // If a pause for the application's own connections is due, take it before queueing for the turn to write,
+            // so that it does not delay the application's transactions on this store.
             self.breaks.take().await;
         }
         let (writer_slot, locked) = loop {
             let writer_slot = acquire(&self.writer_slot).await;
             self.breaks.wanted();
-            // If the wait for `writer_slot` timed out, another writer of this process is still at the gate, so waiting
-            // for the file lock would be pointless.
+            // If the wait for `writer_slot` timed out, another writer of this process still holds or awaits the file
+            // lock with which processes take turns, so waiting for that lock would be pointless.
             let locked = if writer_slot.is_some() {
                 self.lock_file().await
             } else {
                 None
             };
-            // Time spent waiting for another process must not count as time in which the write lock was free.
+            // Time in which the write lock is free shortens the worker's next pause for other connections. Restart that
+            // timer, because the lock was not free while this writer waited for another process.
             self.breaks.released(Duration::ZERO);
             if locked.is_some() || role != Role::Handler || !self.is_worth_waiting() {
                 break (writer_slot, locked);
@@ -206,8 +214,9 @@ impl FairLock {
         }
     }
 
-    /// Whether a handler whose wait for the gate timed out must try again. Another process may be holding the gate to
-    /// leave the write lock to other connections (see `breaks`), and the handler must not take the lock from them.
+    /// Whether a handler that timed out waiting for the gate (the file lock with which processes take turns to write)
+    /// must wait again, instead of writing without it. Another process may hold the gate while it pauses to let the
+    /// application's own connections write (see `breaks`), and the handler must not take the write lock from them.
     fn is_worth_waiting(&self) -> bool {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let since = opened.as_ref().and_then(|opened| {
@@ -231,8 +240,8 @@ impl FairLock {
                 let is_queued = files.queue.try_lock().is_ok();
                 let is_free = is_queued && files.gate.try_lock().is_ok();
                 self.is_contended.store(!is_free, Ordering::Relaxed);
-                // Release the queue file even if the gate is taken. Keeping it would overtake a process that the kernel
-                // has just woken to lock it.
+                // Unlock the queue file (the first place in line) even if another process holds the gate file (the turn
+                // to write). Keeping it would overtake a process that the kernel has just woken to lock it.
                 if is_queued {
                     let _ = files.queue.unlock();
                 }
@@ -289,7 +298,8 @@ impl Opened {
     }
 }
 
-/// Runs on the helper thread: blocks until the gate is locked, then sends the guard to the writer that is waiting.
+/// Runs on a helper thread, because file locks block. It locks the queue file (the first place in line), then the gate
+/// file (this process's turn to write), and sends the gate's guard to the waiting writer.
 fn wait_for_lock(files: &Arc<Files>) {
     let queued = files.queue.lock().is_ok();
     let locked = files.gate.lock().is_ok().then(|| Locked(Arc::clone(files)));
@@ -301,7 +311,7 @@ fn wait_for_lock(files: &Arc<Files>) {
     let wanted = waiting.wanted.take();
     drop(waiting);
     if let (Some(wanted), Some(locked)) = (wanted, locked) {
-        // If the writer has timed out, the guard is dropped, which unlocks the gate.
+        // If the writer has timed out, the send fails and drops the guard, which unlocks the file for other processes.
         let _ = wanted.send(locked);
     }
 }

@@ -11,13 +11,15 @@ pub(crate) fn beside(database: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// The name of the threads on which sqlx runs the stores' connections to this file. Linux keeps 15 bytes of it.
+/// The name of the threads on which sqlx runs the stores' connections to this file. The store finds these threads in
+/// `/proc` to distinguish its connections from the application's. Linux keeps 15 bytes of the name.
 pub(crate) fn thread_name(path: &Path) -> String {
     let hash = stable_hash(&path.to_string_lossy());
     format!("relaybus-{:06x}", hash >> 40)
 }
 
-/// Whether this process may write to the file. Opening it to find out would release SQLite's locks.
+/// Whether this process may write to the file. It does not open the file to find out, because closing any descriptor of
+/// a file releases all of the process's POSIX locks on it, including SQLite's.
 #[cfg(unix)]
 pub(crate) fn is_writable(path: &Path) -> bool {
     rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok()

@@ -21,10 +21,12 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use sqlx::sqlite::SqliteConnection;
 
-/// The number of virtual machine instructions between checks for an interruption, which is about a millisecond.
+/// How many of SQLite's virtual machine instructions (about a millisecond) run between checks of whether the
+/// statement's transaction was dropped, in which case the statement is interrupted.
 const STEPS_BETWEEN_CHECKS: i32 = 100_000;
 
-/// The state that a store shares with its hooks. Each field holds the number of a transaction, and numbers start at 1.
+/// The state that a store shares with the commit hook, rollback hook and progress handler that it installs in SQLite.
+/// Transactions are numbered from 1 as they begin, and each field holds such a number.
 #[derive(Debug, Default)]
 pub(crate) struct Hooks {
     latest: AtomicU64,
@@ -68,7 +70,8 @@ impl Hooks {
         Ok(())
     }
 
-    /// Assigns the next number to a transaction that has just taken the write lock.
+    /// Numbers a transaction that has just taken the write lock. SQLite's commit and rollback hooks use the number to
+    /// distinguish it from earlier transactions.
     pub(crate) fn began(self: &Arc<Self>) -> CommitGuard {
         CommitGuard {
             hooks: Arc::clone(self),
@@ -78,8 +81,8 @@ impl Hooks {
     }
 }
 
-/// One transaction's view of the hooks. Dropping it before [`CommitGuard::commit`] interrupts the transaction's
-/// statements.
+/// Lets one transaction pass the store's SQLite commit hook, which rejects all other commits. Dropping the guard before
+/// [`CommitGuard::commit`] interrupts the transaction's running statement, which frees the write lock.
 #[derive(Debug)]
 pub(crate) struct CommitGuard {
     hooks: Arc<Hooks>,
@@ -93,7 +96,8 @@ impl CommitGuard {
         self.hooks.rolled_back.load(SeqCst) >= self.number
     }
 
-    /// Permits one commit while `commit` runs. Returns its result if SQLite committed.
+    /// Runs the future `commit`, and meanwhile lets one commit pass the store's commit hook, which otherwise rejects
+    /// every commit. Returns the future's result, or `None` if the transaction had already ended and was not committed.
     pub(crate) async fn commit<T>(
         mut self,
         commit: impl Future<Output = sqlx::Result<T>>,

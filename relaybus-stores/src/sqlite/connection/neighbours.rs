@@ -21,15 +21,15 @@ const WRITER_BYTE: u64 = 120;
 /// The offset of the byte in the `-shm` file that a process locks for as long as it has a connection open.
 const CONNECTED_BYTE: u64 = 128;
 const MARKER_SUFFIX: &str = ".relaybus-pool";
-/// The shortest time between two searches for other connections.
+/// The shortest time between two searches of `/proc` for connections to the file that no store has opened.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tracks whether the file has *other connections*: those that no store has opened, such as the application's pool.
 #[derive(Debug)]
 pub(crate) struct Neighbours {
     path: PathBuf,
-    /// The result of the last search for other connections. It is always true outside Linux, where the store cannot
-    /// search.
+    /// Whether the last search of `/proc` found a connection that no store has opened. It is always true outside Linux,
+    /// where the store cannot search.
     has_others: AtomicBool,
     searched_at: Mutex<Option<Instant>>,
     marker: Mutex<Option<File>>,
@@ -56,7 +56,8 @@ impl Neighbours {
         log.modified().ok()
     }
 
-    /// Starts a background search for other connections, unless one started within [`SEARCH_INTERVAL`]. Linux only.
+    /// Starts a background search for connections to the file that no store has opened, such as the application's pool,
+    /// unless one started within [`SEARCH_INTERVAL`]. Linux only.
     pub(crate) fn search(self: &Arc<Self>) -> Option<JoinHandle<()>> {
         let mut searched_at = self
             .searched_at
@@ -73,7 +74,9 @@ impl Neighbours {
         }))
     }
 
-    /// Announces to all workers that this process has other connections, for as long as the store exists.
+    /// Announces that the application writes through its own connections, so that busy workers pause to let them get
+    /// the write lock. It locks a marker file for as long as the store exists, which workers in other containers can
+    /// see too.
     pub(crate) fn announce(&self) {
         let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
         if IS_LINUX && marker.is_none() {

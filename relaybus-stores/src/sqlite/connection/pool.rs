@@ -30,7 +30,8 @@ async fn state_of(
     state_in(&outcomes).ok_or(sqlx::Error::RowNotFound)
 }
 
-/// The result of `connection_state`, from a call in which no other statement returns a row.
+/// Extracts the fingerprint of a connection's settings, which the query `connection_state` returns, from the results of
+/// a SQL script. No other statement of the script may return a row.
 pub(super) fn state_in(outcomes: &[Outcome]) -> Option<String> {
     first_row(outcomes)?.try_get_unchecked(0).ok()
 }
@@ -71,7 +72,8 @@ fn state_checked_pool(
     state: &Statement,
     initial_state: Arc<OnceLock<String>>,
 ) -> SqlitePoolOptions {
-    // The store ends the transactions on its connections, including any that application code began.
+    // Only the pool for transactions has hooks. The store commits or rolls back on those connections itself, which also
+    // ends a transaction that application code began, so they need no extra query to detect an open one.
     let is_ended_by_store: bool = hooks.is_some();
     let first = Arc::clone(&initial_state);
     let (read_first, read_again) = (state.clone(), state.clone());

@@ -13,9 +13,9 @@ impl Inner {
         *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
     }
 
-    /// Like [`Self::check_file`], but only requires the file to exist if its identity is not recorded yet. The store
-    /// calls this before it starts a write, so that even a process without a dispatcher, which never sweeps, does not
-    /// publish into an unlinked file. It costs one `stat` call.
+    /// Fails if the database file was deleted or replaced or, while its inode is not recorded yet, if it does not
+    /// exist. Sweeps make the same check ([`Self::check_file`]), but the store also calls this before it starts a
+    /// write, so that a process without a dispatcher does not publish into an unlinked file. It costs one `stat` call.
     pub(crate) fn recheck_file(&self) -> Result<()> {
         let known = self
             .file

@@ -82,8 +82,8 @@ impl HandleOf<Sqlite> for SqliteTransaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Open,
-    /// A completion is running in the transaction. If a later call finds this state, that completion's future was
-    /// dropped.
+    /// A statement that marks deliveries as completed is running. If a later method call finds this state, the
+    /// statement's future was dropped midway, and the transaction can only be rolled back.
     Running,
     /// A statement failed with an error after which SQLite may have rolled the transaction back.
     Failed,
@@ -195,8 +195,9 @@ impl SqliteTransaction {
         }
     }
 
-    /// Commits by running `call`, which must end with the statement `checked_commit`, and may first complete a
-    /// delivery.
+    /// Commits by running the SQL script `call`, which may first complete a delivery. It must end with
+    /// `checked_commit`, which reads the connection's settings, to decide whether the connection can be reused, and
+    /// then runs `COMMIT`.
     pub(crate) async fn commit_with(mut self, call: Call) -> std::result::Result<(), CommitError> {
         if let Err(error) = self.check_open().await {
             self.rollback().await.map_err(CommitError::RolledBack)?;

@@ -49,8 +49,8 @@ impl TransactionPool {
         }
     }
 
-    /// Begins a transaction with `BEGIN IMMEDIATE`, on the kept connection if there is one, or else on one from the
-    /// pool.
+    /// Begins a transaction with `BEGIN IMMEDIATE`. It reuses the previous transaction's connection if that was kept,
+    /// because its page cache is warm, and otherwise takes one from the pool.
     pub(super) async fn begin(&self) -> sqlx::Result<StoreConnection> {
         let Some((mut kept, _)) = self.kept().take() else {
             let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
@@ -60,8 +60,8 @@ impl TransactionPool {
         Ok(kept)
     }
 
-    /// Keeps a connection for the next transaction, if its settings are unchanged. `outcomes` are the results of the
-    /// call that committed, which ended with the statement `checked_commit`.
+    /// Keeps a connection for the next transaction, unless application code has changed its settings. `outcomes` are
+    /// the results of the SQL script that committed, and include a fingerprint of those settings.
     pub(super) fn committed(&self, connection: StoreConnection, outcomes: &[Outcome]) {
         let is_reusable: bool = connection.is_in_transaction()
             && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
@@ -80,8 +80,8 @@ impl TransactionPool {
         closed
     }
 
-    /// Returns the kept connection to the pool. It enters a Tokio runtime first, because sqlx spawns a task to return a
-    /// connection, and panics outside a runtime.
+    /// Returns the connection that was kept for the next transaction to the pool. It enters a Tokio runtime first,
+    /// because sqlx spawns a task to return a connection, and panics outside a runtime.
     fn return_kept(&self) {
         if let Some((connection, runtime)) = self.kept().take() {
             let runtime: Handle = Handle::try_current().unwrap_or(runtime);

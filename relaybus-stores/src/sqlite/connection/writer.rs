@@ -35,7 +35,7 @@ use crate::sqlite::error;
 /// A write that takes longer has probably waited for another transaction's lock.
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 
-/// The results of one transaction: a list for each call, with one [`Outcome`] per statement.
+/// The results of one transaction: a list for each SQL script in it, with one [`Outcome`] per statement.
 type CallResults = Vec<Vec<Outcome>>;
 
 /// Owns a store's write connection, and runs one transaction at a time on it.
@@ -52,11 +52,14 @@ pub(crate) struct Counters {
     /// The number of calls on the write connection. Tests use it to check the cost of operations.
     pub(crate) writes: AtomicU64,
     pub(crate) reads: AtomicU64,
-    /// The totals of slow writes: first the current ones, then a snapshot from the last dispatch cycle of any session.
+    /// The total duration and the failures of slow writes, which probably waited for the write lock. Sessions delay
+    /// takeovers when these grow, because other workers could not renew their leases either. The first element is
+    /// current, and the second is a snapshot from the last dispatch cycle of any session.
     blocked: std::sync::Mutex<[SlowWrites; 2]>,
 }
 
-/// The duration of the store's slow writes, and how many of them failed.
+/// The total duration of the writes that were so slow that they probably waited for the write lock, and how many of
+/// them failed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SlowWrites {
     pub(crate) time: Duration,
@@ -72,16 +75,19 @@ impl Counters {
         }
     }
 
-    /// Returns the current totals of slow writes for a dispatch cycle, and saves them as the snapshot for
-    /// [`Self::noted`].
+    /// Returns the total duration and the failures of the writes that probably waited for the write lock. A dispatch
+    /// cycle uses them to delay takeovers, because other workers could not renew their leases during such a wait. Also
+    /// saves the totals, as the starting point for sessions that open later ([`Self::noted`]).
     pub(crate) fn note_blocked(&self) -> SlowWrites {
         let [total, noted] = &mut *self.blocked();
         *noted = *total;
         *total
     }
 
-    /// Returns the totals of slow writes as of the last dispatch cycle. A new session starts from this baseline, so its
-    /// first cycle also sees how long `setup` and opening the session waited for the write lock.
+    /// Returns the total duration and the failures of the writes that probably waited for the write lock, as of the
+    /// last dispatch cycle of any session. A session delays takeovers when these totals grow, because other workers
+    /// could not renew their leases either. A new session starts from this older value instead of the current one, so
+    /// that waits during `setup` and while it opened delay its takeovers too.
     pub(crate) fn noted(&self) -> SlowWrites {
         self.blocked()[1]
     }

@@ -47,7 +47,8 @@ pub(crate) struct ClockWatch {
     has_swept: bool,
     /// The timestamp of the event that was the newest at the last sweep.
     newest: Option<Timestamp>,
-    /// The monotonic time until which every sweep checks for deliveries that a clock jump has delayed.
+    /// The monotonic time until which every sweep checks for deliveries whose due time is in the future only because
+    /// the wall clock jumped back.
     recheck_until: Option<Timestamp>,
     /// The last backward jump: the sequence number of the newest event at that moment, and the time before the jump.
     jump: (i64, Timestamp),
@@ -94,7 +95,8 @@ impl Inner {
             jump,
             ..previous
         };
-        // Each newest event counts only once. Otherwise one future timestamp would look like a new jump at every sweep.
+        // A future timestamp on the newest event suggests that the clock jumped back. Ignore it if the previous sweep
+        // saw the same one, because it would otherwise look like a new jump at every sweep.
         let latest = newest
             .filter(|_| newest != previous.newest)
             .map_or(previous.last, |newest| newest.max(previous.last));

@@ -15,7 +15,8 @@ use crate::sqlite::connection::writer::SlowWrites;
 #[derive(Debug)]
 pub(crate) struct Grace {
     lease: Duration,
-    /// The store's totals of slow writes as of the previous dispatch cycle.
+    /// The total duration and the failures of the store's writes that probably waited for the write lock, as of the
+    /// previous dispatch cycle. If they grow, other workers may have been unable to renew their leases.
     blocked: SlowWrites,
     until: Option<Timestamp>,
 }
@@ -29,12 +30,14 @@ impl Grace {
         }
     }
 
-    /// Starts a grace period if, since the last call, a slow write of the store failed or the slow writes added up to a
-    /// sixth of a lease.
-    /// Returns whether they were locked out: a slow write failed, or the waits added up to two thirds of a lease.
+    /// Starts a grace period, in which this session delays the takeover of live workers, if the write lock may have
+    /// kept them from renewing their leases. `total` sums this store's slow writes, which probably waited for that
+    /// lock. The period starts if, since the last call, such a write failed or their time added up to a sixth of a
+    /// lease. Returns whether the store was locked out: a slow write failed, or the time reached two thirds of a lease.
     ///
-    /// A transaction must hold the write lock for two thirds of a lease to make a lease expire. Every session tries to
-    /// renew during the first half of that time, so every session notices such a transaction.
+    /// Workers renew after a third of a lease, so a transaction must hold the write lock for two thirds of a lease to
+    /// make one expire. Every session tries to renew during the first half of that time, and so notices the
+    /// transaction.
     pub(super) fn note(&mut self, total: SlowWrites, now: Timestamp) -> bool {
         let before: SlowWrites = std::mem::replace(&mut self.blocked, total);
         let waited: Duration = total.time.saturating_sub(before.time);
@@ -45,7 +48,8 @@ impl Grace {
         has_failed || waited >= self.lease / 3 * 2
     }
 
-    /// Starts a grace period of two thirds of a lease, which gives other workers two chances to renew.
+    /// Starts a grace period, in which this session delays the takeover of live workers whose leases have expired. It
+    /// lasts two thirds of a lease, which gives them two chances to renew.
     pub(super) fn start(&mut self, now: Timestamp) {
         self.until = Some(now.after(self.lease / 3 * 2));
     }

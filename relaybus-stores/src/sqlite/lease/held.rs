@@ -8,10 +8,11 @@ use relaybus::{clock::Timestamp, registry::HandlerId};
 /// The store's in-memory data about one claimed delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
-    /// The lease's due time and claim count. They distinguish it from an earlier lease with the same sequence number,
-    /// which can be reused after a backup is restored.
+    /// The delivery's due time and `claims` counter when it was claimed. They distinguish this claim from an earlier
+    /// one with the same event sequence number, because restoring a backup can cause a number to be reused.
     pub(crate) claim: (Timestamp, i64),
-    /// When the event was stored. It decides whether the completion time must be recorded for the purge.
+    /// When the event was stored. Retention counts from an event's last completion, but to save a write, the store
+    /// records that time only if it is more than a minute (`purge::SLACK`) after this one.
     pub(crate) stored_at: Timestamp,
     /// The sequence number of the next delivery in the same run, if there is one.
     pub(crate) next: Option<i64>,

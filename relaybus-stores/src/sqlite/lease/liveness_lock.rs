@@ -51,7 +51,8 @@ impl LivenessLocks {
         }
     }
 
-    /// Returns the path of a session's lock file, or `None` if the name `owner` does not end in a random part.
+    /// Returns the path of the liveness lock file of the session named `owner`. The file is named after the random
+    /// hexadecimal digits at the end of that name, so a name without them has no file, and gives `None`.
     fn path_of(&self, owner: &str) -> Option<PathBuf> {
         let random = owner.get(owner.len().checked_sub(RANDOM_SUFFIX_LEN)?..)?;
         let mut path = self.stem.clone();

@@ -92,8 +92,8 @@ impl Inner {
         let clock = crate::machine::clock_name().unwrap_or_default();
         let ended = self.sessions_of_previous_clock(clock).await?;
         let lock = self.liveness_locks.acquire(&request.owner);
-        // Without a liveness lock, append a space to the name. It then does not end in a random part, so other workers
-        // do not look for a lock file.
+        // Other workers find a session's lock file by the random hexadecimal digits at the end of its name. If the
+        // liveness lock could not be taken, append a space, so that they look for no file and rely on the lease alone.
         let owner = if lock.is_some() {
             request.owner.clone()
         } else {
@@ -146,8 +146,9 @@ impl Inner {
         })
     }
 
-    /// Returns a JSON list of the sessions to expire because the file records a different monotonic clock than `clock`,
-    /// as after a reboot. Sessions whose liveness lock is held are left out.
+    /// Returns a JSON list of the names of the sessions to expire because their leases were measured by another
+    /// monotonic clock than the one named `clock`, as after a reboot. Sessions whose liveness lock is held are left
+    /// out.
     async fn sessions_of_previous_clock(&self, clock: &str) -> Result<String> {
         let binds = Binds::default().with("clock", clock);
         let text = &self.sql.fixed.sessions_of_another_clock;
@@ -156,7 +157,8 @@ impl Inner {
         Ok(json_list(owners.iter().map(String::as_str)))
     }
 
-    /// Returns the session's id and SQLite's schema version.
+    /// Inserts the session's row. Returns the session's id and SQLite's schema version, whose later changes show that a
+    /// backup may have been restored.
     async fn insert_session(&self, binds: Binds) -> Result<(i64, i64)> {
         let operation = "open a session";
         let outcomes = self
@@ -169,15 +171,16 @@ impl Inner {
     }
 
     pub(crate) async fn close_session(&self, session: SqliteSession, now: Timestamp) -> Result<()> {
-        // Release the deliveries before fencing the session. Any worker may take over a fenced session, and a takeover
-        // would count an attempt for each of them.
+        // Release the deliveries before fencing the session, which marks it as ended. Any worker may take over a fenced
+        // session as if it had crashed, and would count an attempt for each delivery that it still has.
         let held = self.rows_of(session.id).await?;
         if !held.is_empty() {
             self.release(&held, ReleaseReason::Unstarted, now).await?;
         }
         self.fence(session.id, i64::MAX).await?;
-        // Scan again only if the session can have gained a row since the first scan: through a claim whose result is
-        // outstanding, or through a completion that promoted a follower.
+        // Reading a session's claimed rows scans a whole table, so repeat it only if the session can have gained a row
+        // since the first read: through a claim whose result never arrived, or through a completion that passed the
+        // next delivery of its key to the session.
         let rows = match held.is_empty() && !session.in_flight_uncertain {
             true => Vec::new(),
             false => self.rows_of(session.id).await?,

@@ -25,7 +25,8 @@ impl Overdue {
         }
     }
 
-    /// Records a session's expiry, and returns whether the session has stopped renewing its lease.
+    /// Records the lease expiry that was just read for another session. Returns whether it has stayed the same for a
+    /// whole lease duration, which means that the session has stopped renewing.
     pub(super) fn is_frozen(&mut self, session: i64, expires_at: i64, now: Timestamp) -> bool {
         let seen = self.seen.entry(session).or_insert((expires_at, now));
         if seen.0 != expires_at {

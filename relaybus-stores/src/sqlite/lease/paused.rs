@@ -15,7 +15,7 @@ use crate::sqlite::encoding::args::json_list;
 /// The paused keys of a handler as JSON, if it has any.
 pub(crate) type KeyList = Option<String>;
 
-/// Decodes the pauses from the results of a call whose last statement is `paused`.
+/// Decodes the paused handlers and keys from the results of a SQL script that ends with the query `paused`.
 pub(crate) fn read(outcomes: &[Outcome]) -> sqlx::Result<PauseSet> {
     last_rows(outcomes).iter().map(target).collect()
 }

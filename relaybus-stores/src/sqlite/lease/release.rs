@@ -17,7 +17,7 @@ const ROWS_PER_CALL: usize = 64;
 /// The number of bind parameters per released delivery.
 const BINDS_PER_ROW: usize = 7;
 
-/// A row of `ready` that a session holds.
+/// A claimed delivery that is about to be released, as read from its row in the table `ready`.
 #[derive(Debug, Default)]
 pub(crate) struct RowToRelease {
     pub(crate) handler: String,
@@ -30,7 +30,8 @@ pub(crate) struct RowToRelease {
     /// The delivery's due time after its release. With `None`, it is due immediately.
     pub(crate) free_at: Option<i64>,
     pub(crate) is_charged: bool,
-    /// How many followers may have started in the same run as this head before the crash.
+    /// If this delivery is the head of a crashed session's run: how many of its followers may have started too. Each of
+    /// those then runs alone, which isolates a poison message.
     pub(crate) followers: i64,
 }
 
@@ -67,14 +68,15 @@ pub(crate) enum ReleaseReason {
 }
 
 impl Inner {
-    /// Releases the rows that are marked with this session, but for which the process holds no lease. Such rows remain
-    /// after a claim's result was lost, or after a backup was restored.
+    /// Releases the deliveries that the database shows as claimed by this session, but that its dispatcher does not
+    /// have in flight. Such rows remain after a claim's result was lost, or after a backup was restored.
     pub(crate) async fn release_untracked(
         &self,
         session: &mut SqliteSession,
         now: Timestamp,
     ) -> Result<()> {
-        // Take the write lock once, to wait until a dropped call that is still running has ended.
+        // A claim whose future was dropped may still be running. Take the write lock once to wait for it, so that the
+        // read below sees the rows that it claimed.
         let lock = &self.sql.fixed.write_lock;
         self.write_one("record the outcome of deliveries", lock, Binds::default())
             .await?;
@@ -148,7 +150,7 @@ impl Inner {
         Call::new(&self.sql.variant("free", &[own, ("rows", padded)]), binds)
     }
 
-    /// The calls that make the first pending delivery of each handler and key its head.
+    /// Builds the SQL scripts that make the earliest pending delivery of each `(handler, key)` pair the key's head.
     pub(crate) fn reorder_calls(&self, keys: &[(&str, &str)]) -> Vec<Call> {
         keys.chunks(ROWS_PER_CALL)
             .map(|keys| self.reorder_call(keys))

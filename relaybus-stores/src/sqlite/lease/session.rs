@@ -21,13 +21,14 @@ pub struct SqliteSession {
     /// Whether a dispatch cycle sent a write and did not finish. The file may then have rows that are claimed by this
     /// session but were never returned to the dispatcher.
     pub(crate) in_flight_uncertain: bool,
-    /// Whether a completion, retry, release or dead-letter write has matched no row since the last sweep. The next
-    /// sweep then releases the session's rows for which the process holds no lease.
+    /// Whether a completion, retry, release or dead-letter write has matched no row since the last sweep. A restored
+    /// backup can cause that, so the next sweep releases the rows that are claimed by this session but that its
+    /// dispatcher does not have in flight.
     pub(crate) had_unmatched_write: bool,
     /// SQLite's schema version at the last sweep. Migrations and restores raise it.
     pub(super) schema_version: i64,
-    /// The index of the handler group that the last claim read first. It rotates if the handlers need several
-    /// statements.
+    /// If there are too many handlers for one claim statement, they are split into groups. This is the index of the
+    /// group that the last claim read first. It rotates, so that no group starves.
     pub(crate) first_group: usize,
     pub(crate) last_claim: LastClaim,
     pub(crate) takeover: TakeoverDelays,
@@ -38,7 +39,8 @@ pub struct SqliteSession {
     pub(crate) after_crash: AfterCrash,
     /// The handlers whose dead letters block their keys.
     pub(crate) parking: Vec<HandlerId>,
-    /// The handlers that use scheduling. The session claims their deliveries only through queues.
+    /// The handlers that use priorities or tenants. The session claims their deliveries only from the queues that the
+    /// dispatcher names, and leaves them out of ordinary claims.
     pub(crate) scheduled: Vec<HandlerId>,
     /// The session's copy of the paused handlers and keys, which claims skip. It is `None` until the first dispatch
     /// cycle.
@@ -74,8 +76,9 @@ pub(crate) struct TakeoverDelays {
 }
 
 impl TakeoverDelays {
-    /// Passes the store's totals of slow writes to the grace period. If writes were locked out, other workers could not
-    /// renew either, so the time for which their leases have been overdue is reset.
+    /// Delays takeovers if this store's writes have waited long for the write lock, because other workers could not
+    /// renew their leases either. `total` is the accumulated duration and failures of those writes. After a very long
+    /// or failed wait, it also restarts the timers that measure how long each expired lease has gone unrenewed.
     pub(crate) fn note_blocked(&mut self, total: SlowWrites, now: Timestamp) {
         if self.grace.note(total, now) {
             self.overdue.retain(|_| false);

@@ -27,9 +27,11 @@ const MAX_TAKEOVERS_PER_SWEEP: usize = 32;
 struct DeadSession {
     id: i64,
     owner: String,
-    /// The session is fenced only if its `expires_at` is still below this value, so a renewal can prevent the takeover.
+    /// The takeover fences the session (marks it as ended) only if its lease expiry is still below this value, so a
+    /// renewal can prevent the takeover.
     limit: i64,
-    /// Whether the session was already fenced: by another worker, by an operator, or because it is closing.
+    /// Whether the session was already fenced (marked as ended): by another worker, by an operator, or because it is
+    /// closing.
     is_fenced: bool,
 }
 
@@ -37,7 +39,7 @@ struct DeadSession {
 enum TakeoverOutcome {
     /// Another worker finished the takeover first, or the session renewed its lease in time.
     ByOthers,
-    /// The session was already fenced and held no deliveries, as when its own process is closing it.
+    /// The session was already marked as ended and held no deliveries, as when its own process is closing it.
     Closed,
     TakenOver,
 }
@@ -88,9 +90,10 @@ impl Inner {
         Ok(())
     }
 
-    /// Handles a change of SQLite's schema version, which may mean that a backup was restored: starts a grace period,
-    /// and releases the session's rows for which it holds no lease. It also releases them after a write matched no row.
-    /// See "Restores" in `lease/mod.rs`.
+    /// Handles a change of SQLite's schema version, which may mean that a backup with old leases and claims was
+    /// restored. It delays takeovers, so that live workers can renew, and releases the rows that are claimed by this
+    /// session but are not in flight. It also releases such rows if recording an attempt's result matched no row,
+    /// because a restore can cause that too. See "Restores" in `lease/mod.rs`.
     async fn handle_schema_change(
         &self,
         session: &mut SqliteSession,
@@ -109,8 +112,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Finishes the takeover of the fenced sessions that run `handler`, so that a hand-over need not wait for a
-    /// worker's sweep.
+    /// Finishes the takeover of the sessions that run `handler` and are already fenced (marked as ended). The admin
+    /// action that reassigns a handler's deliveries needs those sessions gone, and this saves waiting for a sweep.
     pub(crate) async fn take_over_ended(&self, handler: &HandlerId, now: Timestamp) -> Result<()> {
         let binds = Binds::default().with("from", handler.as_str());
         let statement = &self.sql.operate.sessions_of_handler;
@@ -137,7 +140,7 @@ impl Inner {
         if !self.fence(dead.id, dead.limit).await? {
             return Ok(TakeoverOutcome::ByOthers);
         }
-        // Every worker can see that the session is fenced, so its liveness lock file is not needed.
+        // The session's row now shows every worker that it has ended, so its liveness lock file is not needed.
         self.liveness_locks.remove(&dead.owner);
         let mut rows: Vec<RowToRelease> = self
             .read_rows(&self.sql.fixed.orphans, Binds::default())
@@ -156,8 +159,8 @@ impl Inner {
         })
     }
 
-    /// Returns the first session in `others` that must be taken over: it is fenced, its lease has expired, or its
-    /// process is dead.
+    /// Returns the first session in `others` that must be taken over: it is already fenced (marked as ended), its lease
+    /// has expired, or its process is dead.
     fn first_dead(
         &self,
         others: &[SqliteRow],
@@ -178,8 +181,8 @@ impl Inner {
             };
             let has_expired = expires_at < limit
                 && (!may_be_late() || overdue.is_frozen(id, expires_at, request.steady));
-            // A fenced session is taken over even if its dispatcher is known to be alive, because an operator may have
-            // ended it.
+            // `request.living` names the dispatchers that the caller knows to be alive. They are spared unless their
+            // session is fenced (marked as ended), because an operator may have ended it.
             if is_fenced
                 || !request.living.contains(&owner)
                     && (has_expired || self.liveness_locks.is_dead(&owner))
@@ -187,7 +190,8 @@ impl Inner {
                 return Ok(Some(DeadSession {
                     id,
                     owner,
-                    // If an expired session has renewed its lease since the read, this limit prevents the takeover.
+                    // The takeover proceeds only if the stored expiry is still below this limit, so it spares an
+                    // expired session that has renewed its lease since the read.
                     limit: if has_expired {
                         expires_at + 1
                     } else {
@@ -200,8 +204,8 @@ impl Inner {
         Ok(None)
     }
 
-    /// Fences a session if its `expires_at` is below `limit`, so that it can neither claim nor renew. Returns whether
-    /// the row matched.
+    /// Fences a session if its lease expiry is below `limit`: marks it as ended, so that it can neither claim nor
+    /// renew. Returns whether the row matched.
     pub(super) async fn fence(&self, session: i64, limit: i64) -> Result<bool> {
         let binds = Binds::default()
             .with("session", session)

@@ -11,7 +11,8 @@ pub(super) struct PageCursor {
     pub(super) error_id: i32,
     pub(super) at: i64,
     pub(super) seq: i64,
-    /// The ordering key if the row is a follower in `waiting`, and otherwise empty.
+    /// The ordering key if the page's last row is a follower, because followers are listed by key. Otherwise it is
+    /// empty.
     pub(super) key: String,
 }
 

@@ -59,7 +59,8 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
             let problem = DatabaseProblem::new("A transaction is holding the write lock", detail);
             return Ok(Some(problem));
         }
-        // The intervals double, because each read of `/proc/locks` briefly blocks all file locking on the system.
+        // The intervals double, because finding the lock's holder reads `/proc/locks`, which briefly blocks all file
+        // locking on the system.
         sleep(held.max(FIRST_INTERVAL).min(LONG_LOCK - held)).await;
     }
     Ok(None)
@@ -70,8 +71,9 @@ async fn large_log(store: &Inner) -> Result<Option<DatabaseProblem>> {
     if size <= limit {
         return Ok(None);
     }
-    // The log also stays large after the blocking reader has finished. Only a checkpoint shows whether a reader still
-    // blocks it. A passive checkpoint changes no data, and does not block readers or writers.
+    // A long read transaction makes the write-ahead log grow, but the file also stays large after that reader has
+    // finished. Only a checkpoint shows whether a reader still blocks it. A passive checkpoint changes no data, and
+    // does not block readers or writers.
     let (_, frames, copied): (i64, i64, i64) = sqlx::query_as("PRAGMA wal_checkpoint(PASSIVE)")
         .fetch_one(&store.admin_pool)
         .await

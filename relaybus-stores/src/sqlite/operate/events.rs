@@ -11,7 +11,7 @@ use crate::ids::uuid_bytes;
 use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
 use crate::sqlite::inner::Inner;
 
-/// The tag that identifies the cursors of the newest-first event list.
+/// The prefix of the pagination cursors of the newest-first event list. It lets the list reject another list's cursor.
 const NEWEST: &str = "e";
 
 pub(super) async fn events(

@@ -11,7 +11,8 @@ use crate::sqlite::connection::call::{Call, changes, first_row, last_rows, run};
 use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
-/// The index of the statement that deletes the moved rows, in `hand_over_followers` and in `hand_over_dead`.
+/// The position of the final `DELETE` in the SQL scripts that reassign followers and dead letters to another handler
+/// (`hand_over_followers` and `hand_over_dead`). Its row count is the number of reassigned deliveries.
 const DELETE_FOLLOWERS: usize = 4;
 const DELETE_DEAD: usize = 2;
 
@@ -24,8 +25,8 @@ pub(super) async fn hand_over(
     to: &HandlerId,
     limit: u64,
 ) -> sqlx::Result<Option<u64>> {
-    // With equal handlers, every event already lists `to`, so the statements would delete the deliveries without
-    // copying them.
+    // The SQL deletes the deliveries of `from`, and copies only those whose event has had no delivery for `to`. If the
+    // two handlers are the same, it would delete all of them and copy none.
     if from == to {
         return Ok(Some(0));
     }

@@ -25,7 +25,7 @@ use crate::sqlite::connection::call::{Call, run};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 
-/// The tag that identifies the cursors of the list of parked dead letters.
+/// The prefix of the pagination cursors for parked dead letters. It lets this list reject another list's cursor.
 const LIST: &str = "p";
 
 pub(super) async fn page(
@@ -43,7 +43,8 @@ pub(super) async fn page(
     Ok(page_of(LIST, rows.await?, limit))
 }
 
-/// Deletes the markers of dead letters that are about to be requeued or discarded, and gives their keys new heads.
+/// Unblocks the keys that these dead letters park, before they are requeued or discarded. It deletes each one's marker,
+/// the never-due row that blocks the key, and makes the key's earliest pending delivery its head.
 pub(super) async fn release(
     store: &Inner,
     connection: &mut SqliteConnection,

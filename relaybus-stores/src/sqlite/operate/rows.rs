@@ -74,7 +74,8 @@ pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     Ok(delivery)
 }
 
-/// Returns a session's original name. The name of a session without a liveness lock is stored with a trailing space.
+/// Returns a session's original name. A session without a liveness lock stores its name with a trailing space, which
+/// tells other workers not to look for a lock file.
 pub(super) fn owner(stored: &str) -> String {
     stored.strip_suffix(' ').unwrap_or(stored).to_owned()
 }
@@ -95,8 +96,8 @@ pub(super) fn handlers(row: &SqliteRow) -> sqlx::Result<Vec<HandlerId>> {
     Ok(ids.map(|id| HandlerId::stored(id.to_owned())).collect())
 }
 
-/// Encodes dead letters, each with its new due time, as the JSON bind `rows` of the fragment `unchanged_dead` in
-/// `step.sql`.
+/// Encodes dead letters as the JSON parameter `rows` of the statements that requeue or discard them. Each entry is
+/// `[seq, handler, claims, due_at]`, where `due_at` is the due time after a requeue.
 pub(super) fn dead_binds<'d>(rows: impl Iterator<Item = (&'d Delivery, Timestamp)>) -> Binds {
     let rows = rows.map(|(dead, due_at)| {
         let (seq, handler) = (dead.position, JsonText(dead.id.handler().as_str()));

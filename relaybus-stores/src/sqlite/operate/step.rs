@@ -25,8 +25,8 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     let mut deletes = Deletes::default();
     for &(edit, now) in &edits.list {
         match edit {
-            // These preparations run before the transaction: a purge selects its rows without the write lock, and a
-            // takeover needs transactions of its own.
+            // Two actions need work before the transaction begins. A purge selects its rows without the write lock. A
+            // hand-over first finishes the takeover of the old handler's ended sessions, in separate transactions.
             Edit::Purge(request) => deletes = store.deletes_of_step(step, request).await?,
             Edit::HandOver(from, ..) => store.take_over_ended(from, now).await?,
             _ => {}
@@ -65,7 +65,8 @@ async fn change(
     let sql = &store.sql.operate;
     let (mut affected, mut has_more): (u64, bool) = (0, deletes.more);
     for &(edit, now) in &edits.list {
-        // The calls to run, and the indexes of the statements in each call whose changed rows count.
+        // The SQL scripts that apply this edit, and the positions of the statements in each script whose changed rows
+        // add to `affected`.
         let (calls, counted): (Vec<Call>, Range<usize>) = match edit {
             Edit::Requeue(letters) => {
                 let binds = dead_binds(letters.iter().map(|(dead, due_at)| (dead, *due_at)));
@@ -144,7 +145,8 @@ fn pending_binds(delivery: &Delivery) -> Binds {
         .with("key", delivery.key.as_ref().map(|key| key.as_str()))
 }
 
-/// Adds the binds with which a statement gives the delivery's key a new head.
+/// Binds the delivery's handler and ordering key. After removing the delivery, the statement uses them to make the
+/// key's earliest remaining delivery its head.
 fn with_key(binds: Binds, delivery: &Delivery) -> Binds {
     binds
         .with("keys.handler", delivery.id.handler().as_str())

@@ -23,10 +23,10 @@ use crate::statements::Statement;
 
 const CHANGING: &str = "change the subscriptions";
 const RENEWING: &str = "renew the subscriptions of the worker's handlers";
-/// The prefix of a subscription's row name in `meta`. The event type and the handler follow, separated by a space,
-/// which an event type cannot contain.
+/// Each durable subscription is a row of the name-value table `meta`, whose name starts with this prefix. The event
+/// type and the handler follow, separated by a space, which an event type cannot contain.
 const PREFIX: &str = "subscription ";
-/// The tag that identifies the cursors of `scan_events`.
+/// The prefix of the pagination cursors of `scan_events`. It lets that list reject another list's cursor.
 const SCAN: &str = "s";
 
 impl SubscriptionStore for Inner {
@@ -67,8 +67,8 @@ impl SubscriptionStore for Inner {
         })
     }
 
-    /// Opens the write connection, which switches the file to WAL mode. `start` needs this for a file that a migration
-    /// tool created, because `verify` changes nothing.
+    /// Opens the write connection, which switches the file to WAL mode. `bus.start()` needs this if a migration tool
+    /// created the tables and the bus only verifies them, because verifying does not change the journal mode.
     fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
         Box::pin(async {
             let opened = self.writer.open().await;

@@ -29,8 +29,8 @@ use crate::sqlite::connection::call::{Call, Outcome, changes};
 use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
-/// A completion within this time after its event was stored is not recorded in `event_completions`, which saves a
-/// write.
+/// Retention counts from an event's last completion. To save a write, the store does not record a completion that comes
+/// within this time after the event was stored. The purge then assumes that it came at the end of this time.
 pub(crate) const SLACK: Duration = Duration::from_secs(60);
 /// The maximum number of events or dead letters that a regular purge deletes in one transaction.
 const ROWS_PER_TRANSACTION: usize = 128;
@@ -39,7 +39,8 @@ const ROWS_PER_STEP: usize = 500;
 /// The upper bound for the row limit of one [`PurgeRequest`].
 const MAX_ROWS: usize = 10_000;
 
-/// Returns `now` minus [`SLACK`]. A completion at `now` must be recorded if its event was stored before that time.
+/// Returns `now` minus [`SLACK`]. Retention counts from an event's last completion, but to save a write, a completion
+/// at `now` is recorded only if its event was stored before the returned time.
 pub(crate) fn late_completion_threshold(now: Timestamp) -> i64 {
     now.before(SLACK).as_micros()
 }
@@ -47,12 +48,13 @@ pub(crate) fn late_completion_threshold(now: Timestamp) -> i64 {
 /// Delete statements for rows that were selected without the write lock. Each one checks that its row still qualifies.
 #[derive(Debug, Default)]
 pub(crate) struct Deletes {
-    /// One call per dead letter or event. Its first statement deletes that row.
+    /// One SQL script per dead letter or event to purge. The script's first statement deletes that row.
     pub(crate) calls: Vec<Call>,
     pub(crate) more: bool,
     /// The event sequence number after which the next purge continues, once these deletes are committed.
     cursor: Option<i64>,
-    /// Whether every scanned event was stored at or after the cutoff, so that the purge may skip ahead.
+    /// Whether every scanned event is too recent to delete. Later events are normally newer still, so the purge may
+    /// then sample them instead of reading each one.
     is_recent: bool,
 }
 

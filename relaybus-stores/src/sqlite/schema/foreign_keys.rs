@@ -8,7 +8,8 @@ use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 
 impl Inner {
-    /// Warns at most once, and only if the application has not chosen a value for the option.
+    /// Logs a warning if the file has foreign keys, which the store's connections do not enforce by default. It warns
+    /// at most once, and only if the application has not set the option `foreign_keys`.
     pub(crate) async fn warn_about_foreign_keys(&self) {
         if self.builder.foreign_keys.is_some() || self.has_warned.load(Ordering::Relaxed) {
             return;

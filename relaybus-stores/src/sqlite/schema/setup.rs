@@ -172,8 +172,8 @@ impl Inner {
     async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
         let began = instant();
         let permit = self.gate.enter(Role::Foreground).await;
-        // Only an empty file gets the store's application id. It is set in the same transaction that creates the
-        // tables.
+        // `PRAGMA application_id` marks a file as created by relaybus, so only a file without any tables gets it. It is
+        // set in the same transaction that creates the store's tables.
         let mine = {
             let row = connection
                 .fetch_one("SELECT count(*) FROM sqlite_schema")

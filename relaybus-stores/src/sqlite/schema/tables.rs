@@ -68,8 +68,8 @@ pub(crate) async fn expected(sql: &Sql) -> Result<Objects, sqlx::Error> {
     Ok(objects)
 }
 
-/// Adapts `expected` to tables of a newer revision, which may have more columns, and other definitions of
-/// their views, triggers and indexes.
+/// Adapts the schema that this release expects to a file that a newer release has upgraded, so that comparing the two
+/// succeeds. Such a file may have additional columns, and different views, triggers and indexes.
 pub(crate) fn accept_additions(found: &Objects, expected: &mut Objects) {
     for (name, ours) in expected {
         let Some(theirs) = found.get(name).filter(|theirs| theirs.kind == ours.kind) else {

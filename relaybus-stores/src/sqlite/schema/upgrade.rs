@@ -130,8 +130,8 @@ impl Inner {
         }
     }
 
-    /// Writes one batch, then sleeps for as long as the write took. The application's own connections do not queue at
-    /// the fair lock, and would otherwise never get the write lock.
+    /// Writes one batch, then sleeps for as long as the write took. The application's own connections only poll for the
+    /// write lock, instead of queueing for it as stores do, and would never get it without this gap.
     async fn write_batch(&self, statement: &Statement, rows: &[String]) -> Result<()> {
         if !rows.is_empty() {
             let began = instant();
@@ -142,7 +142,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The revision that each session has recorded, by owner.
+    /// Returns each session's name with the schema revision that its code implements. This reveals workers of an older
+    /// release.
     pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
         self.settings().await.map(session_revisions)
     }

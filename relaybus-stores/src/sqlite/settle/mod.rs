@@ -166,8 +166,9 @@ impl Inner {
         self.settlement_call("bury", row, binds, position)
     }
 
-    /// Builds the call for the statement `text`, which is `reschedule` or `bury`. If the delivery has a key, the call
-    /// also makes the key's earliest pending delivery its head.
+    /// Builds the SQL script that ends a claim, from the template named `text`: `reschedule` makes the delivery pending
+    /// again, and `bury` dead-letters it. If the delivery has a key, the script also makes the key's earliest pending
+    /// delivery its head.
     fn settlement_call(
         &self,
         text: &'static str,
@@ -241,7 +242,8 @@ impl Inner {
         now: Timestamp,
     ) -> Result<bool> {
         while let Some(first) = completed.first() {
-            // Powers of two keep the number of prepared statements small.
+            // Each number of completions needs its own prepared statement, so send them in groups whose sizes are
+            // powers of two.
             let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
             let binds = self.completion_binds(first, &completed[..count], now);
             let statement = self.sql.variant("complete_in", &[("done", count)]);

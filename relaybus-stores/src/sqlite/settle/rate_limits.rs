@@ -1,6 +1,7 @@
 //! The table of rate limits: one row for a handler, or for one of its tenants.
 //!
-//! They are not rows of `pauses`, because release 0.2.0 would pause the whole handler for such a row, and forever.
+//! Rate limits are not stored in the table of operators' pauses, because a worker of release 0.2.0 that shares the file
+//! ignores a pause's tenant and expiry. It would pause the whole handler, forever.
 
 use relaybus::store::{RateLimit, Settlement};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
@@ -12,7 +13,7 @@ use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 
 impl Inner {
-    /// Stores the rate limits that these settlements carry.
+    /// Stores the rate limits that handlers reported with these attempt results, so that all workers respect them.
     pub(crate) async fn add_rate_limits(
         &self,
         settlements: &[Settlement],

@@ -7,7 +7,8 @@ SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation
 FROM {events} e WHERE e.id > :after AND (:type IS NULL OR e.type = :type) ORDER BY e.id LIMIT :limit + 0;
 
 -- name: list
--- A page of deliveries in event order, either of one status or (with the part `all`) of every status.
+-- A page of deliveries in event order, either of one status or (with the optional section `all`) of every status.
+-- Pending and processing deliveries are in `ready`, except followers, which are in `waiting`.
 -- binds: after_seq after_handler limit handler key type
 SELECT l.*, e.id, e.type, e.created_at, e.key, l.status = 3 AND {>is_parked} FROM (
   {#pending}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL AS ended_at, 0 AS status, d.claims, NULL AS session, d.last_error

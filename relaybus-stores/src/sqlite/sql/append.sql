@@ -1,6 +1,6 @@
 -- Statements that store events with their deliveries. Each event is inserted into a view, whose trigger writes the
--- event and its deliveries (see `schema.sql`). A large batch takes several calls. If the batch has its own transaction,
--- the first call includes the part `begin` and the last the part `commit`.
+-- event and its deliveries (see `schema.sql`). A large batch takes several round trips. If the batch has its own
+-- transaction, the first includes the optional section `begin`, and the last includes `commit`.
 
 -- name: append
 -- Inserts events whose ids were just generated, and so cannot be duplicates. The number of `VALUES` rows is a power of
@@ -13,8 +13,8 @@ SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, colu
 {#commit}COMMIT;{/commit}
 
 -- name: append_one
--- Like `append`, for a single event. It uses plain `VALUES`, because `INSERT .. SELECT` would make SQLite fill a
--- temporary table.
+-- Inserts a single event whose id was just generated, and so cannot be a duplicate. It uses plain `VALUES`, because
+-- `INSERT .. SELECT` would make SQLite fill a temporary table.
 -- binds: version rows
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT INTO {new_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
@@ -29,9 +29,9 @@ SELECT column1, CASE WHEN {>is_current} THEN column2 END, column3, column4, colu
 coalesce(:version = ({>subscriptions_version}), 1)
 
 -- name: receive
--- Stores one event whose id may already exist. Writes nothing if the stored event has another type or is erased. With
--- an `alias` (a fallback id, used if another source has taken the id), it also writes nothing if either id is stored,
--- because the caller must compare the events first.
+-- Stores one event whose id may already exist, such as one from a broker. Writes nothing if the stored event has
+-- another type or its payload is erased. `alias` is a fallback id, for when another source has taken the id. If it is
+-- given, nothing is written if either id is stored, because the caller must first check whether that is the same event.
 -- 1. The `DELETE` matches no row. It only takes the write lock before anything is read.
 -- 2. The `SELECT` returns the stored event, if any, and how many of the new handlers it lacks.
 -- 3. The `INSERT` stores the event, or adds the missing deliveries to the stored event.

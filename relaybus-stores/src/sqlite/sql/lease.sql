@@ -17,9 +17,10 @@ SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name =
 -- Registers a session, and returns its id and SQLite's schema version.
 --
 -- `clock` identifies the monotonic clock that measures leases, which changes with a reboot (see `lease/clock.rs`). If
--- the file records another clock, the sessions in `ended`, whose processes hold no liveness lock, are expired first. A
--- row in `meta` records the schema revision of the session's code. The id is at least the current time in milliseconds,
--- because restoring a backup resets the id sequence while sessions with higher ids may still be running.
+-- the file records another clock, the stored expiries are meaningless, so the sessions in `ended`, whose processes hold
+-- no liveness lock, are expired first. A row in `meta` records the schema revision of the session's code, so that
+-- workers of an older release can be detected. The id is at least the current time in milliseconds, because restoring a
+-- backup resets the id sequence while sessions with higher ids may still be running.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock)
   AND owner IN (SELECT value FROM json_each(:ended));
@@ -33,7 +34,8 @@ COMMIT;
 
 -- name: look_around
 -- Reads everything that a sweep needs: the other sessions with their lease expiries, the newest event's time and
--- sequence number, SQLite's schema version, the rate limits (only with scheduling), and the pauses.
+-- sequence number (to detect a clock jump), SQLite's schema version (to detect a restored backup), the rate limits
+-- (only with scheduling), and the paused handlers and keys.
 SELECT id, owner, expires_at FROM {sessions} WHERE id <> :session ORDER BY expires_at;
 SELECT created_at, seq FROM {events} ORDER BY seq DESC LIMIT 1;
 PRAGMA schema_version;
@@ -41,32 +43,34 @@ PRAGMA schema_version;
 {/scheduling}{>paused}
 
 -- name: fence_session
--- Fences a session whose lease expires before `limit`. A fenced session can neither claim deliveries nor renew its
--- lease.
+-- Fences a session whose lease expires before `limit`: a negative expiry marks it as ended, so it can neither claim
+-- deliveries nor renew its lease.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = -1 WHERE id = :session AND expires_at < :limit;
 COMMIT;
 
 -- name: delete_session
--- Deletes a fenced session, notifies other processes, and commits the transaction that released the session's
--- deliveries.
+-- Deletes a session that is marked as ended (by a negative expiry), and commits the transaction that released its
+-- deliveries. `handed_back` increments a counter that other processes watch, which wakes their dispatchers.
 DELETE FROM {sessions} WHERE id = :session AND expires_at < 0;
 {>handed_back}
 COMMIT;
 
 -- name: orphans
--- The claimed deliveries whose session is fenced or deleted. Scans all of `ready`, without the write lock. There is no
--- index on `session`, because every claim would have to write one more page for it.
+-- The claimed deliveries whose session is deleted or marked as ended (by a negative expiry). Scans all of `ready`,
+-- without the write lock. There is no index on `session`, because every claim would have to write one more page for it.
 SELECT handler, due_at, seq, claims, session, key, attempts FROM {ready}
 WHERE session IS NOT NULL AND session NOT IN (SELECT id FROM {sessions} WHERE expires_at >= 0);
 
 -- name: rows_of_session
--- The deliveries that one session has claimed. Like `orphans`, it scans all of `ready`.
+-- The deliveries that one session has claimed. It scans the whole table, because an index on `session` would slow down
+-- every claim.
 SELECT handler, due_at, seq, claims, session, key, attempts FROM {ready} WHERE session = :session;
 
 -- name: free
 -- Makes claimed deliveries pending again, and invalidates their fencing tokens by raising `claims`. Their session must
--- have ended, unless the part `own` is set, with which a live session releases its own deliveries.
+-- have ended (its row is gone or has a negative expiry), unless the statement is built with the option `own`, with
+-- which a live session releases its own deliveries.
 -- binds: now rows
 {#rows}UPDATE {ready} SET session = NULL, due_at = coalesce(:rows.free_at, min(due_at, :now)), claims = claims + 1,
   attempts = min(attempts + :rows.charge, 2147483647)
@@ -85,13 +89,14 @@ UPDATE {waiting} SET claims = 1 WHERE handler = :handler AND key = :key AND clai
 {/keys}
 
 -- name: locate
--- Looks up a delivery's current `claims` and session: in `ready` by due time and by key, in `waiting`, and in `dead`.
+-- Looks up a delivery's current `claims` and session wherever it can be: in `ready` (heads and deliveries without a
+-- key) by due time and by key, in `waiting` (followers), and in `dead` (dead letters).
 SELECT claims, session FROM {ready} WHERE handler = :handler AND due_at = :due_at AND seq = :seq;
 SELECT claims, session FROM {ready} WHERE handler = :handler AND key = :key AND seq = :seq;
 SELECT claims, NULL FROM {waiting} WHERE handler = :handler AND key = :key AND seq = :seq;
 SELECT claims, NULL FROM {dead} WHERE seq = :seq AND handler = :handler;
 
 -- name: locate_moved
--- Looks up a delivery without a key whose due time has changed. It scans the handler's rows, so it runs only if
--- `locate` found nothing.
+-- Looks up a delivery without a key whose due time has changed, as after a retry. The due time is part of the primary
+-- key, so this scans the handler's rows. It runs only if the indexed lookups of `locate` found nothing.
 SELECT claims, session FROM {ready} WHERE handler = :handler AND seq = :seq;

@@ -5,16 +5,19 @@
 9223372036854775807
 
 -- name: is_parked
--- Whether the dead letter `l` parks its key, which means that it has a marker row in `ready` or `waiting`.
+-- Whether the dead letter `l` parks its key. If so, it has a marker row: a placeholder in `ready` or `waiting` that is
+-- never due, and behind which the key's later deliveries wait.
 (EXISTS (SELECT 1 FROM {ready} m WHERE m.handler = l.handler AND m.due_at = {>never} AND m.seq = l.seq)
     OR EXISTS (SELECT 1 FROM {waiting} m WHERE m.handler = l.handler AND m.key = l.key AND m.seq = l.seq))
 
 -- name: is_no_marker
--- Whether the row `d` of `ready` or `waiting` is a real delivery, and not the marker row of a parked dead letter.
+-- Whether the row `d` of `ready` or `waiting` is a real delivery, and not a marker: the placeholder, with negative
+-- `claims`, with which a dead letter blocks its parked key.
 (d.claims >= 0 OR NOT EXISTS (SELECT 1 FROM {dead} m WHERE m.seq = d.seq AND m.handler = d.handler))
 
 -- name: unpark
--- Deletes the marker rows with which dead letters park their keys, before those are requeued or discarded.
+-- Unblocks the parked keys of dead letters that are about to be requeued or discarded, by deleting the never-due
+-- placeholder rows behind which each key's later deliveries wait.
 DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT d.handler, {>never}, d.seq FROM {>unchanged_dead});
 DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT d.handler, d.key, d.seq FROM {>unchanged_dead});
 
@@ -24,8 +27,9 @@ SELECT {>delivery} FROM ({>from_dead} {ready} r CROSS JOIN {dead} d ON d.seq = r
 ORDER BY l.seq;
 
 -- name: hand_over_parked
--- Reassigns parked dead letters to the new handler, in the same transaction as their marker rows. This must run before
--- the new handler is added to the event's `handlers`, which `never_had_handler` checks.
+-- Reassigns the dead letters that park their keys to the handler `to`, in the transaction that moves the placeholder
+-- rows (`claims < 0`) with which they block those keys. A dead letter is deleted instead if its event already lists
+-- `to` in `handlers`, so this must run before the hand-over adds `to` to that list.
 UPDATE {dead} SET handler = :to WHERE (seq, handler) IN (
   SELECT l.seq, l.handler FROM ({>rows_to_hand_over}) {>with_event} WHERE l.claims < 0 AND {>never_had_handler});
 DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>rows_to_hand_over}) WHERE claims < 0);

@@ -1,9 +1,10 @@
 -- Statements that delete events and dead letters whose retention period has passed, and that erase payloads.
 
 -- name: is_unfinished
--- Whether the event `e` has a pending or processing delivery, or parks a key. It uses the same index lookups as
--- `locate_event`. Until an upgrade has set `moved` on old deliveries, those lookups can miss some, so every event
--- counts as unfinished during the upgrade's backfill.
+-- Whether the event `e` has a pending or processing delivery, or parks a key. No index lists an event's deliveries, so
+-- they are looked up by the event's due time, by its key, and in the index of deliveries whose due time may have
+-- changed (`claims > 0` or `moved`). That index is incomplete until a schema upgrade has set `moved` on old rows, so
+-- every event counts as unfinished while `meta` has the upgrade's row `backfill`.
 (EXISTS (SELECT 1 FROM {meta} WHERE name = 'backfill')
   OR EXISTS (SELECT 1 FROM {ready} d INDEXED BY {ready_moved} WHERE d.seq = e.seq AND (d.claims > 0 OR d.moved = 1) AND d.key IS NULL)
   OR EXISTS (SELECT 1 FROM json_each(e.handlers) h
@@ -15,9 +16,10 @@
 EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = e.seq)
 
 -- name: purge_candidates
--- Scans the next `limit` events. Returns each event's `seq`, its `handlers` if it may be deleted (otherwise null), and
--- whether it was stored at or after the cutoff. `handlers` is stored after the payload in the row, which makes it
--- expensive to read, so it is read last. `CASE` guarantees the order of evaluation, which `AND` does not.
+-- Scans the next `limit` events for a purge. Returns each event's `seq`, its `handlers` if it may be deleted (otherwise
+-- null), and whether it was stored at or after the retention cutoff `before`. The later delete compares `handlers`, to
+-- skip an event that has gained a delivery. That column follows the payload in the row, which makes it expensive to
+-- read, so it is read last. `CASE` guarantees the order of evaluation, which `AND` does not.
 SELECT e.seq, CASE WHEN coalesce(c.completed_at, e.created_at) >= :before THEN NULL WHEN {>has_dead_letter} THEN NULL
     WHEN (c.seq IS NOT NULL OR e.created_at + :slack < :before OR e.handlers = '[]') AND NOT {>is_unfinished} THEN e.handlers END,
   e.created_at >= :before
@@ -25,8 +27,8 @@ FROM {events} e LEFT JOIN {event_completions} c ON c.seq = e.seq
 WHERE e.seq > :after ORDER BY e.seq LIMIT :limit + 0;
 
 -- name: purge_skip_recent
--- Skips over recent events by sampling every 2,000th one. Stops at the first sample that was stored before the cutoff,
--- and returns the `seq` of the previous sample.
+-- Lets a purge skip events that are too recent to delete, by sampling every 2,000th one. Stops at the first sample that
+-- was stored before the retention cutoff `before`, and returns the previous sample's `seq`, where the purge continues.
 WITH RECURSIVE recent (seq) AS (
   SELECT :after UNION ALL
   SELECT (SELECT CASE WHEN e.created_at >= :before THEN e.seq END FROM {events} e WHERE e.seq >= recent.seq + 2000 ORDER BY e.seq LIMIT 1)
@@ -46,7 +48,8 @@ DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND died_at < :b
 
 -- name: finished_events
 -- The events among `ids`, a JSON list of hexadecimal ids, whose payloads can be erased: they are not erased yet and
--- have no unfinished delivery. With `keeps_dead`, events with a dead letter are left out too.
+-- have no unfinished delivery. An erased event is recognized by its placeholder headers, `:headers`. With `keeps_dead`,
+-- events with a dead letter are left out too.
 -- binds: ids headers keeps_dead
 SELECT e.seq, e.handlers FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) AND e.headers <> :headers
   AND NOT {>is_unfinished} AND NOT (:keeps_dead AND {>has_dead_letter});

@@ -22,8 +22,8 @@ SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, NULL AS session,
   d.error_id, 0 AS follows FROM
 
 -- name: delivery
--- The columns that `delivery` in `operate/rows.rs` decodes. `l` is a row from `from_ready`, `from_waiting` or
--- `from_dead`, and `e` is its event.
+-- The columns that admin queries return for a delivery, which `delivery` in `operate/rows.rs` decodes. `l` is the
+-- delivery's row from `ready`, `waiting` or `dead`, and `e` is its event.
 l.handler, l.seq, l.key, l.due_at, l.claims, l.attempts, l.session, l.last_error, l.died_at, l.error_id, l.follows,
   l.died_at IS NOT NULL AND {>is_parked} AS is_parked,
   (SELECT group_concat(value, char(10)) FROM json_each(l.failures)) AS failures,
@@ -33,8 +33,9 @@ l.handler, l.seq, l.key, l.due_at, l.claims, l.attempts, l.session, l.last_error
 l CROSS JOIN {events} e ON e.seq = l.seq
 
 -- name: page_unfinished
--- A page of a handler's unfinished deliveries: first the rows of `ready` after the position (`due_at`, `seq`), then the
--- followers in `waiting` after (`key`, `seq`). A non-empty `key` means that the list has reached the followers.
+-- A page of a handler's unfinished deliveries. The list starts with heads and deliveries without a key (`ready`),
+-- ordered by (`due_at`, `seq`), and continues with followers (`waiting`), ordered by (`key`, `seq`). Those parameters
+-- hold the position of the previous page's last row, and a non-empty `key` means that it was a follower.
 -- binds: handler due_at key seq limit
 SELECT {>delivery} FROM (
   SELECT * FROM ({>from_ready} {ready} d WHERE :key = '' AND handler = :handler AND (due_at, seq) > (:due_at, :seq)
@@ -72,8 +73,8 @@ SELECT {>delivery} FROM ({>from_dead} {dead} d
 ORDER BY l.seq;
 
 -- name: error_groups
--- Lists the error groups of a handler's dead letters in ascending order, at most `most` of them. `place` numbers them
--- from 1. A row with a null `error_id` marks the end.
+-- Lists the error groups (dead letters with a similar error, which share an `error_id`) of a handler in ascending
+-- order, at most `most` of them. `place` numbers them from 1. A row with a null `error_id` marks the end.
 WITH RECURSIVE kinds (error_id, place) AS (
   SELECT (SELECT min(error_id) FROM {dead} WHERE handler = :handler AND error_id BETWEEN :first_kind AND :last_kind), 1
   UNION ALL SELECT (SELECT min(error_id) FROM {dead} WHERE handler = :handler AND error_id > k.error_id AND error_id <= :last_kind),
@@ -83,15 +84,17 @@ WITH RECURSIVE kinds (error_id, place) AS (
 {dead} d INDEXED BY {dead_kind} WHERE d.handler = :handler AND d.error_id = k.error_id AND d.died_at BETWEEN :since AND :until
 
 -- name: dead_error_groups
--- The error groups that have a dead letter in the time range. If the scan stops at its limit of `most` groups, the last
--- scanned group is returned too and flagged, so that the next page can continue there.
+-- The error groups (dead letters with a similar error, which share an `error_id`) that have a dead letter in the time
+-- range. If the scan stops at its limit of `most` groups, the last scanned group is returned too and flagged, so that
+-- the next page can continue there.
 -- binds: handler first_kind last_kind since until most limit
 {>error_groups}
 SELECT error_id, place = :most FROM kinds k
 WHERE error_id IS NOT NULL AND (place = :most OR EXISTS (SELECT 1 FROM {>of_error_group})) LIMIT :limit + 0;
 
 -- name: count_dead
--- Counts the dead letters in a range, up to `most`, and the error groups that were scanned to find them.
+-- Counts a handler's dead letters in a range of times and error groups, up to `most`. Also returns how many groups it
+-- scanned: that scan stops at `most` too, and the count is then only a lower bound.
 -- binds: handler first_kind last_kind since until most
 {>error_groups}
 SELECT count(*), (SELECT count(error_id) FROM kinds) FROM (SELECT 1 FROM kinds k CROSS JOIN {>of_error_group} LIMIT :most + 0);
@@ -116,9 +119,10 @@ FROM kinds k WHERE error_id IS NOT NULL LIMIT :limit + 0;
 {dead} INDEXED BY {dead_kind} WHERE handler = k.handler AND error_id = k.error_id
 
 -- name: queues
--- Counts each handler's deliveries by state. Every handler with followers also has a head, so `ready` and `dead`
--- together yield all handlers. `waiting` has no index by due time, because every publish would have to update it. The
--- query therefore reads a handler's first `most` followers once, and splits them into due and not yet due.
+-- Counts each handler's deliveries by state. Every handler with followers also has a head in `ready`, so `ready` and
+-- `dead` together yield all handlers. The followers' table, `waiting`, has no index by due time, because every publish
+-- would have to update it. The query therefore reads a handler's first `most` followers once, and splits them into due
+-- and not yet due.
 WITH RECURSIVE {>handlers_with_dead_letters},
 busy (handler) AS (SELECT (SELECT min(handler) FROM {ready})
   UNION ALL SELECT (SELECT min(handler) FROM {ready} WHERE handler > b.handler) FROM busy b WHERE b.handler IS NOT NULL),
@@ -183,8 +187,9 @@ e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.cau
 SELECT {>event} FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) LIMIT :limit + 0;
 
 -- name: events_between
--- The events whose stored ids are between `low` and `high`: only UUIDs (16 bytes) if `uuids` is set, otherwise only
--- other ids. The scan is bounded and descends, because all other ids sort below the UUIDs that a bus generates.
+-- Finds events by id prefix, given as a range of stored ids from `low` to `high`. It returns only UUIDs (16 bytes) if
+-- `uuids` is set, and otherwise only other ids. The scan reads at most `most` ids, in descending order: other ids are
+-- stored with a leading zero byte and sort first, so in ascending order they could crowd out the UUIDs.
 SELECT {>event} FROM (SELECT seq, id FROM {events} WHERE id BETWEEN :low AND :high ORDER BY id DESC LIMIT :most + 0) {>with_event}
 WHERE (length(l.id) = 16) = :uuids LIMIT :limit + 0;
 
@@ -209,7 +214,7 @@ number, body, steps, count, finished
 SELECT at, name, body FROM {reports} WHERE kind = :kind AND at >= :since AND at < :until ORDER BY at DESC LIMIT :limit + 0;
 
 -- name: put_reports
--- `rows` is a JSON list of `[kind, at, name, body]`.
+-- Stores workers' status reports and metrics for the admin tools. `rows` is a JSON list of `[kind, at, name, body]`.
 INSERT INTO {reports} (kind, at, name, body) SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(:rows) WHERE true
 ON CONFLICT (kind, at, name) DO UPDATE SET body = excluded.body WHERE :replace;
 

@@ -15,14 +15,16 @@ CREATE TABLE IF NOT EXISTS {events} (
 
 -- The deliveries that can be claimed, or are claimed (`session` is set): all deliveries without a key, and the head of
 -- each handler and key. `failures` is the failure history, as a JSON list of strings. `moved` is 1 if a delivery that
--- was never claimed may have a different due time than its event.
+-- was never claimed may have a different due time than its event, so that looking it up by the event's due time could
+-- miss it.
 CREATE TABLE IF NOT EXISTS {ready} (
   handler TEXT NOT NULL, due_at INTEGER NOT NULL, seq INTEGER NOT NULL, claims INTEGER NOT NULL DEFAULT 0,
   attempts INTEGER NOT NULL DEFAULT 0, session INTEGER, key TEXT, last_error TEXT, failures TEXT, moved INTEGER,
   PRIMARY KEY (handler, due_at, seq)) STRICT, WITHOUT ROWID;
 CREATE UNIQUE INDEX IF NOT EXISTS {ready_key} ON {ready} (handler, key) WHERE key IS NOT NULL;
--- Indexes for admin queries. `ready_moved`, which the purge uses too, finds the deliveries that cannot be looked up by
--- key or by their event's due time. `ready_failing` finds the heads that have failed and so block their keys.
+-- Indexes for admin queries. An event's deliveries are normally looked up by its key or its due time. `ready_moved`,
+-- which the purge uses too, finds the rest: deliveries without a key whose due time may have changed. `ready_failing`
+-- finds the heads that have failed and so block their keys.
 CREATE INDEX IF NOT EXISTS {ready_moved} ON {ready} (seq) WHERE (claims > 0 OR moved = 1) AND key IS NULL;
 CREATE INDEX IF NOT EXISTS {ready_failing} ON {ready} (handler, due_at, seq) WHERE attempts > 0 AND key IS NOT NULL;
 
@@ -41,7 +43,8 @@ CREATE INDEX IF NOT EXISTS {dead_at} ON {dead} (died_at);
 CREATE INDEX IF NOT EXISTS {dead_kind} ON {dead} (handler, error_id, died_at, seq);
 
 -- One row per dispatcher. `expires_at` is the lease expiry on the monotonic clock. It is negative once the session is
--- fenced. A takeover fences the session first, whereas a closing session first releases its deliveries.
+-- fenced: marked as ended, so that it can neither claim nor renew. A takeover fences the session before it releases the
+-- session's deliveries, whereas a closing session releases them first.
 CREATE TABLE IF NOT EXISTS {sessions} (
   id INTEGER PRIMARY KEY AUTOINCREMENT, owner TEXT NOT NULL, expires_at INTEGER NOT NULL, handlers TEXT) STRICT;
 
@@ -60,8 +63,9 @@ CREATE TABLE IF NOT EXISTS {actions} (
 CREATE TABLE IF NOT EXISTS {reports} (
   kind INTEGER NOT NULL, at INTEGER NOT NULL, name TEXT NOT NULL, body TEXT NOT NULL, PRIMARY KEY (kind, at, name)) STRICT;
 
--- The time of an event's last completion, from which retention counts. It is recorded only if the completion came more
--- than `purge::SLACK` after the event was stored. For events without a row, the purge assumes that slack.
+-- The time of an event's last completion, from which retention counts. To save a write, it is recorded only if the
+-- completion came more than a minute (`purge::SLACK`) after the event was stored. For an event without a row, the purge
+-- assumes that it completed at the end of that minute.
 CREATE TABLE IF NOT EXISTS {event_completions} (seq INTEGER PRIMARY KEY, completed_at INTEGER NOT NULL) STRICT;
 
 -- The history of completed deliveries. It is written only if the option `completion_history` is enabled.
@@ -135,7 +139,8 @@ END;
 -- An insert into this view completes a delivery if its session and `claims` still match, and promotes the next delivery
 -- of its key to head.
 -- - If the run continues, `next` is the `seq` of the run's next delivery, or 0 if that is unknown. The same session
---   then owns the new head, unless the session is fenced or an admin action has raised the follower's `claims`.
+--   then owns the new head, unless the session is marked as ended (by a negative expiry) or an admin action has changed
+--   that delivery and so raised its `claims`.
 -- - After the last delivery of a run, `next` is NULL, and the new head is unclaimed.
 --
 -- If no delivery matches, the trigger raises an error. A dispatch cycle then repeats its completions one at a time.

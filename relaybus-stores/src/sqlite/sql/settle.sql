@@ -1,9 +1,10 @@
 -- Statements that record the result of an attempt. Each write matches its delivery by the full primary key, the session
--- and `claims`. Several results share one transaction: the first call includes the part `begin`, and the last `commit`.
+-- and `claims`. Several results share one transaction: the first script includes the optional section `begin`, and the
+-- last `commit`.
 
 -- name: complete_in
--- Completes deliveries inside their handler's transaction. It uses the same trigger as a dispatch cycle (see the view
--- `completions` in `schema.sql`).
+-- Completes deliveries inside their handler's transaction. `completions` is a view whose trigger deletes each inserted
+-- delivery, or raises an error if its fencing token is outdated (see `schema.sql`).
 -- binds: done session now
 INSERT INTO {completions} (handler, due_at, seq, claims, key, next, late, session, now, history)
 SELECT *, :session, :now, {>is_kept} FROM (VALUES {#done ", "}{>completion}{/done});
@@ -31,9 +32,9 @@ INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 AND
 {/keys}{#commit}COMMIT;{/commit}
 
 -- name: bury
--- Dead-letters a claimed delivery. With the part `parks`, its row stays in `ready` as a marker that blocks the key (see
--- `operate/parked.rs`). `OR REPLACE` is needed because an operator with release 0.2.0 can run such a marker as if it
--- were a delivery, while its dead letter still exists.
+-- Dead-letters a claimed delivery. If the handler parks keys (the option `parks`), the delivery's row stays in `ready`
+-- as a never-due placeholder that blocks the key (see `operate/parked.rs`). The CLI of release 0.2.0 does not know
+-- placeholders, so an operator can make one run while its dead letter still exists. `OR REPLACE` lets it fail again.
 -- binds: handler due_at seq session claims charge error error_id failure now keys
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT OR REPLACE INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
@@ -53,8 +54,8 @@ json_insert(CASE WHEN json_array_length(failures) >= 10 THEN json_remove(failure
 -- name: promote_head
 -- Makes the earliest pending delivery of a key its head, after the head was released or removed. An earlier delivery
 -- can arrive while the head is claimed, through a requeue or a newly added handler. The first two statements move an
--- unclaimed head that is not the earliest to `waiting`, and the last two promote the earliest. A claimed head stays as
--- it is.
+-- unclaimed head that is not the earliest from `ready` to the followers in `waiting`, and the last two promote the
+-- earliest. A claimed head stays as it is.
 INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
 SELECT handler, key, seq, due_at, claims, attempts, last_error, failures FROM {ready} r
 WHERE r.handler = :keys.handler AND r.key = :keys.key AND r.session IS NULL AND EXISTS (SELECT 1 FROM {waiting} w

@@ -22,10 +22,10 @@ BEGIN IMMEDIATE;
 COMMIT;
 
 -- name: upgrade
--- Upgrades the tables from version 2, or from version 1 with the part `first`. It runs before `schema`, which recreates
--- the dropped views and their triggers. Processes of those versions may keep publishing, because their inserts name
--- their columns. Their workers must be stopped: they ignore pauses and error groups, and those of version 1 measure
--- leases with a different clock.
+-- Upgrades the tables from schema version 2, or from version 1 if the optional section `first` is included. The script
+-- in `schema.sql` runs afterwards, and recreates the dropped views and their triggers. Processes of those versions may
+-- keep publishing, because their inserts name their columns. Their workers must be stopped: they ignore pauses and
+-- error groups, and those of version 1 measure leases with a different clock.
 DROP VIEW {new_events};
 DROP VIEW {known_events};
 DROP VIEW {place};
@@ -41,13 +41,15 @@ ALTER TABLE {sessions} ADD COLUMN handlers TEXT;
 INSERT OR REPLACE INTO {meta} (name, value) VALUES ('backfill', '1');
 
 -- name: old_deliveries
--- The next batch of `ready`, and whether each row is a delayed delivery without a key that lacks its `moved` flag.
+-- Reads the next batch of deliveries during a schema upgrade, and whether each needs its new column `moved` set. That
+-- flag marks a never-claimed delivery without a key whose due time differs from its event's, so that lookups find it.
 SELECT handler, due_at, seq, key IS NULL AND claims = 0 AND moved IS NULL
   AND due_at IS NOT (SELECT created_at FROM {events} e WHERE e.seq = r.seq)
 FROM {ready} r WHERE (handler, due_at, seq) > (:handler, :due_at, :seq) ORDER BY handler, due_at, seq LIMIT 1000;
 
 -- name: set_moved
--- `rows` is a JSON list of `[handler, due time, seq]`.
+-- During a schema upgrade, flags the deliveries whose due time differs from their event's, so that they enter the index
+-- that finds such deliveries. `rows` is a JSON list of `[handler, due time, seq]`.
 BEGIN IMMEDIATE;
 UPDATE {ready} SET moved = 1 WHERE (handler, due_at, seq) IN (SELECT value ->> 0, value ->> 1, value ->> 2 FROM json_each(:rows));
 COMMIT;
@@ -57,8 +59,8 @@ SELECT seq, handler, coalesce(last_error, '') FROM {dead}
 WHERE (seq, handler) > (:seq, :handler) AND error_id = 0 ORDER BY seq, handler LIMIT 1000;
 
 -- name: set_error_ids
--- `rows` is a JSON list of `[seq, handler, error id]`. A delivery that was dead-lettered again meanwhile keeps its new
--- id.
+-- During a schema upgrade, fills in the `error_id` by which existing dead letters are grouped. `rows` is a JSON list of
+-- `[seq, handler, error id]`. A delivery that was dead-lettered again meanwhile keeps its new id.
 BEGIN IMMEDIATE;
 UPDATE {dead} SET error_id = j.value ->> 2 FROM json_each(:rows) j
 WHERE seq = j.value ->> 0 AND handler = j.value ->> 1 AND +error_id = 0;

@@ -24,8 +24,9 @@ DELETE FROM {dead} WHERE (seq, handler) IN (SELECT d.seq, d.handler FROM {>uncha
 json_each(:rows) j CROSS JOIN {dead} d ON d.seq = j.value ->> 0 AND d.handler = j.value ->> 1 AND d.claims = j.value ->> 2
 
 -- name: run_now
--- Makes a pending delivery due now. A follower that is due within a minute may have been claimed in a run while this
--- step waited for the write lock, so it is changed only if `is_outside_run` rules that out.
+-- Makes a pending delivery due now. A follower that is due within a minute may have become due and been claimed in a
+-- run while this transaction waited for the write lock. Its own row would not show that, so it is changed only if
+-- `is_outside_run` rules it out.
 -- binds: handler due_at seq claims key now
 UPDATE {ready} SET due_at = :now, claims = claims + 1 WHERE {>free_head} AND due_at > :now;
 UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now
@@ -73,21 +74,22 @@ INSERT INTO {pauses} (handler, key, since, actor, reason) VALUES (:handler, :key
 DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key;
 
 -- name: end_session
--- Fences a session by name, which is the first step of a takeover. The name of a session without a liveness lock is
--- stored with a trailing space.
+-- Marks the session named `owner` as ended, with a negative expiry, which is the first step of a takeover. Both forms
+-- of the name are matched, because a session without a liveness lock stores it with a trailing space.
 UPDATE {sessions} SET expires_at = -1 WHERE owner IN (:owner, :owner || ' ') AND expires_at >= 0;
 
 -- name: sessions_of_handler
--- The sessions that run the handler `from`. Fenced sessions are included, because they may still hold deliveries.
+-- The sessions that run the handler `from`, and whether each is marked as ended (by a negative expiry). Ended sessions
+-- are included, because they may hold deliveries until their takeover finishes.
 SELECT id, owner, expires_at < 0 FROM {sessions} WHERE EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :from);
 
 -- name: count_heads
 SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from LIMIT :limit + 0);
 
 -- name: hand_over
--- Reassigns up to `limit` deliveries from the handler `from` to the handler `to`. The part `heads`, `followers` or
--- `dead` selects the table. A delivery is not copied if its event already lists `to`. The last statement deletes all
--- selected rows, so its row count is the number handed over.
+-- Reassigns up to `limit` deliveries from the handler `from` to the handler `to`. The statement is built with one of
+-- the options `heads`, `followers` and `dead`, which selects the table. A delivery is not copied if its event already
+-- has or had one for `to`. The last statement deletes all selected rows, so its row count is the number handed over.
 -- binds: from limit to
 {^dead}{>hand_over_parked}
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures, moved)

@@ -6,8 +6,8 @@
 SELECT coalesce((SELECT CAST(value AS INTEGER) FROM {meta} WHERE name = 'subscriptions'), 0)
 
 -- name: advance_version
--- The new version is random, so that a file restored from a backup is unlikely to reach a version that a publisher has
--- cached.
+-- Changes the version of the durable subscriptions, which makes publishers reload their cached copy. The new version is
+-- random, so that a file restored from a backup is unlikely to reach a version that a publisher has cached.
 BEGIN IMMEDIATE;
 INSERT OR REPLACE INTO {meta} (name, value) VALUES ('subscriptions', CAST(random() | 1 AS TEXT));
 COMMIT;

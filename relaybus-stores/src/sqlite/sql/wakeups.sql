@@ -3,7 +3,7 @@
 
 -- name: commit_counters
 -- Returns the highest event sequence number, and the counter `handed_back`, which increases when deliveries are
--- released.
+-- released. A process compares both with its previous read to decide whether to wake its dispatchers.
 SELECT coalesce(max(seq), 0), coalesce((SELECT CAST(value AS INTEGER) FROM {meta} WHERE name = 'handed_back'), 0) FROM {events};
 
 -- name: handed_back

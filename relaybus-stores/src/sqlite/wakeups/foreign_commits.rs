@@ -30,7 +30,8 @@ use crate::sqlite::connection::call::{Call, rows, run};
 use crate::sqlite::encoding::args::Binds;
 use crate::statements::Statement;
 
-/// Counts the events that this store has committed, so that they can be told apart from those of other writers.
+/// Counts the events that this store has committed, so that the file watcher can tell them apart from those of other
+/// writers. Only the latter need a wake-up, because the store wakes its dispatchers itself when it commits.
 #[derive(Debug, Default)]
 pub(crate) struct OwnCommits {
     events: AtomicI64,
@@ -58,8 +59,8 @@ impl OwnCommits {
             .fetch_or(is_due(batch, appended), Ordering::AcqRel);
     }
 
-    /// Counts the open transaction's events just before it commits. Also returns whether any of them is due
-    /// immediately.
+    /// Adds the open transaction's events to this store's own count just before it commits, so that the file watcher
+    /// never mistakes them for another writer's. Also returns whether any of them is due immediately.
     pub(crate) fn committing(self: &Arc<Self>) -> (Commit, bool) {
         (
             self.storing(self.open.swap(0, Ordering::AcqRel)),
@@ -67,7 +68,8 @@ impl OwnCommits {
         )
     }
 
-    /// Counts `events` as this store's just before a commit that stores at most that many.
+    /// Adds `events` to this store's own count just before a commit that stores at most that many. Counting first
+    /// ensures that the file watcher never mistakes them for another writer's and causes a needless wake-up.
     pub(crate) fn storing(self: &Arc<Self>, events: i64) -> Commit {
         self.commits[0].fetch_add(1, Ordering::AcqRel);
         self.events.fetch_add(events, Ordering::AcqRel);
@@ -78,19 +80,21 @@ impl OwnCommits {
     }
 }
 
-/// A guard for a commit in progress. If it is dropped without `done` or `stored`, the outcome counts as unknown.
+/// A guard for a commit in progress. If it is dropped without `done` or `stored`, the outcome is unknown, so the file
+/// watcher's next check wakes the dispatchers in case events were stored.
 pub(crate) struct Commit {
     own: Arc<OwnCommits>,
     events: Option<i64>,
 }
 
 impl Commit {
-    /// Records that the commit stored all the counted events.
+    /// Records that the commit succeeded, and stored as many events as were counted before it.
     pub(crate) fn done(mut self) {
         self.events = None;
     }
 
-    /// Records that the commit succeeded, and subtracts the counted events that turned out to be duplicates.
+    /// Records that the commit succeeded. All of its events were counted as stored beforehand, so this subtracts those
+    /// that turned out to be duplicates.
     pub(crate) fn stored(mut self, appended: &Appended) {
         if let Some(events) = self.events.take() {
             self.own
@@ -134,15 +138,18 @@ pub(crate) struct ForeignCommits {
 #[derive(Clone, Copy)]
 struct CommitCounters {
     greatest: i64,
-    /// The number of events that other writers have stored: `greatest` minus this store's own events.
+    /// The number of events that other writers have stored: the highest event sequence number (`greatest`) minus the
+    /// number that this store has stored.
     others: i64,
     handed_back: i64,
-    /// Whether no commit of this store was in progress during the read. Otherwise `others` may be too low.
+    /// Whether no commit of this store was in progress during the read. The store counts its own events before it
+    /// commits them, so during a commit the number attributed to other writers (`others`) may be too low.
     is_exact: bool,
 }
 
 impl ForeignCommits {
-    /// Creates the detector, with the file's current numbers as its baseline.
+    /// Creates the detector. It reads the file's highest event sequence number and its counter of released deliveries,
+    /// against which the first check for other writers' commits compares.
     pub(crate) async fn new(readers: SqlitePool, query: Statement, own: Arc<OwnCommits>) -> Self {
         let mut others = Self {
             readers,
@@ -164,7 +171,8 @@ impl ForeignCommits {
         let row = rows(&outcomes).first()?;
         let greatest: i64 = row.try_get_unchecked(0).ok()?;
         let handed_back: i64 = row.try_get_unchecked(1).ok()?;
-        // Load the counter after reading the file, so that it includes every event of this store that the read saw.
+        // Load this store's own event count after reading the file, so that it includes every own event that the read
+        // saw. Otherwise such an event would be attributed to another writer.
         let others = greatest - self.own.events.load(Ordering::Acquire);
         Some(CommitCounters {
             greatest,

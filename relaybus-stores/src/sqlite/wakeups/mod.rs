@@ -42,7 +42,8 @@ const RECHECK_DELAYS: [Duration; 3] = [
 /// How often the store checks for commits that the system has not reported. A check is one read without the write lock.
 const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Drops all change events, so that `cargo xtask release platforms` tests the worst case of other systems.
+/// Whether to ignore all file system notifications. This is true only when `cargo xtask release platforms` runs on
+/// Linux and simulates the worst case of other systems, where only polling finds other writers' commits.
 const DROPS_EVENTS: bool = cfg!(target_os = "linux") && !IS_LINUX;
 
 /// Watches the database's directory for commits of other writers, until it is dropped.
@@ -80,8 +81,8 @@ fn watch_folder(path: &Path, wake: WakeUp, mut detector: ForeignCommits) -> Opti
     let signal = Arc::clone(&changed);
     let mut rested_at = instant();
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        // React to writes to the log, and to `need_rescan`, which means that notifications were lost. Errors from the
-        // watcher are ignored.
+        // React to writes to SQLite's write-ahead log, and to `need_rescan`, which means that notifications were lost.
+        // Errors from the watcher are ignored.
         let concerns = event.is_ok_and(|event| {
             let kind = matches!(
                 event.kind,
@@ -95,8 +96,9 @@ fn watch_folder(path: &Path, wake: WakeUp, mut detector: ForeignCommits) -> Opti
         });
         if concerns && !DROPS_EVENTS {
             signal.notify_one();
-            // While this thread sleeps, the system merges the events of further writes. It then passes on the queued
-            // events without sleeping again.
+            // Debounce: while the watcher's thread sleeps, the operating system merges the notifications of further
+            // writes. Those queued notifications arrive right after the sleep, so the time check lets them pass without
+            // another one.
             if elapsed_since(rested_at) > DEBOUNCE / 10 {
                 #[allow(clippy::disallowed_methods, reason = "the watcher's own thread")]
                 std::thread::sleep(DEBOUNCE);
