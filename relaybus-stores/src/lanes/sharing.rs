@@ -38,16 +38,18 @@ use relaybus::store::{LANES, TurnRequest};
 
 use super::LaneSet;
 
-/// How long all slots of a worker must be occupied before it yields, that is, gives its idle lanes to other workers. It
-/// needs about this long to get its share of the lanes back, so yielding gains nothing for shorter calls.
+/// How long all slots of a worker must be occupied before it gives its idle lanes to other workers. A worker needs
+/// about this long to get its lanes back afterwards, so giving them away gains nothing if handler calls are shorter.
 const YIELD_DELAY: Duration = Duration::from_millis(1_500);
 /// The longest time between two checks of the lanes, whatever the poll interval, for a worker that has given its idle
 /// lanes away or expects to get lanes.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A worker whose slots have all been occupied for less than this does not count as full, unless its previous check
-/// also found no free slot.
+/// A worker tells the others that it has no slot to spare only after all its slots have been occupied for this long, or
+/// if they were also occupied when it last checked the lanes. One brief handler call therefore does not count.
 const MIN_FULL: Duration = Duration::from_millis(250);
-/// The largest factor by which [`YIELD_DELAY`] is multiplied when full workers outnumber those with a spare slot.
+/// A worker with no free slot waits for [`YIELD_DELAY`] before it gives its idle lanes away. The wait is multiplied by
+/// the ratio of such workers to those with a spare slot, up to this factor, so that not all give their lanes away at
+/// once.
 const MAX_YIELD_DELAY_FACTOR: usize = 4;
 
 /// The ownership of one handler's lanes, as a worker has read it from the store.
@@ -83,8 +85,9 @@ pub(crate) enum Slots {
 }
 
 impl Slots {
-    /// Interprets a worker's report. `is_full` is `None` for a worker of release 0.4.0 or earlier, which does not
-    /// report it.
+    /// Interprets what another worker's session says about its slots. `is_full` is whether it has no slot to spare, or
+    /// `None` for relaybus 0.4.0 or earlier, which does not report that. Such a worker counts as free only while it
+    /// holds no deliveries.
     pub(crate) fn reported(is_full: Option<bool>, holds_deliveries: bool) -> Self {
         match is_full {
             Some(true) => Self::Full,
@@ -100,7 +103,8 @@ impl Slots {
 pub(crate) struct Load {
     pub(crate) is_draining: bool,
     pub(crate) full_for: Option<Duration>,
-    /// The lanes in which this worker has recently postponed a delivery that needs a newer or healthier worker.
+    /// The lanes in which this worker has recently postponed a delivery because it cannot handle it, but a newer or
+    /// healthier worker may. The worker gives these lanes away.
     pub(crate) declined: LaneSet,
 }
 
@@ -127,7 +131,7 @@ impl Load {
 pub(crate) struct Decision {
     /// The number of free lanes to take.
     pub(crate) take: usize,
-    /// Whether the worker reports that it wants lanes, because it has a free slot and owns less than its share.
+    /// Whether the worker asks the others for lanes, because it has a free slot and owns less than an equal share.
     pub(crate) wants: bool,
     /// Whether the worker reports that it has no slot to spare.
     pub(crate) is_full: bool,
@@ -144,11 +148,11 @@ pub(crate) struct OwnedLanes<const ALL: usize = LANES> {
     active: LaneSet,
     releasing: LaneSet,
     epoch: Option<i64>,
-    /// The number of consecutive checks that have found the epoch unchanged, which means that no lane changed its
-    /// owner.
+    /// How many times in a row the worker has read the lane owners and found `epoch` unchanged, which means that no
+    /// lane changed its owner.
     unchanged: u8,
-    /// Whether the previous check found all slots occupied. `was_full` is whether it counted the worker as having no
-    /// slot to offer.
+    /// Whether all slots were occupied when the worker last read the lane owners. `was_full` is whether the worker then
+    /// had no slot to offer, which ignores brief calls but includes a shutdown.
     was_occupied: bool,
     was_full: bool,
 }
@@ -159,8 +163,9 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         &self.active
     }
 
-    /// Applies the module's rules to `ownership`. Stops claiming from the lanes that the worker should give
-    /// away, and returns what it should take and report. `busy` returns the lanes in which it has deliveries in flight.
+    /// Balances the lanes against the other workers in `ownership`. Stops claiming from the lanes that this worker
+    /// should give away, and returns how many free lanes it should take and what it should report to the others. `busy`
+    /// returns the lanes in which it has deliveries in flight.
     pub(crate) fn rebalance(
         &mut self,
         ownership: &LaneOwnership,
@@ -168,8 +173,9 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         busy: impl Fn() -> LaneSet,
     ) -> Decision {
         let has_new: bool = self.sync_with_store(ownership);
-        // If no lane has moved for two checks, a worker that still wants lanes will not reach its share. Its free slots
-        // then count as spare anyway.
+        // Another worker's free slot normally counts as spare only once that worker owns an equal share of the lanes.
+        // If no lane has changed its owner in the last two calls, it will not reach that share, so its slot counts
+        // anyway.
         let totals: PeerTotals = PeerTotals::of(ownership, ALL, self.unchanged >= 2);
         let left: Option<Duration> = (totals.yield_delay().zip(load.full_for))
             .map(|(yield_delay, full_for)| yield_delay.saturating_sub(full_for));
@@ -278,15 +284,17 @@ impl<const ALL: usize> OwnedLanes<ALL> {
     }
 }
 
-/// The totals of a handler's other workers.
+/// The sums over a handler's other workers from which a worker decides how many lanes to take or give away. `share` is
+/// the number of lanes per worker if all own equally many.
 #[derive(Debug, Default)]
 struct PeerTotals {
     share: usize,
     /// The number of lanes that each worker with a free slot owns once the free lanes are divided evenly.
     level: usize,
-    /// The total number of lanes that the other workers which want lanes still need to reach their shares.
+    /// The total number of lanes that the other workers which ask for lanes still need to reach an equal share.
     wanted: usize,
-    /// The total number of lanes that the workers with a spare slot can accept before they exceed twice their shares.
+    /// The total number of lanes that the workers with a spare slot can accept before they own more than twice an equal
+    /// share.
     room: usize,
     spare: usize,
     full: usize,

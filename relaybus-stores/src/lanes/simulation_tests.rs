@@ -31,7 +31,8 @@ struct Worker<const ALL: usize> {
     release: Release,
     owned: OwnedLanes<ALL>,
     reported: Decision,
-    /// Only for a worker of the previous release: the epoch at its last check, if that check found free lanes.
+    /// Only for a simulated worker of release 0.4.0: the value of `Fleet::epoch`, which counts changes of lane
+    /// ownership, when the worker last read the lane owners, if it found free lanes then.
     free_since: Option<i64>,
     call: Option<Call>,
     is_draining: bool,
@@ -283,8 +284,8 @@ fn events_wait_under_three_seconds_beside_a_full_or_stopping_worker() {
             fleet.workers[0].is_draining = is_draining;
             (0..200).for_each(|_| fleet.publish(0));
             fleet.run(6_000);
-            // A worker of the previous release takes more than its share only at its second check, so events wait
-            // longer.
+            // A worker of release 0.4.0 takes more than an equal share of the lanes only when it finds them free for
+            // the second time, so events wait longer.
             let limit: u64 = if previous > 0 { 5_000 } else { 2_600 };
             assert!(
                 fleet.p95() <= limit,

@@ -49,8 +49,9 @@ impl Listeners {
         Some(listener)
     }
 
-    /// Wakes the sessions that own lanes in `targets`, and calls every watcher whose bus has no session registered
-    /// here. If the targets are everything, this calls all watchers instead.
+    /// Wakes the sessions that own lanes in `targets`. Also calls the plain wake-up callbacks (`watchers`), which know
+    /// no lanes, except those of buses that have a session registered here. A wake-up for all handlers and lanes only
+    /// calls all the callbacks.
     pub(crate) fn wake(&self, targets: &WakeTargets) {
         if targets.is_everything() {
             return self.watchers.wake();
@@ -60,7 +61,8 @@ impl Listeners {
             .wake_others(sessions.iter().map(|session| &session.waker));
     }
 
-    /// Wakes the sessions that own lanes in `targets`, but no watchers. Returns all registered sessions, woken or not.
+    /// Wakes the sessions that own lanes in `targets`, without calling the plain wake-up callbacks (`watchers`).
+    /// Returns all registered sessions, woken or not.
     pub(crate) fn wake_sessions(&self, targets: &WakeTargets) -> Vec<Arc<Listener>> {
         let sessions: Vec<_> = lock(&self.sessions)
             .iter()

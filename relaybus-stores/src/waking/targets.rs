@@ -9,7 +9,8 @@ use relaybus::store::{AppendBatch, AppendOutcome, NewEvent, lane_of};
 
 use crate::lanes::LaneSet;
 
-/// With more handlers than this, a wake-up targets everything. This keeps the serialized targets below 3 kB.
+/// A wake-up for more handlers than this wakes all workers instead of listing the handlers. This keeps its `NOTIFY`
+/// payload below 3 kB.
 const MAX_HANDLERS: usize = 256;
 
 /// The handlers and lanes that a wake-up is for. The default value targets nothing.
@@ -100,7 +101,7 @@ impl WakeTargets {
     }
 
     /// Serializes the targets for a `NOTIFY` payload: eight hexadecimal digits for each handler's hash, a colon, and
-    /// two hexadecimal digits for each lane. The empty string means everything.
+    /// two hexadecimal digits for each lane. The empty string wakes all workers.
     pub(crate) fn to_text(&self) -> String {
         if self.is_everything {
             return String::new();

@@ -30,15 +30,16 @@ use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
-/// If the clock jumped back by no more than this, scheduled retries keep their due times.
+/// When the server's clock jumps back by more than this, scheduled retries are made due immediately. After a smaller
+/// jump they keep their due times.
 const JUMP_TOLERANCE: Duration = Duration::from_secs(1);
-/// The most keyed, and the most unkeyed, deliveries per handler that one statement makes due. It exceeds any claim's
-/// size.
+/// A backward clock jump moves due deliveries into the future. One statement makes at most this many keyed, and this
+/// many unkeyed, deliveries of each handler due again, which is more than any claim takes.
 const MAX_ROWS: i32 = 5_000;
 
 impl Inner {
-    /// Detects a backward clock jump, and makes the deliveries in the session's lanes that it has delayed due
-    /// immediately.
+    /// Detects that the server's clock has jumped back. Deliveries in the session's lanes whose due time is in the
+    /// future only because of that jump are then made due immediately.
     pub(crate) async fn handle_clock_jump(
         &self,
         session: &mut PostgresSession,
@@ -74,7 +75,8 @@ impl Inner {
         let rows = session.query(TURN, &self.sql.bring_forward, binds).await?;
         let moved: i64 = first_or_default(TURN, &rows, 0)?;
         if moved >= i64::from(MAX_ROWS) {
-            // More rows may remain. Restore the earlier observations, so that the next cycle detects the jump again.
+            // The statement reached its row limit, so the clock jump may have delayed more deliveries. Restore the
+            // clock readings from before this cycle, so that the next cycle detects the jump again.
             (session.clock.last, session.clock.newest) = (seen.last, seen.newest);
         }
         Ok(())

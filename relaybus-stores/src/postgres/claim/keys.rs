@@ -1,5 +1,6 @@
-//! Keys that a dispatch cycle claims directly instead of finding them by due time: keys whose run ends in this
-//! cycle, keys that became free earlier, and keys that are looked up one at a time.
+//! Chooses the ordering keys that a claim is given by name, so that it need not discover them by scanning deliveries in
+//! due order: keys whose run ends in this dispatch cycle, keys whose run ended earlier, and keys that are found by
+//! reading one head after another from the index on keys.
 
 use std::collections::HashSet;
 
@@ -15,8 +16,8 @@ use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::scan::plan::{ContinuedKey, HandlerScan, Pass, ScanPlan};
 
 impl Inner {
-    /// Returns the keys that the claim takes directly: those whose run ends in this cycle, those found by key lookups,
-    /// and those whose run ended earlier.
+    /// Returns the ordering keys that the claim is given by name, so that it need not discover them in its scan by due
+    /// time: keys whose run ends in this cycle, keys that `look_up_keys` finds, and keys whose run ended earlier.
     pub(super) async fn continued_keys(
         &self,
         session: &mut PostgresSession,
@@ -40,7 +41,9 @@ impl Inner {
         Ok(keys)
     }
 
-    /// Runs the handler's key lookup, if the scan plan has one, and adds the keys whose head can be claimed to `keys`.
+    /// If `scan` asks for it, reads the heads of the handler's next few ordering keys from the index on keys, and adds
+    /// the keys whose head can be claimed to `keys`. This finds keys that the followers of blocked keys would hide from
+    /// a scan by due time.
     async fn look_up_keys(
         &self,
         session: &mut PostgresSession,
@@ -93,13 +96,12 @@ fn first_of_key(row: &PgRow) -> sqlx::Result<(i64, Time, i16)> {
     ))
 }
 
-/// Returns the keys whose run ends in this cycle, in lanes that the session still claims from. They normally continue
-/// after their last sequence number.
+/// Returns the ordering keys whose run ends in this cycle, in lanes that the session still claims from. The next run of
+/// such a key normally starts after the last completed sequence number.
 ///
-/// For a sweep cycle, this function returns no keys. The sweep reads each key from its beginning, and so finds
-/// deliveries with lower sequence
-/// numbers that were requeued into a hot key. A key that was in flight during a sweep missed that, so it restarts from
-/// its beginning when its run ends.
+/// A sweep gets no keys from here. It reads each key from its beginning, and so also finds requeued deliveries, which
+/// have lower sequence numbers. A sweep cannot do that for a key that is in flight, so such a key (`unswept`) restarts
+/// from its beginning when its run ends.
 fn ended_keys(
     session: &PostgresSession,
     ended: &Completions,

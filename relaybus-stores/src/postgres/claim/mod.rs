@@ -13,8 +13,9 @@
 //! deliveries in one snapshot. A session parks only a key that it holds, and claims that key again only after the
 //! settlement has returned, so no claim can miss the row.
 //!
-//! `scanner` decides which deliveries are scanned and which are skipped. While an old snapshot holds vacuum back, scans
-//! start at low-water marks, which skip dead index entries: see `survey` and `key_marks`.
+//! `scanner` decides which deliveries are scanned and which are skipped. While an old snapshot keeps vacuum from
+//! removing the index entries of completed deliveries, scans start at low-water marks to skip those entries: see
+//! `survey` and `key_marks`.
 //!
 //! # Races and failures
 //!
@@ -246,7 +247,8 @@ impl Inner {
             exhausted,
             ..
         } = result;
-        // If this call fails or is cancelled from here on, the session's row lists deliveries that `held` lacks.
+        // If this call fails or is cancelled from here on, the session's row lists claimed deliveries that this process
+        // does not track as in flight. The flag makes the next dispatch cycle rewrite that list.
         session.in_flight.uncertain = true;
         let mut unseen = summary.picks != picked.len();
         let mut parked: Vec<Parked> = Vec::new();
@@ -303,8 +305,9 @@ impl Inner {
         Ok(turn)
     }
 
-    /// Returns the outcome of each of the request's completions. A delivery that the cycle's statement did not delete
-    /// by its `ctid` is first retried through the due-order index.
+    /// Returns the outcome of each of the request's completions. The cycle's statement deletes completed deliveries by
+    /// `ctid`, which a table rewrite can change, and `done` has the ids that it deleted. For each other delivery, this
+    /// function tries the deletion again through an index before it reports the delivery as `Gone` or `Lost`.
     async fn complete_missed(
         &self,
         session: &mut PostgresSession,

@@ -1,4 +1,5 @@
-//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues and keeps their cursors.
+//! Claims deliveries from the priority and tenant queues of the handlers that use scheduling. The dispatcher chooses
+//! the queues and keeps their cursors.
 //!
 //! A queued claim completes, records and fences exactly as any other claim. Only its choice of rows differs.
 //!
@@ -82,7 +83,8 @@ impl Inner {
                 .ok()
                 .and_then(|at| reads.get(at));
             one.claimed.queue = read.map(|read| read.queue.clone());
-            // The statement returns the queue's position in `run`. Replace it, as each delivery is a run of its own.
+            // Here the statement uses the column `run` for the position of the delivery's queue. Replace it with a
+            // unique value, because the caller groups deliveries with equal `run` into one run, and these have no key.
             one.run = one.id;
         }
         Ok(TurnResult {
@@ -110,8 +112,8 @@ impl Inner {
                 .bind("limit", int(SEARCH_STEP))
                 .bind("mark", Time::from(mark))
         };
-        // Probing each queue would step over all dead index entries. So read the oldest due deliveries first: if there
-        // are only a few, they already show every queue that is due.
+        // An index lookup in each queue would step over all index entries that vacuum has not removed yet. So read the
+        // handler's oldest due deliveries first: if there are only a few, they already show every queue that is due.
         if search.after.is_none() || mark != NO_MARK {
             let binds: Binds = binds().bind("now", Time::from(now));
             let rows: Vec<PgRow> = session.query(TURN, &self.sql.oldest_queued, binds).await?;
@@ -134,7 +136,9 @@ impl Inner {
     }
 }
 
-/// Parses the result of a queue search for the handler at `index`, and records whether the queue index is valid.
+/// Parses the result of a search for the non-empty scheduling queues of the handler at `index`. The third column says
+/// whether the database index on queues is valid. If it is not, the session records that, and only the default queue is
+/// returned.
 fn entries(
     session: &mut PostgresSession,
     index: usize,

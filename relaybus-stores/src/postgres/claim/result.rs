@@ -22,7 +22,8 @@ pub(crate) struct Completions {
     pub(crate) tids: Vec<Tid>,
     pub(crate) ids: Vec<i64>,
     pub(crate) claims: Vec<i32>,
-    /// The ids of the deliveries that completed so long after their event was stored that purges need a record of it.
+    /// The ids of the deliveries whose completion time must be stored. A purge otherwise assumes that an event was
+    /// completed within an hour of being stored, and could delete these events too early.
     pub(crate) late: Vec<i64>,
     /// The keys whose run ends in this cycle, as handler number, key and last completed sequence number.
     pub(crate) keys: Vec<(i16, i64, i64)>,
@@ -41,12 +42,14 @@ pub(crate) struct TurnResult {
     pub(crate) unreadable: Vec<(Tid, i64)>,
     /// The scan results, in the form that `Scanner::record` takes.
     pub(crate) result: ScanResult,
-    /// The directly claimed keys from which the claim took everything it could, as handler index and key.
+    /// The ordering keys that the claim was given by name and from which it took everything it could, as handler index
+    /// and key. The next claim need not be given them again.
     pub(crate) exhausted: Vec<(usize, i64)>,
 }
 
 impl Completions {
-    /// Whether the completions only need their rows deleted: no key's run ends, and no completion time is recorded.
+    /// Whether the completions only need their rows deleted: no key's run ends, and no completion time must be stored
+    /// for purges. The cheaper statement that claims only unkeyed deliveries handles neither case.
     pub(crate) fn is_plain(&self) -> bool {
         self.keys.is_empty() && self.late.is_empty()
     }
@@ -138,8 +141,8 @@ fn read_scans(row: &PgRow) -> sqlx::Result<Vec<(i16, KeyedResult)>> {
 }
 
 impl Summary {
-    /// Converts the cycle's result into the form that `Scanner::record` takes. `handlers` has the numbers of the
-    /// scanned handlers, in the order of `plan.handlers`.
+    /// Converts the cycle's result into per-handler counts and positions, from which `Scanner::record` advances the
+    /// scan cursors. `handlers` has the numbers of the scanned handlers, in the order of `plan.handlers`.
     pub(crate) fn scan_result(
         &self,
         picked: &[Picked],
@@ -221,7 +224,8 @@ impl Picked {
             epoch,
             claims,
         };
-        // An event can have a key without being ordered by it. Its deliveries then have no key, and nor has the lease.
+        // An event can have a key but be published as unordered. Its delivery rows then have no key (`key` is `None`),
+        // so the lease must not have one either.
         let order_key = event.key.clone().filter(|_| key.is_some());
         let due_at = available_at.into();
         let lease = Lease::new(event.id.clone(), handler, order_key, id, due_at, token);

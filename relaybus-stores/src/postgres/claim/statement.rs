@@ -23,11 +23,14 @@ use crate::postgres::scan::key_marks::Key;
 use crate::postgres::scan::plan::{Cursor, HandlerScan, ScanPlan, ScanRange};
 use crate::statements::Statement;
 
-/// The default for how many followers the runs of one claim may have in total. The claim's limit counts only runs.
+/// The smallest value of the *run budget*: how many followers (deliveries behind a key's head) all runs of one claim
+/// may have together. It is needed because the claim's own limit counts only runs.
 const RUN_BUDGET: usize = 256;
-/// The cap on the followers of one claim when runs are long. It equals the most deliveries that a session can hold.
+/// The run budget grows with the configured run length, up to this many followers per claim. That is the most
+/// deliveries that a session can have in flight.
 const LONG_RUNS_BUDGET: usize = 900;
-/// How many times a cycle's statement is sent if an earlier statement keeps updating the session's row concurrently.
+/// How many times a dispatch cycle's statement is sent at most. It must be sent again if an earlier statement, which
+/// the worker stopped waiting for, updates the session's row at the same time.
 const ATTEMPTS: usize = 3;
 
 /// The `ctid` and id of a delivery whose event cannot be decoded.
@@ -76,8 +79,9 @@ impl Inner {
             let mut summary = Summary::read(&rows.remove(0)).map_err(failed)?;
             let last = summary.statement_number.ok_or(Error::SessionLost)?;
             if last >= number {
-                // Another worker has suspended the session by advancing its statement number. The completed deliveries
-                // were still deleted, and are reported as `Gone` when the caller resends them.
+                // Another worker found this session's liveness lock missing, and halted the session by advancing its
+                // statement number. The statement still deleted the completed deliveries, so the store reports them as
+                // `Gone` when the dispatcher resends the completions.
                 return Err(self.recover_from_rejection(session).await);
             }
             done.append(&mut summary.done);
@@ -138,7 +142,9 @@ impl Inner {
         })
     }
 
-    /// Queries in advance which keys the claim will find, and returns their low-water marks as the bind `key_marks`.
+    /// Queries in advance which ordering keys the claim will find, and returns their low-water marks as the bind
+    /// `key_marks`. A key's mark is a sequence number after which the claim looks for the key's head, to skip the index
+    /// entries of completed deliveries that vacuum cannot remove yet.
     async fn key_marks(
         &self,
         session: &mut PostgresSession,
@@ -190,8 +196,9 @@ pub(super) fn read_picked(
     Ok((picked, unreadable))
 }
 
-/// Returns the ids of the held deliveries that lie after their handler's unkeyed cursor, including those that this
-/// cycle completes. The scan would find them again, so it must exclude them.
+/// Returns the ids of the in-flight deliveries that lie after the cursor at which their handler's scan of unkeyed
+/// deliveries starts, including those that this cycle completes. A claim does not change a delivery's row, so the scan
+/// would find them again and must exclude them.
 fn held_after_cursors(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i64> {
     let from: HashMap<i16, Cursor> = scans
         .iter()
@@ -323,7 +330,8 @@ fn common_binds(
     let ending: HashSet<i64> = ended.ids.iter().chain(&ended.dropped).copied().collect();
     let record =
         request.renew.is_some() || session.in_flight.uncertain || !ended.dropped.is_empty();
-    // Until the response arrives, the row's in-flight list may differ from `session.in_flight.held`.
+    // Until the response arrives, it is unknown which deliveries the session's row lists as in flight. If the response
+    // is lost, the flag stays set and makes the next dispatch cycle rewrite that list.
     session.in_flight.uncertain = true;
     let number = session.row.next_statement_number();
     let binds = session

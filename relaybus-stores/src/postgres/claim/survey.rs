@@ -1,5 +1,6 @@
-//! Creates, updates and drops a session's low-water marks. The query that computes them is called the *survey*. The
-//! module `low_water_marks` documents their invariant.
+//! Creates, updates and drops a session's low-water marks. While an old snapshot keeps vacuum from removing completed
+//! deliveries, scans start at these marks to skip the dead index entries. The query that computes the marks is called
+//! the *survey*, and the module `low_water_marks` documents their invariant.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -15,15 +16,17 @@ use crate::postgres::scan::key_marks::KeyMarks;
 use crate::postgres::scan::low_water_marks::LowWaterMarks;
 
 impl Inner {
-    /// While vacuum is held back, recomputes the low-water marks at every sweep and whenever they are stale. Otherwise
-    /// drops them. An error is only logged, because it must not keep the dispatch cycle from renewing the lease.
+    /// While an old snapshot keeps vacuum from removing completed deliveries, recomputes the low-water marks that let
+    /// scans skip them, at every sweep and whenever the marks are stale. Otherwise drops the marks. An error is only
+    /// logged, because it must not keep the dispatch cycle from renewing the lease.
     pub(super) async fn update_marks(
         &self,
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) {
-        // The marks are unreliable after a claim with an unknown outcome, which may have skipped keys, and after a
-        // reconnect, because the server may have lost completions in a crash or failover.
+        // The low-water marks could hide pending deliveries in two cases. A claim whose response was lost may have
+        // skipped ordering keys, and a new connection may lead to a server that has lost completions in a crash or
+        // failover.
         let are_doubtful: bool =
             std::mem::take(&mut session.connection.is_new) || session.in_flight.uncertain;
         if are_doubtful || !session.vacuum.horizon.is_held_back {

@@ -20,7 +20,8 @@ const ORPHANED: &str =
 const UNREADABLE: &str =
     "the event of this delivery cannot be read, because another program wrote it: publish it again";
 
-/// A dead letter that has just parked its key. The claim may also have returned later deliveries of that key.
+/// A delivery that has just been dead-lettered because its event is missing or unreadable, and that now parks its key.
+/// The same claim may have returned later deliveries of that key, which must not run.
 pub(super) struct Parked {
     handler: i16,
     key: i64,

@@ -15,8 +15,8 @@ use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
-/// How many times `write_status` tries to catch up with the row's statement number, which each further halt advances
-/// again.
+/// How many times `write_status` tries to update the session's row. An attempt is rejected if another worker has halted
+/// the session in the meantime, because a halt advances the row's statement number.
 const ATTEMPTS: usize = 5;
 
 impl Inner {
@@ -28,9 +28,10 @@ impl Inner {
         }
     }
 
-    /// Writes the current key of the liveness lock, the request for lanes (`wants`) and the free-slot report to the
-    /// session's row. This advances the row's statement number, so an earlier statement that arrives late has no
-    /// effect. If another worker has halted the session, it adopts the row's number and tries again.
+    /// Writes three things to the session's row: the key of its current liveness lock, whether it asks other workers
+    /// for lanes (`wants`), and which of its handlers have no slot to spare. This advances the row's statement number,
+    /// so an earlier statement that arrives late has no effect. If another worker has halted the session, the session
+    /// adopts the row's statement number and tries again.
     pub(crate) async fn write_status(
         &self,
         session: &mut PostgresSession,
@@ -90,9 +91,9 @@ impl Inner {
         }
     }
 
-    /// Halts the sessions whose liveness lock is found missing for the first time. Returns whether any lanes were
-    /// freed. After `TAKEOVER_TIMEOUT` it leaves the remaining sessions to the later takeover, so that this session can
-    /// renew its lease in time.
+    /// Halts the other sessions whose liveness lock is newly among the `missing` lock keys, which frees their idle
+    /// lanes. Returns whether any lanes were freed. After `TAKEOVER_TIMEOUT` it stops, so that this session can renew
+    /// its own lease in time. The lanes of the remaining sessions are then freed when those are taken over.
     pub(crate) async fn halt_lockless(
         &self,
         session: &mut PostgresSession,
@@ -152,8 +153,8 @@ impl Inner {
     }
 }
 
-/// Finds the lanes of session `no` that have no delivery in flight. Returns the handlers that have such lanes and, for
-/// each, the new value of `owners` with those lanes freed.
+/// Finds the lanes of the session with the number `no` that have no delivery in flight. Returns the handlers that have
+/// such lanes and, for each, the new value of its column `owners` (one session number per lane) with those lanes freed.
 fn idle_lanes(
     owned: &[PgRow],
     held: &[HeldRow],

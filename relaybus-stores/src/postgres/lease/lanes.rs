@@ -100,7 +100,8 @@ impl Inner {
             let (id, load) = (own.id, Load::of(request, &own.name, |lane| lane));
             let busy = || in_flight.busy_lanes(id);
             let decision: Decision = own.lanes.rebalance(&ownership, &load, busy);
-            // Release no lanes while the session's row may list in-flight deliveries that `held` lacks.
+            // Release no lanes while the session's row may list claimed deliveries that this process does not track, as
+            // after a lost response. Their lanes would wrongly look idle.
             let release: LaneSet = if session.in_flight.uncertain {
                 LaneSet::default()
             } else {
@@ -109,7 +110,8 @@ impl Inner {
             if decision.has_new {
                 session.scanner.restart_scans(table.index);
             }
-            // Only a sweep scans every handler, so request one as soon as the session gains lanes.
+            // The deliveries that wait in newly gained lanes must be found soon. Only a sweep scans every handler, so
+            // request one immediately.
             let is_unscanned: bool =
                 (decision.has_new || decision.take > 0) && session.has_turned && !request.sweep;
             let waits = [
@@ -130,8 +132,8 @@ impl Inner {
         }
         self.move_lanes(session, moves).await?;
         full.sort_unstable();
-        // A session asks for lanes only once it has begun its first dispatch cycle, because it might never start
-        // dispatching.
+        // A session asks other workers for lanes only once it has begun its first dispatch cycle. It might never start
+        // dispatching, and the deliveries in its lanes would then wait.
         if (wants != session.lanes.wants || full != session.lanes.full) && session.has_turned {
             session.lanes.full = full;
             self.write_status(session, wants).await?;
@@ -143,9 +145,9 @@ impl Inner {
         Ok(missing)
     }
 
-    /// Runs the statement `shares`. Returns the lane owners of each handler, the other sessions' reports, and the keys
-    /// of missing liveness locks. Also updates the session's view of pauses, expired leases, open transactions and
-    /// vacuum.
+    /// Reads everything that lane balancing needs in one query. Returns the lane owners of each handler, the other
+    /// sessions' reports on their free slots, and the keys of missing liveness locks. The same query updates what the
+    /// session knows about pauses, expired leases, the oldest open transaction and whether vacuum is held back.
     async fn read_lanes(
         &self,
         session: &mut PostgresSession,
@@ -242,8 +244,8 @@ impl Inner {
     }
 }
 
-/// Parses the lane owners in a row of `shares`. Returns `None` unless the row's handler has the number and name that
-/// the session knows.
+/// Parses one handler's lane owners from a row of the SQL statement `shares`. Returns `None` unless the row's handler
+/// has the number and name that the session knows, which can change when the tables are emptied or restored.
 fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<LaneOwners>> {
     let id: Option<i16> = row.try_get_unchecked(0)?;
     let Some(index) = id.and_then(|id| session.index_of_number(id)) else {

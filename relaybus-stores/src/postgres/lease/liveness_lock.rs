@@ -45,10 +45,10 @@ use crate::postgres::background::{elapsed_since, instant};
 use crate::postgres::encoding::args::Time;
 use crate::statements::Statement;
 
-/// The time between first finding a liveness lock missing and taking its sessions over: [`ALARM_TIME`], plus time for a
-/// live process to notice that it has lost the connection.
+/// How long after first finding another worker's liveness lock missing this worker takes that worker's sessions over. A
+/// live worker that has lost the lock needs time to notice that, and then cancels its handlers within [`ALARM_TIME`].
 const GRACE: Duration = ALARM_TIME.saturating_add(Duration::from_millis(500));
-/// The minimum delay between two attempts to take over a session whose grace period has ended.
+/// The minimum delay between two attempts to take over a session whose liveness lock has been missing for [`GRACE`].
 const TAKEOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a liveness lock: its advisory lock key, and the start time of the server on which it was acquired.
@@ -82,8 +82,8 @@ impl LivenessLock {
         self.lock().identity
     }
 
-    /// Registers an alarm to ring when the lock is lost. A session must call this before it reads `identity`, or it
-    /// could miss a loss.
+    /// Registers a session's alarm, which warns its dispatcher of a possible takeover when the liveness lock is lost. A
+    /// session must call this before it reads `identity`, or it could miss a loss.
     pub(crate) fn add(&self, alarm: LeaseAlarm) {
         let mut state = self.lock();
         state.alarms.retain(LeaseAlarm::is_heard);
@@ -104,8 +104,9 @@ impl LivenessLock {
         self.lock().sessions > 0
     }
 
-    /// Records a newly acquired lock. If the server has restarted since the previous one, withdraws the alarms, because
-    /// a lock from before a restart cannot cause a takeover.
+    /// Records a newly acquired liveness lock. If the server has restarted since the previous lock, tells the
+    /// dispatchers that the loss of that lock was harmless (`calm`), because other workers take over no session for a
+    /// lock from before a restart.
     pub(crate) fn acquired(&self, identity: LockIdentity) {
         let mut state = self.lock();
         let previous = state.start.replace(identity.start);
@@ -116,7 +117,8 @@ impl LivenessLock {
         }
     }
 
-    /// Records that the lock's connection was lost, and rings the alarm of every session.
+    /// Records that the connection with the liveness lock was lost, and warns every session's dispatcher that other
+    /// workers may take over its deliveries.
     pub(crate) fn lost(&self) {
         let mut state = self.lock();
         if state.identity.take().is_some() {
@@ -124,14 +126,14 @@ impl LivenessLock {
         }
     }
 
-    /// Withdraws the alarms, because the server reports that it is starting up or shutting down, which causes no
-    /// takeover.
+    /// Tells the dispatchers that losing the liveness lock was harmless, so that they need not cancel their handlers.
+    /// The server has reported that it is starting up or shutting down, and a restart causes no takeover.
     pub(crate) fn note_restart(&self) {
         self.lock().alarms.iter().for_each(LeaseAlarm::calm);
     }
 }
 
-/// Acquires a liveness lock with a new random key on the listening connection.
+/// Acquires a liveness lock with a new random key, on the connection that listens for wake-ups (`LISTEN`).
 pub(crate) async fn lock_key(
     listener: &mut PgListener,
     statement: &Statement,
@@ -163,7 +165,8 @@ impl MissingLocks {
         new
     }
 
-    /// Returns the keys that have been missing for the whole grace period, so that their sessions can be taken over.
+    /// Returns the keys of the liveness locks that have been missing for at least `GRACE`, so that their sessions can
+    /// be taken over. A worker that is still alive has had time to cancel its handlers by then.
     pub(crate) fn past_grace(&self) -> Vec<i64> {
         self.0
             .iter()
@@ -172,8 +175,9 @@ impl MissingLocks {
             .collect()
     }
 
-    /// Returns the time until the next grace period ends. It is at least `TAKEOVER_RETRY_DELAY`, which paces the
-    /// retries of an overdue takeover that found a row locked.
+    /// Returns how long it is until the next missing liveness lock has been missing for `GRACE`, so that its sessions
+    /// can be taken over. The result is at least `TAKEOVER_RETRY_DELAY`, which paces the retries of an overdue takeover
+    /// that found a row locked.
     pub(crate) fn next_grace_end(&self) -> Option<Duration> {
         self.0
             .values()

@@ -36,7 +36,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const OPENING: &str = "open a session";
 const CLOSING: &str = "close a session";
 const LOOKING: &str = "look up a delivery";
-/// How many times opening a session tries to allocate a session number when other workers compete for the same one.
+/// Each open session needs a unique number from 1 to 255. Opening a session tries this many times to get one, because
+/// other workers may take the same free number first.
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
@@ -50,7 +51,8 @@ impl Inner {
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
         } else if !self.sql.has_detected() {
-            // Check for schema additions: only the statements that use them respect keys parked by other workers.
+            // Check whether the tables have the columns that were added after release 0.2.0, even if this session parks
+            // no keys. Only the statements for those tables respect the keys that other workers have parked.
             self.detect_additions().await?;
         }
         if self.builder.scheduling && !self.sql.has_queues() {
@@ -92,8 +94,8 @@ impl Inner {
         let mut first_turn: TurnRequest<'_> = TurnRequest::new(request.now);
         first_turn.steady = request.steady;
         session.lanes.uncertain = self.share_lanes(&mut session, &first_turn).await.is_err();
-        // Ignore an error here: returning it would drop the session, which would keep its lanes until its lease
-        // expires.
+        // Check whether the clock jumped back before this session opened. Ignore an error: returning it would drop the
+        // session, which would keep its lanes until its lease expires.
         let newest = self.stored_later(&mut session, request.now).await;
         session.clock.last = Some(request.now);
         session.clock.newest = newest.unwrap_or_default();
@@ -216,8 +218,9 @@ impl Inner {
         if let Some(row) = rows.first() {
             let mut own = LockedSession::read(row).map_err(failed)?;
             if !session.in_flight.uncertain {
-                // The row may still list deliveries that have finished since it was written. On a table without the
-                // primary key, searching for them would scan all due deliveries.
+                // The session's row may still list deliveries that have finished since it was written, so leave those
+                // out of the release. If the deliveries table has no primary key, searching for them would scan all due
+                // deliveries.
                 let held = &session.in_flight.held;
                 own.in_flight.retain(|id| held.contains_key(id));
             }

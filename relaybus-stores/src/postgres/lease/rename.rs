@@ -1,4 +1,5 @@
-//! Gives a session's row new unique keys while vacuum is held back.
+//! Gives a session's row a new owner name and session number while an old snapshot keeps vacuum from removing dead
+//! rows.
 //!
 //! Every claim leaves a dead version of the row. Whenever the row moves to another page, the unique indexes on its
 //! owner and its session number check all versions with the same value. Changing both values bounds that cost.
@@ -18,11 +19,13 @@ use super::session::PostgresSession;
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::inner::Inner;
 
-/// A renamed row's owner consists of the session's name, this string, a number and `)`. The SQL statement
-/// `lock_session` contains the same string.
+/// While vacuum is held back, a session's row is renamed from time to time to keep its index lookups cheap. The new
+/// `owner` consists of the session's name, this string, a number and `)`. The SQL statement `lock_session` contains the
+/// same string.
 const SUFFIX: &str = " (row ";
-/// The row is renamed once it has moved to another page `PAGES` times, plus `PAGES_PER_HANDLER` times for each handler,
-/// because a rename also leaves a dead version of every handler's row.
+/// A session's row gets a new `owner` and session number once updates have moved it to another page `PAGES` times,
+/// because the unique indexes check every dead version with the same values. The threshold grows by `PAGES_PER_HANDLER`
+/// for each handler, because a rename also leaves a dead version of every handler's row.
 const PAGES: usize = 32;
 const PAGES_PER_HANDLER: usize = 8;
 

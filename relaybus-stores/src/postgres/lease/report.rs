@@ -10,7 +10,8 @@ use sqlx::postgres::PgRow;
 use super::session::PostgresSession;
 use crate::lanes::sharing::{Peer, Slots};
 
-/// Separates the two lists in the column `handlers`. No handler has this number.
+/// The column `handlers` of a session's row lists all its handlers, then this value, then the handlers that have no
+/// slot to spare. No handler has this number.
 const SEPARATOR: i16 = -1;
 
 /// Another session's row, reduced to the handlers, free slots and request for lanes that lane balancing needs.
@@ -21,7 +22,8 @@ pub(super) struct Report {
     holds_deliveries: bool,
     /// The numbers of the session's handlers, sorted.
     handlers: Vec<i16>,
-    /// The handlers without a spare slot, sorted. `None` if the session's release does not report them.
+    /// The handlers without a spare slot, sorted. `None` if the session runs relaybus 0.4.0 or earlier, which does not
+    /// report them.
     full: Option<Vec<i16>>,
 }
 
@@ -38,14 +40,16 @@ impl Report {
     }
 }
 
-/// Builds the value of the column `handlers` in the session's row.
+/// Builds the value of the column `handlers` in the session's row: the numbers of all its handlers, a separator, and
+/// the numbers of those that have no slot to spare. Other workers read it to balance lanes.
 pub(super) fn list(session: &PostgresSession) -> Vec<i16> {
     let handlers = session.handlers.iter().map(|own| own.id);
     let full = session.lanes.full.iter().copied();
     handlers.chain([SEPARATOR]).chain(full).collect()
 }
 
-/// Parses the other sessions' reports from a row of the statement `shares`, starting at the column `first`.
+/// Parses what the other sessions report for lane balancing (see `Report`) from a row of the SQL statement `shares`,
+/// starting at the column `first`.
 pub(super) fn read(row: &PgRow, first: usize) -> sqlx::Result<Vec<Report>> {
     let Some(numbers) = row.try_get_unchecked::<Option<Vec<i16>>, _>(first)? else {
         return Ok(Vec::new());

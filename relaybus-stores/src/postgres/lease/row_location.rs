@@ -2,8 +2,9 @@
 
 use crate::postgres::encoding::args::Tid;
 
-/// While the session's row is being looked up by `ctid`, one dispatch cycle in this many uses the index on `owner`
-/// instead.
+/// While an old snapshot keeps dead versions of the session's row, statements find the row by `ctid`, which is cheaper
+/// than the index on `owner`. One dispatch cycle in this many still uses the index, to detect when the server can prune
+/// those versions again.
 const OWNER_LOOKUP_EVERY: u32 = 32;
 
 /// The `ctid` at which the session's row was last written.
@@ -17,13 +18,14 @@ pub(crate) struct RowLocation {
     at: Tid,
     changes_pages: bool,
     turns: u32,
-    /// How often the row has moved to another page since it was last renamed.
+    /// How often an update has moved the session's row to another page since `rename_if_due` last gave the row a new
+    /// `owner`. That function uses the count to decide when to do so again.
     pub(crate) pages: usize,
 }
 
 impl RowLocation {
-    /// Returns the `ctid` at which the next statement should look for the row, or an invalid one to make it use
-    /// `owner`.
+    /// Returns the `ctid` at which the next statement should look for the session's row, or an invalid `ctid` to make
+    /// it use the index on `owner`.
     pub(crate) fn hint(&mut self) -> Tid {
         self.turns = self.turns.wrapping_add(1);
         if self.changes_pages && !self.turns.is_multiple_of(OWNER_LOOKUP_EVERY) {
@@ -33,7 +35,8 @@ impl RowLocation {
         }
     }
 
-    /// Records the `ctid` at which the row was written by the statement that received the last hint.
+    /// Records the `ctid` to which a dispatch cycle's statement has written the session's row. A move to another page
+    /// shows that the server cannot prune the row's old versions, so later statements find the row by `ctid`.
     pub(crate) fn moved(&mut self, to: Tid) {
         if self.at != Tid::default() && to.block != self.at.block {
             self.changes_pages = true;

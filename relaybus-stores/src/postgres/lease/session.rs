@@ -71,7 +71,8 @@ pub struct PostgresSession {
     pub(crate) vacuum: VacuumState,
     /// The scan positions from which the session looks for due deliveries.
     pub(crate) scanner: Scanner,
-    /// The indexes in `handlers` of the scheduled handlers whose last search found the queue index missing or invalid.
+    /// The positions in `handlers` of the handlers that use scheduling queues, but for which the database index on
+    /// queues was last found missing or invalid. Their deliveries are claimed in due order instead.
     pub(crate) unindexed: HashSet<usize>,
     pub(crate) listener: Option<Arc<Listener>>,
     /// Whether the session has started at least one dispatch cycle, even if it owned no lanes.
@@ -224,8 +225,8 @@ pub(crate) struct InFlight {
     pub(crate) held: HashMap<i64, Held>,
     /// The ids of the in-flight deliveries of each handler and key, in sequence order.
     pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
-    /// The keys that a sweep could not check because they were in flight. Their next run starts from the key's
-    /// beginning.
+    /// The keys that a sweep could not check for requeued deliveries, because the keys were in flight. Their next run
+    /// starts from the key's beginning instead of after the previous run.
     pub(crate) unswept: HashSet<(i16, i64)>,
     /// Whether the session's row may list pending deliveries that `held` lacks, so that the next cycle must rewrite the
     /// list. The row may list completed deliveries even while this is `false`.
@@ -264,7 +265,8 @@ impl InFlight {
 /// What a session knows about its row in the table `sessions`.
 #[derive(Debug, Default)]
 pub(crate) struct RowState {
-    /// The new `owner` of the session's row while the outcome of a rename is unknown. The row has one of the two names.
+    /// While vacuum is held back, the session's row gets a new `owner` from time to time (see `rename`). This is the
+    /// new value while the outcome of that update is unknown, so the row has either this name or the old one.
     pub(crate) renamed: Option<String>,
     /// The number of the last statement that the session sent, or the higher one that a halt wrote to the row.
     statement_number: i64,
@@ -300,7 +302,8 @@ pub(crate) struct LaneState {
     pub(crate) siblings: usize,
     /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was halted.
     pub(crate) uncertain: bool,
-    /// Whether the session's row asks other workers to give up the lanes that they own beyond their share.
+    /// Whether the session's row asks other workers to give up the lanes that they own beyond an equal share, because
+    /// this session owns less than that.
     pub(crate) wants: bool,
     /// The sorted numbers of the handlers for which the session reports that it has no spare slot.
     pub(crate) full: Vec<i16>,
@@ -338,7 +341,8 @@ impl Takeovers {
     }
 }
 
-/// Whether vacuum is held back, and the marks with which scans then skip dead index entries.
+/// Whether an old snapshot keeps vacuum from removing completed deliveries, and the low-water marks with which scans
+/// then skip their dead index entries.
 #[derive(Debug, Default)]
 pub(crate) struct VacuumState {
     pub(crate) horizon: Horizon,

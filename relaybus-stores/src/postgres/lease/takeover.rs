@@ -125,7 +125,9 @@ impl<'a> ReleaseReason<'a> {
         Self { crash, now }
     }
 
-    /// The attempts to add to a delivery that may have started, and its new due time if it has one.
+    /// For a delivery that may have started before its worker crashed, returns the number of attempts to add and its
+    /// new due time, if any. Returns `None` if no attempt is counted. `held` is the number of deliveries that the
+    /// crashed session had in flight.
     fn charge(
         &self,
         handler: &HandlerId,
@@ -165,9 +167,9 @@ impl HandlerLanes {
 }
 
 impl Inner {
-    /// Takes over the sessions whose lease has expired or whose liveness lock has been missing for the grace period,
-    /// and returns how many. A session with a locked delivery, which its handler may be completing, is skipped until
-    /// the next sweep. An error is logged and postpones further takeovers, but does not fail the dispatch cycle.
+    /// Takes over the sessions whose lease has expired or whose liveness lock has been missing for 1.5 seconds, and
+    /// returns how many. A session with a locked delivery, which its handler may be completing, is skipped until the
+    /// next sweep. An error is logged and postpones further takeovers, but does not fail the dispatch cycle.
     pub(crate) async fn take_over_dead(
         &self,
         session: &mut PostgresSession,
@@ -321,8 +323,8 @@ impl Inner {
     }
 }
 
-/// Parses the rows of `held_rows`, and keeps the deliveries in lanes that the session still owns. Any others in its
-/// in-flight list may already belong to another session.
+/// Parses the deliveries that an ending session lists as in flight, and keeps those in lanes that it still owns. The
+/// others may already belong to another session.
 fn read_held(rows: &[PgRow], owned: &[HandlerLanes]) -> sqlx::Result<Vec<HeldRow>> {
     let all: std::result::Result<Vec<HeldRow>, _> = rows.iter().map(HeldRow::read).collect();
     let is_owned = |row: &HeldRow| {

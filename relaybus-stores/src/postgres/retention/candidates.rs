@@ -17,8 +17,8 @@ pub(crate) struct Candidates {
     pub(crate) before: Timestamp,
     /// The id and the row version (`xmin`) of each event.
     events: VecDeque<(Vec<u8>, i64)>,
-    /// Whether another search could find more events, because this one reached its limit or was made by an earlier
-    /// purge call.
+    /// Whether another search could find more expired events, because this search reached its limit, or because its
+    /// result was left over from an earlier purge call.
     pub(crate) is_partial: bool,
     has_deleted: bool,
 }

@@ -3,7 +3,8 @@
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
 //! - *A publish or an operator adds a delivery meanwhile.* Both lock the event's row, as the first statement here does.
-//!   The second statement sees a delivery that was added before the lock. After the lock, the event is erased and gets none.
+//!   The second statement sees a delivery that was added before the lock. After the lock, the event is erased and gets
+//!   none.
 //! - *A hand-over or a requeue runs meanwhile.* It changes the delivery's row in place, so every snapshot has the row.
 //! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
 //!   unfinished, neither erases the event, and the next purge does.
@@ -69,8 +70,8 @@ impl Inner {
             if by_lookup {
                 binds = binds.bind("keys", keys);
             }
-            // The statement is not prepared, because only a custom plan for these ids matches the deliveries against a
-            // hash table of them.
+            // Do not prepare the statement. Only a plan that is made for these particular ids puts them into a hash
+            // table, against which the deliveries are matched.
             let erased = query(&erase, binds)
                 .persistent(false)
                 .execute(&mut *tx)

@@ -85,8 +85,8 @@ impl Inner {
         Ok((dead + events, self.suspend_purge(found) || dead == rows))
     }
 
-    /// Deletes the rows of `busy_keys` that no transaction has locked. Those rows serve only as locks on ordering keys:
-    /// see `append/key_locks`.
+    /// Deletes the rows of `busy_keys` that no transaction has locked. A publisher with too many ordering keys for
+    /// advisory locks writes these rows only to lock its keys, so they are useless once its transaction has ended.
     async fn purge_keys(&self) -> Result<()> {
         let rows = self.builder.purge_batch;
         let binds = || Binds::default().bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));

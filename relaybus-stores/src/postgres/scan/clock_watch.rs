@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use relaybus::{clock::Timestamp, store::TurnRequest};
 
-/// How long after a backward jump each sweep repeats the adjustment. Transactions are assumed to end within this time.
+/// A backward clock jump moves due deliveries into the future, and the worker makes them due again. Each sweep repeats
+/// that for this long, to catch transactions that were open during the jump. They are assumed to end within this time.
 const RECHECK_PERIOD: Duration = Duration::from_secs(600);
-/// Deliveries stored between the last dispatch cycle and a backward jump are assumed to be stamped at most this much
-/// later than that cycle.
+/// After a backward clock jump, the worker looks for delayed deliveries with due times up to this much after its last
+/// dispatch cycle before the jump. That covers the deliveries that were stored between that cycle and the jump.
 const SINCE_THE_LAST_TURN: Duration = Duration::from_secs(60);
 
 /// A session's observations of the server's clock, from which it detects backward jumps.
@@ -15,17 +16,18 @@ const SINCE_THE_LAST_TURN: Duration = Duration::from_secs(60);
 pub(crate) struct ClockWatch {
     /// The time of the last dispatch cycle, or of the session's opening before the first cycle.
     pub(crate) last: Option<Timestamp>,
-    /// The storage time of the newest event, if it was in the future when the session opened. The first cycle clears
-    /// it.
+    /// The storage time of the newest event, if it was in the future when the session opened, which shows that the
+    /// clock had jumped back. The first dispatch cycle clears it.
     pub(crate) newest: Option<Timestamp>,
-    /// Set after a backward jump: the monotonic time until which sweeps repeat the adjustment, and the latest due time
-    /// that they adjust.
+    /// Set after a backward clock jump. Until the first value, a monotonic time, each sweep makes the deliveries that
+    /// the jump has delayed due again. The second value is the latest due time that the jump can have caused.
     recheck: Option<(Timestamp, Timestamp)>,
 }
 
 impl ClockWatch {
-    /// Records the time of a dispatch cycle. Returns `None` unless the cycle must adjust due times. Otherwise returns
-    /// the time from which the clock went back, if this cycle detected the jump, and the latest due time to adjust.
+    /// Records the time of a dispatch cycle. Returns `Some` if the cycle must correct due times after a backward clock
+    /// jump: when it detects the jump, and at the sweeps that follow. The pair is the time from which the clock went
+    /// back (only if this cycle detected the jump) and the latest due time to correct.
     pub(crate) fn observe(
         &mut self,
         turn: &TurnRequest<'_>,

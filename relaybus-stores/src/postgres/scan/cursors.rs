@@ -9,12 +9,14 @@ use super::plan::{
     ScanRange,
 };
 
-/// The number of rows that the keyed scan reads while keys are looked up one by one instead.
+/// While a handler's ordering keys are found by reading one head after another from the index on keys (a *key lookup*),
+/// the usual scan of its keyed deliveries by due time reads only this many rows.
 const ROWS_BESIDE_KEYS: usize = 1;
-/// A key lookup also visits every key in other sessions' lanes. It therefore replaces the scan only if the scan read
-/// more than this many rows for each such key.
+/// A key lookup, which reads one head after another from the index on keys, also visits every key in other sessions'
+/// lanes. It therefore replaces the scan by due time only if that scan read more than this many rows for each such key.
 const ROWS_PER_FOREIGN_KEY: usize = 8;
-/// How many more keys than free slots a key lookup reads, because some keys are in flight or not yet due.
+/// When claimable keys are sought in the index on keys, this many more keys are read than the handler has free slots,
+/// because some of them will be in flight or not yet due.
 const SPARE_KEYS: usize = 2;
 
 /// How a claim discovers the claimable ordering keys of a handler.
@@ -22,7 +24,8 @@ const SPARE_KEYS: usize = 2;
 pub(crate) enum FindKeys {
     #[default]
     ByDueTime,
-    /// Look up the head of each key, because followers of blocked keys fill the scans. This lasts until the next sweep.
+    /// Read the head of each key from the index on keys, because scans by due time find only followers of blocked keys.
+    /// This lasts until the next sweep.
     OneByOne,
 }
 
@@ -40,16 +43,18 @@ pub(crate) struct Cursors {
     pub(crate) has_backlog: bool,
     /// Whether the last scan may have left due deliveries unclaimed.
     pub(crate) has_more: bool,
-    /// The size of the next keyed scan, before it is scaled up for other sessions' lanes. It doubles while full scans
-    /// find no claimable key.
+    /// How many rows the next scan of keyed deliveries reads, before that number is scaled up to allow for rows in
+    /// other sessions' lanes. It doubles whenever a scan reaches its row limit without finding a claimable key.
     keyed_rows: usize,
     pub(crate) find_keys: FindKeys,
     pub(crate) next_keys: NextKeys,
     pub(crate) mark: Option<LowWaterMark>,
-    /// Keyed scans skip everything up to this position, because a sweep found each delivery there claimed or blocked.
-    /// It stays at the start while the handler has no low-water mark.
+    /// Scans of keyed deliveries skip everything up to this position, because a sweep found each delivery there claimed
+    /// or blocked. It advances only while vacuum is held back (`mark` is set), when rereading that range would visit
+    /// many dead index entries.
     passed: Cursor,
-    /// The furthest position to which the current sweep may advance `passed`.
+    /// The furthest position to which the current sweep may advance `passed`, up to which later scans skip keyed
+    /// deliveries. It lies shortly before the sweep's start time.
     may_pass: Cursor,
 }
 
@@ -78,7 +83,8 @@ impl Cursors {
         self.rewind(mark.map_or(NO_MARK, |mark| mark.changed));
     }
 
-    /// Makes the next sweep read the keyed deliveries from this due time on again.
+    /// Makes the next sweep read the keyed deliveries from the due time `to` on, even if earlier sweeps found them
+    /// claimed or blocked and it would otherwise skip them.
     pub(crate) fn rewind(&mut self, to: Timestamp) {
         self.passed = self.passed.min(Cursor::before(to));
         self.may_pass = self.may_pass.min(Cursor::before(to));
@@ -110,7 +116,8 @@ impl Cursors {
                 (self.keyed_rows * others).min(KEYED_ROWS.1),
                 self.next_keys.after,
             ),
-            // After the last key, the lookup starts again from the first.
+            // This mode reads the heads of the ordering keys in key order. After the last key, it starts again from the
+            // first.
             FindKeys::OneByOne => (
                 ROWS_BESIDE_KEYS,
                 Some(self.next_keys.after.unwrap_or(i64::MIN)),
@@ -193,19 +200,23 @@ impl Cursors {
         // If a claimable key got no slot, the cursor stays in place so that the next scan finds the key again.
         let is_cut = heads > found.keys;
         if self.find_keys == FindKeys::OneByOne {
-            // The key lookup reports whether more is due, and the scan's cursor does not move.
+            // In this mode, keys are found through the index on keys instead of by this scan, so the cursor does not
+            // move. That lookup reports separately whether more deliveries are due.
             return is_cut;
         }
         if rows >= range.rows && heads == 0 {
             self.keyed_rows = (self.keyed_rows * 2).min(KEYED_ROWS.1);
             let foreign_keys = found.scan.map_or(0, |scan| scan.foreign_keys);
-            // No key lookups while vacuum is held back: visiting every key would read all dead index entries.
+            // If even the largest scan finds only followers of blocked keys, switch to reading each key's head from the
+            // index on keys. Do not switch while vacuum is held back (`mark` is set), because visiting every key would
+            // then read all dead index entries.
             if self.mark.is_none()
                 && range.rows >= KEYED_ROWS.1
                 && foreign_keys * ROWS_PER_FOREIGN_KEY < range.rows
             {
                 self.find_keys = FindKeys::OneByOne;
-                // Resume after the last key that was looked up. Restarting could starve the keys that sort last.
+                // Continue after the last ordering key whose head was read. Restarting at the first key each time could
+                // starve the keys that sort last.
                 self.next_keys.after.get_or_insert(i64::MIN);
                 self.swept_keyed = None;
                 return true;
@@ -233,7 +244,8 @@ impl Cursors {
 /// The parts of a dispatch cycle's result that apply to all of its handlers.
 pub(crate) struct CycleResult {
     pub(crate) pass: Pass,
-    /// The cursor from which a handler is scanned once it has caught up. See `Scanner::caught_up_cursor`.
+    /// The cursor for the next scan of a handler whose scan has reached the end of its due deliveries. It lies in the
+    /// past, so that deliveries which commit late are still found: see `Scanner::caught_up_cursor`.
     pub(crate) caught_up_cursor: Cursor,
     /// Whether a limit of the claim cut the unkeyed scan short. `is_keyed_cut` is the same for the keyed scan.
     pub(crate) is_unkeyed_cut: bool,

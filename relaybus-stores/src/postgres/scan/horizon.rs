@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use crate::postgres::background::{elapsed_since, instant};
 
-/// The interval between two checks. Vacuum counts as held back if the xmin horizon is still older than the previous
-/// check, the deliveries table has at least 2,000 dead rows, and the index that the marks need is valid.
+/// How often a session checks whether an old snapshot keeps vacuum from removing completed deliveries. It then uses
+/// low-water marks if the xmin horizon is still older than the previous check, the deliveries table has at least 2,000
+/// dead rows, and the index `deliveries_returned`, which the marks need, is valid.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// After the query that computes the low-water marks has failed, the session works without them for this long.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
@@ -22,7 +23,8 @@ pub(crate) struct Horizon {
 }
 
 impl Horizon {
-    /// The transaction id to compare the horizon with, if it is time for a check.
+    /// If it is time to check again whether vacuum is held back, returns the server's next transaction id as of the
+    /// last check. An xmin horizon that is still older than this id shows that vacuum is held back.
     pub(crate) fn due_check(&self) -> Option<i64> {
         self.checked
             .is_none_or(|(at, wait)| elapsed_since(at) >= wait)

@@ -17,10 +17,11 @@
 
 use std::collections::HashMap;
 
-/// The number of keys in each of the two generations of marks. When the newer one is full, the older one is dropped.
+/// To bound its memory, `KeyMarks` keeps the low-water marks of ordering keys in two maps. When the newer map has this
+/// many keys, it replaces the older one, whose marks are forgotten.
 const GENERATION: usize = 50_000;
 
-/// A handler's number and a key's number.
+/// Identifies an ordering key of one handler: the handler's number in the database, and the hash of the key.
 pub(crate) type Key = (i16, i64);
 
 /// The low-water marks of the most recently claimed keys: for each, the sequence number after which its head is sought.
@@ -32,7 +33,8 @@ pub(crate) struct KeyMarks {
 }
 
 impl KeyMarks {
-    /// Forgets all marks unless they came from `server`, which identifies a server by its start time.
+    /// Forgets the low-water marks of all keys unless they came from `server`, which identifies a server by its start
+    /// time. A crash or a failover can undo completions, and the old marks would hide those deliveries.
     pub(crate) fn keep_for(&mut self, server: &str) {
         if self.server != server {
             *self = Self {
@@ -42,7 +44,8 @@ impl KeyMarks {
         }
     }
 
-    /// Sets the key's mark to just before a claimed run that starts at `sequence`.
+    /// Records that a run of this key was claimed, starting at `sequence`. The next search for the key's head then
+    /// skips the lower sequence numbers, whose deliveries are finished.
     pub(crate) fn claimed(&mut self, key: Key, sequence: i64) {
         if self.newer.len() >= GENERATION {
             self.older = std::mem::take(&mut self.newer);
@@ -50,7 +53,8 @@ impl KeyMarks {
         self.newer.insert(key, sequence - 1);
     }
 
-    /// Records that a scan has found a pending delivery of the key. A mark that would hide this delivery is dropped.
+    /// Records that a scan has found a pending delivery of the key. The search for a key's head starts after the key's
+    /// low-water mark, so a mark at or above `sequence` would hide this delivery and is dropped.
     pub(crate) fn saw(&mut self, key: Key, sequence: i64) {
         if self.of(key).is_some_and(|mark| sequence <= mark) {
             self.newer.remove(&key);
@@ -58,8 +62,9 @@ impl KeyMarks {
         }
     }
 
-    /// Returns the marks of these keys as alternating names and values, the input format of `jsonb_object`. A last pair
-    /// identifies the server that they came from.
+    /// Returns the low-water marks of these keys as alternating names and values, the input format of PostgreSQL's
+    /// `jsonb_object`. A last pair identifies the server that they came from, so that the claim ignores them after a
+    /// failover.
     pub(crate) fn pairs(&self, keys: Vec<Key>) -> Vec<String> {
         let pair = |key: Key| Some([format!("{} {}", key.0, key.1), self.of(key)?.to_string()]);
         let mut pairs: Vec<String> = keys.into_iter().filter_map(pair).flatten().collect();

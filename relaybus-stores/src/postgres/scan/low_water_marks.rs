@@ -29,10 +29,12 @@ pub(crate) const NO_MARK: Timestamp = Timestamp::from_micros(i64::MIN);
 /// Low-water marks stay at least this far in the past, so that a claim finds a newly published event without waiting
 /// for the marks to be recomputed.
 const MARGIN: Duration = Duration::from_secs(1);
-/// How often the marks are recomputed from the beginning, which picks up rows that were edited by hand.
+/// A survey normally moves the low-water marks forward from their old values. At this interval it recomputes them from
+/// the beginning, which picks up rows that were edited by hand.
 const FULL_EVERY: Duration = Duration::from_secs(300);
-/// How many of the most recently drawn ids the first survey (the query that computes the marks) treats as possibly
-/// uncommitted.
+/// A survey (the query that computes the low-water marks) must look at deliveries that were uncommitted during the
+/// previous one. The first survey cannot know their ids, and assumes that they are among this many most recently
+/// allocated delivery ids.
 const FIRST_OVERLAP: i64 = 1_000;
 
 /// One handler's low-water marks: none of its pending unkeyed or keyed deliveries is due before the respective time.
@@ -41,7 +43,7 @@ pub(crate) struct LowWaterMark {
     pub(crate) unkeyed: Timestamp,
     pub(crate) keyed: Timestamp,
     /// No publisher or operator has changed the keyed deliveries due before this time since the marks were last
-    /// computed.
+    /// computed. Sweeps must reread the keyed deliveries from this time on.
     pub(crate) changed: Timestamp,
 }
 
@@ -50,18 +52,19 @@ pub(crate) struct LowWaterMark {
 pub(crate) struct LowWaterMarks {
     handlers: HashMap<i16, LowWaterMark>,
     sessions: Option<Timestamp>,
-    /// The lowest number of an admin action that can still make changes.
+    /// The audit log number of the oldest admin action that can still change deliveries, for example by requeuing them.
     first_action: Option<i64>,
-    /// The total number of steps of the admin actions from `first_action` on. A change forces a full survey.
+    /// How many steps (transactions) the admin actions from `first_action` on have committed. A step can make
+    /// deliveries pending before the marks, so when this count changes, the marks are recomputed from the beginning.
     steps: Option<i64>,
     /// The server's start time, which reveals a restart or a failover.
     pub(crate) server: String,
-    /// The value of the sequence of delivery ids at the last two surveys, oldest first. A transaction that the last
-    /// survey did not see has ids above the earlier value. The later value would not be safe, because a transaction can
-    /// draw from the sequence before it is assigned a transaction id.
+    /// The last allocated delivery id at each of the last two surveys, oldest first. The next survey checks the ids
+    /// above the earlier value for new deliveries, which covers every transaction that the last survey did not see. The
+    /// later value would not be safe, because a transaction can allocate an id before it has a transaction id.
     numbers: [i64; 2],
-    /// The transactions that were open at the last survey, each with a lower bound on the delivery ids that it has
-    /// drawn.
+    /// The transactions that were open at the last survey, each with a lower bound on the ids of the deliveries that it
+    /// may have inserted. Once such a transaction has ended, the next survey checks the deliveries above that bound.
     writers: HashMap<i64, i64>,
     surveyed_at: Option<Timestamp>,
     full_at: Timestamp,

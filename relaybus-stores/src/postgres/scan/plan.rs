@@ -5,7 +5,7 @@ use relaybus::clock::Timestamp;
 /// The lower and upper bound on the rows that one scan of a handler's keyed deliveries reads. Scans grow toward the
 /// upper bound while they find no claimable key.
 pub(crate) const KEYED_ROWS: (usize, usize) = (32, 1_024);
-/// The most keys that one key lookup (`KeyLookup`) reads.
+/// The most ordering keys whose heads one query reads from the index on keys (see `KeyLookup`).
 pub(crate) const MAX_KEYS: usize = 256;
 
 /// A position in the due order of deliveries (due time, then id). A scan reads the rows after this position.
@@ -57,7 +57,7 @@ pub(crate) struct ClaimOptions {
     pub(crate) now: Timestamp,
     /// Starts a sweep, unless one is running or sweeps are backing off after a failure.
     pub(crate) sweep: bool,
-    /// Whether the dispatcher has left out the handlers that no wake-up has named.
+    /// Whether the claim covers only the handlers that a wake-up has named, and leaves out others that have free slots.
     pub(crate) is_partial: bool,
 }
 
@@ -73,16 +73,18 @@ pub(crate) struct ScanRange {
 pub(crate) struct KeyLookup {
     pub(crate) after: i64,
     pub(crate) keys: usize,
-    /// Where the next lookup continues. Set once this lookup has returned.
+    /// Where the handler's next lookup of ordering keys continues. Set once this lookup has returned.
     pub(crate) next: Option<NextKeys>,
 }
 
-/// Where a handler's next key lookup starts, and how many keys it reads.
+/// Where the next *key lookup* of a handler starts, and how many keys it reads. A key lookup finds claimable ordering
+/// keys by reading their heads in key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NextKeys {
     /// The lookup starts after this key. `None` if the previous lookup reached the last key.
     pub(crate) after: Option<i64>,
-    /// The minimum number of keys to read: twice as many as last time if no key was due, and otherwise 0.
+    /// The minimum number of keys to read. It is twice the previous lookup's size if that lookup found no claimable
+    /// key, so that blocked keys are passed quickly, and otherwise 0.
     pub(crate) keys: usize,
 }
 
@@ -108,7 +110,9 @@ impl HandlerScan {
         }
     }
 
-    /// Records the result of the key lookup: it read `keys` keys, ending with `last`, and `due` of them can be claimed.
+    /// Records the result of reading the heads of ordering keys in key order: `keys` keys were read, ending with
+    /// `last`, and `due` of them can be claimed. The next lookup continues there, and reads twice as many keys if `due`
+    /// is 0.
     pub(crate) fn record_lookup(&mut self, keys: usize, last: Option<i64>, due: usize) {
         if let Some(lookup) = &mut self.keys {
             lookup.next = Some(NextKeys {
@@ -136,15 +140,19 @@ pub(crate) struct ScanPlan {
     pub(crate) continued: Vec<ContinuedKey>,
     pub(crate) limit: usize,
     pub(crate) now: Timestamp,
-    /// Whether recent cycles found no keyed deliveries, so that the cheaper unkeyed statement may be enough.
+    /// Whether recent cycles found no keyed deliveries, so that the cheaper SQL statement, which claims only deliveries
+    /// without a key, may be enough.
     pub(crate) only_unkeyed: bool,
-    /// Whether the keys whose runs have just ended are likely to have enough further events to fill a claim.
+    /// Whether the ordering keys whose runs have just ended are likely to have enough further deliveries to fill a
+    /// claim. The scan for other keys can then be skipped.
     pub(crate) keys_run_deep: bool,
-    /// How many handlers further along the rotation the next cycle starts, unless this cycle hits the claim limit.
+    /// Cycles take the session's handlers in rotation. The next cycle starts this many handlers further along, unless
+    /// this cycle hits the claim limit.
     pub(crate) step: usize,
     /// Whether a handler that did not fit into this cycle may have more due deliveries.
     pub(crate) leaves_more: bool,
-    /// How many handlers the current rotation of normal cycles still has to scan after this cycle.
+    /// A cycle may scan only some of the session's handlers. This many remain to be scanned after this cycle before
+    /// normal (non-sweep) cycles have visited each handler once.
     pub(crate) unseen: usize,
 }
 
@@ -160,8 +168,8 @@ impl ScanPlan {
         self.limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1).max(longest)
     }
 
-    /// Adds keys that the claim takes directly. If they are likely to fill a handler's slots or the whole claim, the
-    /// scan for further keys is skipped.
+    /// Sets the ordering keys that the claim is given by name, such as those whose run has just ended. If they are
+    /// likely to fill a handler's slots or the whole claim, the scan for further keys is skipped.
     pub(crate) fn continue_keys(&mut self, keys: Vec<ContinuedKey>) {
         let may_fill = self.keys_run_deep && !keys.is_empty();
         for scan in self.handlers.iter_mut().filter(|_| may_fill) {
@@ -181,10 +189,12 @@ impl ScanPlan {
         self.only_unkeyed && self.continued.is_empty()
     }
 
-    /// Returns the continued keys from which the claim took everything it could. Keys that may have been
-    /// left out for lack of a slot are excluded. If one of a handler's other keys got a slot, its continued keys count
-    /// as served. They rank before the others, except for a key that starts at its head and that the scan also found.
-    /// If such a key got no slot, the cursor stays in place and the next scan finds it again.
+    /// Of the ordering keys that the claim was given by name (`continued`), returns those that need not be named again,
+    /// because the claim took all it could from them. That is certain if their handler had a slot left over.
+    ///
+    /// It is also assumed if a key that only the scan found got a slot, because named keys rank before such keys. The
+    /// exception is a named key that starts at its head and that the scan also found. If that key got no slot, the
+    /// scan's cursor stays in place, so the next scan finds it again.
     pub(crate) fn exhausted(&self, result: &ScanResult) -> Vec<(usize, i64)> {
         let is_cut = result.hit_byte_limit || result.runs() >= self.limit;
         let had_its_turn = |key: &&ContinuedKey| {
@@ -208,7 +218,8 @@ pub(crate) struct KeyedResult {
     pub(crate) last: Cursor,
     /// The number of keys whose head could be claimed, whether or not it got a slot.
     pub(crate) heads: usize,
-    /// The number of distinct keys in other sessions' lanes. Counted only for a scan of the maximum size.
+    /// The number of distinct keys in other sessions' lanes, which shows how costly it would be to visit every key
+    /// instead of scanning by due time. Counted only for a scan of the maximum size.
     pub(crate) foreign_keys: usize,
 }
 
@@ -220,7 +231,8 @@ pub(crate) struct HandlerResult {
     pub(crate) last: Option<Cursor>,
     /// The number of keys of which a run was claimed.
     pub(crate) keys: usize,
-    /// Whether one of those keys came from the scan, rather than from the continued keys (`ScanPlan::continued`).
+    /// Whether one of the claimed keys was discovered by the scan, rather than given to the claim by name
+    /// (`ScanPlan::continued`).
     pub(crate) has_new_key: bool,
     pub(crate) scan: Option<KeyedResult>,
 }

@@ -46,15 +46,17 @@ use super::plan::{
 };
 use super::sweep::SweepSchedule;
 
-/// How far back a scan starts after the previous one has caught up, if the age of the oldest open transaction is
-/// unknown.
+/// After a scan has reached the end of the due deliveries, the next scan starts in the past, to find deliveries that
+/// commit late. It goes back this far if the age of the oldest open transaction is unknown.
 const LOOK_BACK: Duration = Duration::from_secs(30);
-/// How much earlier than the start of its transaction an event's timestamp may be. This allows for clock skew and for
-/// time that the publisher spent waiting.
+/// To find deliveries that commit late, scans go back to the start of the oldest open transaction, and this much
+/// further. An event's timestamp can be earlier than that start, because of clock skew or time that the publisher spent
+/// waiting.
 const LOOK_BACK_MARGIN: Duration = Duration::from_secs(1);
 /// The most handlers that one claim scans.
 const WINDOW: usize = 64;
-/// While claims are full, a claim scans only the handlers that are expected to fill it, plus this many.
+/// After a claim that reached its limit, the next claim scans only as many handlers as are expected to fill it, plus
+/// this many.
 const SPARE_HANDLERS: usize = 4;
 /// The smallest share of a claim that a handler gets when several handlers have a backlog. Deliveries that were
 /// published together are then read together, and no handler waits for the whole backlog of another.
@@ -68,9 +70,10 @@ const MAX_FREED: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct Scanner {
     handlers: Vec<Cursors>,
-    /// The position in the handler rotation at which the next cycle starts: one for normal cycles, one for sweeps.
+    /// Cycles take the handlers in rotation. This is the position at which the next cycle starts: one for normal
+    /// cycles, and one for the cycles of a sweep.
     first: [usize; 2],
-    /// How many handlers the current rotation of normal cycles has not scanned yet.
+    /// How many handlers normal (non-sweep) cycles still have to scan before each handler has been visited once.
     unseen: usize,
     sweep: SweepSchedule,
     /// The kind of the last cycle.
@@ -81,7 +84,7 @@ pub(crate) struct Scanner {
     last_claim_was_full: bool,
     /// Whether the last claim found no keyed deliveries.
     only_unkeyed: bool,
-    /// See `ScanPlan::keys_run_deep`.
+    /// Whether the keys whose runs have just ended are likely to have enough further deliveries to fill a claim.
     keys_run_deep: bool,
     /// The number of claims that have skipped the check for keyed deliveries since the last one that made it.
     keyed_checks_skipped: u8,
@@ -110,8 +113,9 @@ impl Scanner {
             return ScanPlan::default();
         }
         let pass = self.choose_pass(&mut free, claim);
-        // Normal cycles and sweep cycles each have their own position in the rotation. With a shared one, each kind
-        // would get the same handlers every time while the two alternate.
+        // A cycle may scan only some handlers, so the handlers take turns. Normal cycles and the cycles of a sweep each
+        // keep their own position in that rotation. With a shared position, each kind would get the same handlers every
+        // time while the two kinds alternate.
         let first = self.first[pass as usize] % free.len();
         free.rotate_left(first);
         let has_backlog = |one: &&Capacity| self.handlers[one.handler].has_backlog;
@@ -237,8 +241,9 @@ impl Scanner {
             || all.any(|handler| handler.next_keys.after.is_some())
     }
 
-    /// Advances the handler rotation past the handlers that this cycle served, and returns their number. The rotation
-    /// stays in place if the cycle detected due keyed deliveries without scanning them.
+    /// Handlers take turns at being scanned first. This moves the next cycle's starting point past the handlers that
+    /// this cycle served, and returns their number. The starting point stays if the cycle detected due keyed deliveries
+    /// without scanning them, so that the next cycle scans those.
     fn advance_rotation(
         &mut self,
         plan: &ScanPlan,
@@ -261,9 +266,11 @@ impl Scanner {
             KeyedScan::Probed { is_due } => !is_due,
             KeyedScan::Scanned => plan.handlers.iter().all(HandlerScan::scans_keyed),
         };
-        // A scan that is full of other sessions' rows may hide rows in this session's lanes.
+        // A scan of keyed deliveries also reads other sessions' lanes. If it returned many rows, it may have stopped
+        // before it reached rows in this session's lanes.
         let may_be_owned = |scan: &KeyedResult| scan.owned > 0 || scan.rows >= KEYED_ROWS.0;
-        // If the next cycle continues a sweep of keyed deliveries, it needs the statement that can claim them.
+        // If the next cycle continues a sweep of keyed deliveries, this function must return `false`. Otherwise that
+        // cycle would use the cheaper SQL statement `turn_unkeyed`, which cannot claim deliveries with a key.
         let awaits_sweep = |scan: &HandlerScan| self.handlers[scan.handler].swept_keyed.is_some();
         let is_swept_next = self.sweep.is_running && plan.pass == Pass::Normal;
         checked
@@ -272,8 +279,9 @@ impl Scanner {
             && !(is_swept_next && plan.handlers.iter().any(awaits_sweep))
     }
 
-    /// Returns the cursor from which a handler is scanned once it has caught up: just before the start of the oldest
-    /// open transaction. A delivery that commits later either lies after this cursor or is found by the next sweep.
+    /// Returns where a handler's next scan starts after a scan has reached the end of its due deliveries: just before
+    /// the start of the oldest open transaction. A delivery that commits later either lies after this cursor or is
+    /// found by the next sweep.
     fn caught_up_cursor(&self, now: Timestamp) -> Cursor {
         let from = self.open_since.unwrap_or_else(|| now.before(LOOK_BACK));
         Cursor::new(from.min(now), 0)
@@ -302,8 +310,9 @@ impl Scanner {
         self.handlers[handler].set_mark(mark);
     }
 
-    /// Whether the last cycle was a sweep that started at a low-water mark, and so may have skipped the deliveries of a
-    /// freed key.
+    /// Whether the last cycle was part of a sweep that may have missed the next deliveries of a key whose run has ended
+    /// (`freed`). While a handler has a low-water mark, sweeps skip the keyed deliveries that they have seen before, so
+    /// a normal cycle must follow and claim such a key by name.
     pub(crate) fn has_skipped_keys(&self) -> bool {
         let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
         self.last == Pass::Sweep && self.freed.keys().any(is_marked)
@@ -321,7 +330,8 @@ impl Scanner {
     pub(crate) fn key_freed(&mut self, handler: usize, key: i64, lane: u8) {
         self.freed.insert((handler, key), (lane, false));
         if self.freed.len() > MAX_FREED {
-            // There are too many keys to remember. Restart the keyed scans from the beginning, which finds them all.
+            // The session cannot remember more keys whose run has ended, and their next deliveries may lie before the
+            // scan cursors. Restart the scans of keyed deliveries from the beginning, which finds them all.
             self.freed.clear();
             for handler in &mut self.handlers {
                 handler.keyed = Cursor::START;
@@ -330,13 +340,15 @@ impl Scanner {
         }
     }
 
-    /// Forgets a freed key, because a claim has taken its next run or found nothing to take.
+    /// Removes an ordering key from the keys whose run has ended and that wait to be claimed again, because a claim has
+    /// taken its next run or found nothing to take.
     pub(crate) fn key_claimed(&mut self, handler: usize, key: i64) {
         self.freed.remove(&(handler, key));
     }
 
-    /// Returns up to `limit` freed keys for this cycle to claim directly, and forgets those in lanes that the session
-    /// has lost. Returns none for a sweep cycle, which finds keys by scanning.
+    /// Returns up to `limit` ordering keys whose run has ended, for this cycle to claim by name, because their next
+    /// deliveries may lie before the scan cursor. Forgets such keys in lanes that the session has lost. Returns none
+    /// for a cycle of a sweep, which finds keys by scanning.
     pub(crate) fn freed_keys(
         &mut self,
         plan: &ScanPlan,

@@ -43,7 +43,7 @@ fn followers(scan: &HandlerScan) -> HandlerResult {
 struct Turns(Scanner);
 
 impl Turns {
-    /// A search whose first sweep has finished without finding anything.
+    /// A `Scanner` for this many handlers, whose first sweep has finished without finding anything.
     fn begun(handlers: usize) -> Self {
         let mut turns = Self(Scanner::new(handlers));
         while turns.take(0, |_| HandlerResult::default()).1 {}

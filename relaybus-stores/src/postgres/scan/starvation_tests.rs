@@ -242,7 +242,8 @@ impl World {
         result
     }
 
-    /// Returns the keys to claim directly: those found by key lookups, and those whose run ended earlier.
+    /// Returns the ordering keys that the claim is given by name: those found by reading heads in key order, and those
+    /// whose run ended earlier.
     fn keys(&mut self, plan: &mut ScanPlan) -> Vec<ContinuedKey> {
         let mut all = Vec::new();
         for scan in &mut plan.handlers {

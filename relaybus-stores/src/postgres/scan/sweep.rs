@@ -1,4 +1,5 @@
-//! Decides when a sweep begins, and backs off after a failed one. See rule 2 in `scanner`.
+//! Decides when a session begins a sweep, which rescans all due deliveries for any that committed late or were
+//! released. After a failed sweep, it waits longer before the next.
 
 use std::time::Duration;
 
@@ -38,7 +39,8 @@ impl SweepSchedule {
         let interval = self.backoff.unwrap_or(SWEEP_INTERVAL);
         let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= interval;
         let is_time = match claim.is_partial {
-            // No partial sweep during a backoff: its success would end a backoff that another handler caused.
+            // A claim for only some handlers starts no sweep while sweeps back off after a failure. That sweep could
+            // succeed and end the backoff, although the handler whose scan failed was not part of it.
             true => self.backoff.is_none() && self.swept_at.is_none_or(is_over),
             false => self.all_swept_at.is_none_or(is_over),
         };

@@ -1,8 +1,9 @@
 //! Completes deliveries and commits their handler's transaction in one round trip.
 //!
-//! One message calls the function in `sql/complete_function.sql` and then commits. A message with several statements
-//! cannot have parameters, but the function keeps its plans, also behind a pooler. Its arguments are only numbers and
-//! times. Tables without the function use `complete_in` and a separate commit.
+//! One message to the server calls the function in `sql/complete_function.sql` and then commits. A message with several
+//! statements cannot have parameters, so the arguments, which are only numbers and times, are written as literals. The
+//! function still caches its query plans, also behind a pooler. If the schema lacks the function, the store uses
+//! `complete_in` and a separate commit.
 //!
 //! It must not be a procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each distinct `CALL`.
 //!
@@ -43,7 +44,8 @@ pub(crate) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
 }
 
 impl Inner {
-    /// The statement that completes the request's deliveries or fails, or `None` if the function is not available.
+    /// Builds a call of the SQL function that completes the request's deliveries, and raises an error if it cannot.
+    /// Returns `None` if the database does not offer that function, so the caller must complete and commit separately.
     async fn completion_call(&self, request: &CommitRequest<'_>) -> Result<Option<String>> {
         let mut leases: Vec<&Lease> = request.completed.iter().map(|one| &one.lease).collect();
         let is_available = self.has_complete_function.load(Ordering::Relaxed);

@@ -44,10 +44,11 @@ const SETTLING: &str = "record the outcome of deliveries";
 /// If an event has no recorded completion time, a purge assumes that it was completed within this many seconds of being
 /// stored. The table `meta` has the same value as `slack_seconds`.
 pub(super) const SLACK_SECONDS: u64 = 3_600;
-/// Workers start recording completion times this many seconds before `SLACK_SECONDS` requires it. The margin exceeds a
-/// statement's timeout plus clock skew.
+/// Workers start recording completion times this many seconds before an event is `SLACK_SECONDS` old, the age from
+/// which purges rely on such a record. The margin exceeds a statement's timeout plus clock skew.
 const SLACK_MARGIN: u64 = 600;
-/// The time of a completion is recorded only if its event was stored more than this long ago.
+/// A purge counts an event's retention period from its last completion. To save a write, the time of a completion is
+/// recorded only if the event was stored more than this long ago.
 const LATE_AFTER: Duration = Duration::from_secs(SLACK_SECONDS - SLACK_MARGIN);
 
 /// The changes that the statement `settle` makes to one delivery.
@@ -92,7 +93,9 @@ impl SettledRow {
         }
     }
 
-    /// Lets the delivery be claimed in a run again, if it stays pending and no attempt is counted. See the module docs.
+    /// A delivery that was claimed before normally runs alone, because it may have crashed its worker. If this one
+    /// stays pending and no attempt is counted, mark it as safe to claim in a run again, by storing its new `claims`
+    /// value in the column `error_id`, which otherwise only dead letters use.
     fn let_rejoin(&mut self) {
         if !self.dead && self.charge == 0 {
             self.error_id = self.claims.checked_add(1);
@@ -110,7 +113,8 @@ fn column<'e, T>(settled: &[&'e SettledRow], of: impl Fn(&'e SettledRow) -> T) -
 }
 
 impl Inner {
-    /// Returns the cutoff for late completions: a completion's time is recorded only if its event was stored before it.
+    /// Returns a cutoff for the time at which an event was stored. Completing a delivery of an older event must record
+    /// the completion time, because a purge otherwise assumes that the event was completed soon after it was stored.
     pub(super) fn late_before(&self, now: Timestamp) -> Timestamp {
         now.before(LATE_AFTER)
     }
@@ -225,8 +229,9 @@ impl Inner {
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
         if std::mem::replace(&mut session.in_flight.uncertain, true) {
-            // An earlier claim had an unknown outcome. This settlement clears `uncertain`, so the next
-            // dispatch cycle would not know that it must drop the low-water marks.
+            // An earlier claim had an unknown outcome, so the low-water marks may hide pending deliveries. The next
+            // dispatch cycle would see `uncertain` and drop them, but this settlement clears that flag, so drop them
+            // here.
             self.drop_marks(session);
         }
         let rows = session.query(SETTLING, statement, binds).await?;

@@ -1,15 +1,16 @@
 -- The statements that store events with their deliveries. They also run through the application's own client, so each
 -- parameter is cast to the type of its `PgValue`, and JSON may arrive as text.
 --
--- Variants with the part `fresh` are for newly generated ids, which cannot exist yet. The others skip existing events.
--- A statement stores nothing unless its guard, `may_store` or `may_store_one`, is true.
+-- Variants with the template section `fresh` are for newly generated ids, which cannot exist yet. The others skip
+-- existing events. A statement stores nothing unless its guard, `may_store` or `may_store_one`, is true.
 --
 -- Common parameters:
 -- - `now` is the time of storing, or null to use the server's clock.
 -- - `due` is the due time. If `now` is null, it is the delay instead, encoded as a time after the Unix epoch.
 -- - `version` is the version of the publisher's subscriptions, or null to skip that check.
--- - `key_locks` is the mode for locking ordering keys: 0 for few keys, 2 for many, and 1 if the statement must count
---   the transaction's keys and decide. `append/key_locks.rs` describes the protocol.
+-- - `key_locks` says how ordering keys are locked: 0 with advisory locks, 2 with rows of `busy_keys` because the
+--   transaction has too many keys for those (*many-keys mode*), and 1 if the statement must count the transaction's
+--   keys and decide. `append/key_locks.rs` describes the protocol.
 --
 -- The steps that take locks are MATERIALIZED, so that the planner neither delays a lock nor omits one whose result is
 -- unused.
@@ -21,7 +22,8 @@
 -- Stores one event that has no ordering key or is unordered.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key wake required version alias
 WITH e AS (
-  -- e: inserts the event, if the guard holds. The main statement then inserts one delivery per handler.
+  -- e: inserts the event, if the transaction is still open and the publisher's subscriptions are current
+  -- (`may_store_one`). The main statement then inserts one delivery per handler.
   INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key{#revised}, due_at{/revised})
   SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, :handlers, :type, :source, :correlation, :causation,
     :headers::json, :payload::json, :key{#revised}, {>delayed_until}{/revised} WHERE {>may_store_one}{^fresh}
@@ -33,7 +35,9 @@ SELECT nextval({numbers_literal}), {>available_at}, :lane, h, :id, {>size},
 FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 
 -- name: append_one_keyed
--- Stores one event with an ordering key. Stores nothing while this or any other transaction is in many-keys mode.
+-- Stores one event with an ordering key, which it locks with an advisory lock. It stores nothing while this or any
+-- other transaction has so many keys that it locks them with rows of `busy_keys` instead. The caller must then use a
+-- statement that respects those rows.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key key_number lock_class slot key_locks
 -- binds: wake required version alias
 WITH locks AS MATERIALIZED (
@@ -41,7 +45,8 @@ WITH locks AS MATERIALIZED (
   SELECT pg_advisory_xact_lock(:lock_class::int, :slot::int) AS slot
   WHERE CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>locked_key_count} + 1)::text, true)::int <= {most_key_locks} ELSE true END
 ), s AS MATERIALIZED (
-  -- s: draws the event's sequence number under that lock, if the event may be stored.
+  -- s: allocates the event's sequence number while the ordering key is locked, so that the numbers of one key follow
+  -- commit order. It has no row if the event must not be stored.
   SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>no_many_keys_marker} AND {>may_store_one}
 ), e AS (
   -- e: inserts the event. The main statement then inserts one delivery per handler.
@@ -60,16 +65,18 @@ FROM s, {^fresh}e, {/fresh}unnest(:handlers::smallint[]) AS h
 (:version::bigint IS NULL OR {#revised}pg_sequence_last_value({subscriptions_version_literal}) = :version::bigint{/revised}{^revised}to_regclass('{subscriptions_version}') IS NULL{/revised})
 
 -- name: in_transaction
--- True, or an error if the statement lacks the transaction that `append/atomicity.rs` requires. It detects autocommit
--- by timestamps: there, one protocol message both begins the transaction and creates the statement's portal, so the two
+-- True, or an error if the caller's transaction has ended, so that an event cannot commit without its data. `required`
+-- is 0 for no check, 1 for any transaction, and 2 for one that the store has marked. Autocommit is detected by
+-- timestamps: there, one protocol message both begins the transaction and creates the statement's portal, so the two
 -- times are equal. The error comes from reading a setting that does not exist.
 CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', true) = 'open' THEN true
   WHEN :required::smallint = 1 AND NOT EXISTS (SELECT 1 FROM pg_cursors WHERE name = '' AND creation_time = transaction_timestamp()) THEN true
   ELSE current_setting('relaybus.transaction_has_ended') IS NULL END
 
 -- name: notifies_again
--- Always true. As a side effect, a transaction that `notify` has already allowed to notify also sends a notification
--- for these events, which saves a round trip.
+-- Always true, and evaluated only to send a wake-up (`NOTIFY`) for the events being stored. Only a few transactions may
+-- notify at a time, because their commits take a server-wide lock. If an earlier publish made this transaction one of
+-- them, `relaybus.notifies` is on, and notifying here saves a separate round trip.
 CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true) = 'on'
   THEN pg_notify({channel_literal}, :wake::text)::text IS NOT NULL ELSE true END
 
@@ -77,9 +84,9 @@ CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true)
 {>in_transaction} AND {>notifies_again} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM {events} WHERE id = :alias::bytea){/fresh}
 
 -- name: may_store
--- The guard of a batch: the transaction is open, the subscriptions are current, and no event is stored under one of the
--- batch's aliases. Each alias is looked up separately, because a join could be planned as a sequential scan while the
--- table is small.
+-- Whether a batch may be stored: the transaction is open, the subscriptions are current, and no event is stored under
+-- one of the batch's aliases. An alias is the id that an event gets when another source has used its own id. Each alias
+-- is looked up separately, because a join could be planned as a sequential scan while the table is small.
 {>in_transaction} AND {>notifies_again} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
 
 -- name: delayed_until
@@ -119,7 +126,8 @@ WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^
   -- Insert in id order, so that two batches with the same ids cannot deadlock.
   ORDER BY id ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 ){^fresh}, d AS ({/fresh}
--- d: inserts the deliveries of the events that were inserted. With `fresh`, this is the main statement.
+-- d: inserts the deliveries of the events that were inserted. In the variant for newly generated ids (`fresh`), this is
+-- the main statement instead of a CTE.
 INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size{#keyed}, sequence, key{/keyed}, updated_at{>queue_columns})
 SELECT nextval({numbers_literal}), {>available_at_by_column}, lane, handler, id, nullif(size, 0){#keyed}, nullif(sequence, 0), key{/keyed},
   CASE WHEN {#keyed}key IS NULL AND {/keyed}(coalesce(due, :due::timestamptz) <> coalesce(:now::timestamptz, 'epoch')
@@ -139,9 +147,11 @@ SELECT t.ord FROM unnest(:ids::bytea[]) WITH ORDINALITY AS t(id, ord) JOIN e ON 
 
 -- name: lock_few_keys
 -- Locks a batch's ordering keys with one advisory lock each. The batch is not stored while this or any other
--- transaction is in many-keys mode.
+-- transaction has so many keys that it locks them with rows of `busy_keys` instead, because this statement does not
+-- check those rows.
 few AS MATERIALIZED (
-  -- few: whether the transaction stays within its limit of advisory locks. In mode 1, this also updates the count.
+  -- few: whether the transaction stays within its limit of advisory locks on ordering keys. If `key_locks` is 1, the
+  -- caller does not know the transaction's total, so this adds the batch's keys to a count in a local setting.
   SELECT CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>locked_key_count} + cardinality(:slots::int[]))::text, true)::int <= {most_key_locks}
     ELSE true END AS few
 ), locks AS MATERIALIZED (
@@ -153,26 +163,30 @@ few AS MATERIALIZED (
 )
 
 -- name: lock_many_keys
--- Locks a batch's ordering keys with one row of `busy_keys` each, for use while some transaction is in many-keys mode.
--- If this transaction has few keys itself, it takes their advisory locks too.
+-- Locks a batch's ordering keys by writing one row of `busy_keys` for each. This is needed while any transaction is in
+-- *many-keys mode*: it has too many keys for advisory locks, which would fill the server's lock table. If this
+-- transaction has few keys itself, it takes their advisory locks too.
 many AS MATERIALIZED (
-  -- many: whether this transaction itself is in many-keys mode.
+  -- many: whether this transaction itself has too many ordering keys to keep an advisory lock on each.
   SELECT :key_locks::int = 2 OR :key_locks::int = 1 AND {>locked_key_count} > {most_key_locks} AS many
 ), mark AS MATERIALIZED (
-  -- mark: in that mode, takes the marker (advisory lock -1, shared), and raises the count so that the mode lasts.
+  -- mark: if this transaction has too many keys for advisory locks, takes the shared advisory lock -1, which tells
+  -- other publishers to lock rows of `busy_keys` too. It also raises the transaction's count of keys above the limit,
+  -- so that its later statements lock rows as well.
   SELECT count(*) AS marks
   FROM (SELECT pg_advisory_xact_lock_shared(:lock_class::int, -1), set_config('relaybus.keys', '1000000000', true) FROM many WHERE many) y
 ), passed AS MATERIALIZED (
-  -- passed: waits for each key's advisory lock. In many-keys mode, it skips keys whose row it owns, and does not keep a
-  -- lock that is free.
+  -- passed: waits for each ordering key's advisory lock. A transaction with too many keys to keep such locks (`many`)
+  -- skips the keys whose row in `busy_keys` it already owns, and keeps a lock only if it had to wait for it.
   SELECT slot, CASE
     WHEN many AND EXISTS (SELECT 1 FROM {busy_keys} h WHERE h.slot = s.slot AND h.owner = pg_current_xact_id()) THEN ''
     WHEN many AND pg_try_advisory_lock(:lock_class::int, slot) THEN pg_advisory_unlock(:lock_class::int, slot)::text
     ELSE pg_advisory_xact_lock(:lock_class::int, slot)::text END AS waited
   FROM many, mark, (SELECT unnest(:slots::int[]) AS slot) s
 ), held AS (
-  -- held: locks each key's row. The sort makes `passed` finish before the first row is locked. Otherwise this could
-  -- deadlock with a transaction that holds an advisory lock and waits for that row.
+  -- held: locks each key's row in `busy_keys`. The sort makes the step `passed` take all its advisory locks before the
+  -- first row is locked. Otherwise this could deadlock with a transaction that holds an advisory lock and waits for
+  -- that row.
   INSERT INTO {busy_keys} (slot, owner) SELECT slot, pg_current_xact_id() FROM passed WHERE waited IS NOT NULL ORDER BY slot
   ON CONFLICT (slot) DO UPDATE SET owner = EXCLUDED.owner RETURNING 1
 ), open AS MATERIALIZED (
@@ -185,20 +199,22 @@ many AS MATERIALIZED (
 coalesce(nullif(current_setting('relaybus.keys', true), ''), '0')::int
 
 -- name: no_many_keys_marker
--- Whether no transaction is in many-keys mode, that is, whether the marker (advisory lock -1) is free. The check takes
--- the lock and releases it in one expression, so that nothing runs in between. Two concurrent checks can mistake each
--- other for such a transaction. That only selects the slower statement, and the second try makes it rare.
+-- Whether the advisory lock -1 is free. A transaction holds it while it has so many ordering keys that it locks them
+-- with rows of `busy_keys`, which other publishers must then lock too. The check takes the lock and releases it in one
+-- expression, so that nothing runs in between. Two concurrent checks can mistake each other for such a transaction.
+-- That only makes the publisher use the slower statement that locks rows, and the second try makes it rare.
 CASE WHEN pg_try_advisory_lock(:lock_class::int, -1) THEN pg_advisory_unlock(:lock_class::int, -1)
   WHEN pg_try_advisory_lock(:lock_class::int, -1) THEN pg_advisory_unlock(:lock_class::int, -1) ELSE false END
 
 -- name: available_at
--- A delivery's due time. If `now` is null, it is the server's time plus the delay, so the publisher's clock has no
--- effect.
+-- A delivery's due time. If the parameter `now` is null, `due` holds a delay, encoded as a time after the Unix epoch.
+-- The delay is then added to the server's time, so the publisher's clock has no effect.
 CASE WHEN :now::timestamptz IS NOT NULL THEN :due::timestamptz WHEN :due::timestamptz = 'epoch'::timestamptz THEN statement_timestamp()
   ELSE (statement_timestamp() AT TIME ZONE 'UTC' + (:due::timestamptz - 'epoch'::timestamptz)) AT TIME ZONE 'UTC' END
 
 -- name: available_at_by_column
--- Like `available_at`, but prefers each row's column `due`, which is null if all rows are due at the same time.
+-- The due time of a delivery in a batch: its row's column `due`, or the parameter `due` if all rows are due at the same
+-- time. If `now` is null, the value is a delay, encoded as a time after the Unix epoch, from the server's time.
 CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
   WHEN coalesce(due, :due::timestamptz) = 'epoch'::timestamptz THEN statement_timestamp()
   ELSE (statement_timestamp() AT TIME ZONE 'UTC' + (coalesce(due, :due::timestamptz) - 'epoch'::timestamptz)) AT TIME ZONE 'UTC' END
@@ -209,17 +225,18 @@ CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
 nullif(greatest(pg_column_size(:payload::json) + coalesce(pg_column_size(:headers::json), 0), 4096), 4096)
 
 -- name: lock_events
--- Locks stored events in id order, as every statement does. The headers show whether an event is erased. `copies` adds the
--- columns that distinguish a duplicate from another event with the same id.
+-- Locks stored events in id order, as every statement does to avoid deadlocks. The headers show whether an event's
+-- payload is erased. The template section `copies` adds the columns that distinguish a duplicate from another event
+-- with the same id.
 SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, source, payload::text,
   CASE WHEN isfinite(coalesce(occurred_at, created_at)) THEN (extract(epoch FROM coalesce(occurred_at, created_at)) * 1000000)::bigint END
   {/copies}{^copies}{^revised}NULL::timestamptz AS {/revised}due_at {/copies}FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
 
 -- name: add_handlers
 -- Adds deliveries to stored events, for handlers that never had one, and returns the ids of those events. It skips an
--- event to which another transaction has added one of the handlers meanwhile. Setting `updated_at` puts deliveries with
--- a key into the index of returned deliveries, which may be older than a completed delivery of their key: see
--- `scan/key_marks`.
+-- event to which another transaction has added one of the handlers meanwhile. An added delivery may precede completed
+-- deliveries of its key, where a low-water mark would hide it. Setting `updated_at` puts it into the index `returned`,
+-- in which claims look for such deliveries: see `scan/key_marks`.
 -- binds: ids handlers sequences key_numbers lanes due_times due now
 WITH n AS MATERIALIZED (
   -- n: the deliveries to add, one per row.
@@ -254,10 +271,10 @@ ROLLBACK TO SAVEPOINT relaybus_append
 RELEASE SAVEPOINT relaybus_append
 
 -- name: notify
--- Adds a notification to the application's transaction. Such a transaction holds a server-wide lock while its commit is
--- flushed, so it notifies only if it gets one of three advisory locks, and returns 0 otherwise. The three locks change
--- every second, so that long transactions cannot keep them from short ones. Their numbers are -2 or lower, so they
--- cannot collide with the key locks or the many-keys marker.
+-- Adds a wake-up (`NOTIFY`) to the application's transaction. A transaction that notifies holds a server-wide lock
+-- while its commit is flushed. To limit their number, this one notifies only if it gets one of three advisory locks,
+-- and the statement returns 0 otherwise. The three locks change every second, so that long transactions cannot keep
+-- them from short ones. Their numbers are -2 or lower, because publishers use -1 and above to lock ordering keys.
 SELECT count(*) FROM (
   SELECT pg_notify({channel_literal}, :wake::text), set_config('relaybus.notifies', 'on', true)
   FROM (SELECT -2 - 3 * (extract(epoch FROM statement_timestamp())::bigint % 86400)::int AS first) l

@@ -1,14 +1,16 @@
--- Statements that keep the cost of a claim constant while vacuum is held back, by starting scans at low-water marks.
--- `scan/low_water_marks.rs` and `scan/key_marks.rs` document the invariants.
+-- Statements that keep the cost of a claim constant while an old snapshot keeps vacuum from removing completed
+-- deliveries. Scans then start at low-water marks, which skip the dead index entries. `scan/low_water_marks.rs` and
+-- `scan/key_marks.rs` document the invariants.
 
 -- name: next_xid
 (pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))
 
 -- name: horizon
--- Returns the next transaction id, and 1 if low-water marks should be used, otherwise 0. They are used if the xmin
--- horizon is older than `earlier_xid`, the table has at least 2000 dead rows, and the index that the marks need is
--- valid. A new session has no earlier id, and uses the id of 1000 transactions ago. This connection's own
--- `backend_xmin` covers every open writer, including prepared transactions.
+-- Returns the next transaction id, and 1 if vacuum is held back so that scans should use low-water marks, otherwise 0.
+-- The result is 1 if the xmin horizon is older than `earlier_xid` (the next id at the previous check), the deliveries
+-- table has at least 2000 dead rows, and the index `returned`, which the marks need, is valid. A new session has no
+-- earlier id, and uses the id of 1000 transactions ago. This connection's own `backend_xmin` covers every open writer,
+-- including prepared transactions.
 ARRAY[{>next_xid}, CASE WHEN {>next_xid} - coalesce(nullif(:earlier_xid::bigint, 0), {>next_xid} - 1000) >= greatest(0,
     (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
      WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
@@ -31,13 +33,17 @@ coalesce((:keyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)
 -- the old marks, unless an admin action has run a step or the server has changed since they were computed.
 -- binds: wanted ceiling first_action steps server number writers writer_numbers marked unkeyed_marks keyed_marks sessions_mark
 WITH actions AS MATERIALIZED (
-  -- actions: the total number of steps that recent admin actions have committed.
+  -- actions: how many steps (transactions) recent admin actions have committed. A step can make deliveries pending
+  -- before the low-water marks, so a change in this count means that the old marks must be ignored.
   SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
-    -- The margin of 64 covers actions that have drawn a number but not yet committed their first step.
+    -- Count from the oldest unfinished action, but include at least the last 64 audit log numbers. An action is
+    -- invisible here until its first transaction commits, and later actions may commit before it. If more than 64 do,
+    -- the marks miss its changes until they are next recomputed from the beginning, within five minutes.
     SELECT coalesce(:first_action::bigint,
       (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (
-  -- s: whether the old marks must be ignored, the last delivery id that was drawn, and the open transactions.
+  -- s: whether the old low-water marks must be ignored because an admin action has run or the server has changed
+  -- (`is_full`), the last delivery id that was allocated (`number`), and the open transactions (`writers`).
   SELECT a.*, {>server} AS server, (a.steps, {>server}) IS DISTINCT FROM (:steps::bigint, :server::text) AS is_full,
     coalesce(pg_sequence_last_value({numbers_literal}), 0) AS number,
     ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(pg_current_snapshot()) x
@@ -69,12 +75,14 @@ FROM s
 SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.available_at < :ceiling
 
 -- name: due_keys
--- The keys that a claim with the same binds will find, each with the lowest sequence number among its scanned rows.
+-- Returns in advance the ordering keys that a claim with the same binds will find, each with the lowest sequence number
+-- among its scanned rows. The worker then sends that claim the low-water marks of these keys.
 -- binds: now handlers masks keyed_rows keyed_at keyed_id keyed_limit
 SELECT s.handler, s.key, min(s.sequence) FROM ({>scan_keyed}) s WHERE s.ours GROUP BY 1, 2
 
 -- name: key_mark
--- The low-water mark of the handler and key of `u`, or -1 if it has none for this server. If a delivery at or below the
+-- The low-water mark of the handler and ordering key in the row `u`: the sequence number after which the claim looks
+-- for the key's head. It is -1 if the worker has sent no mark that came from this server. If a delivery at or below the
 -- mark is pending again, for example after a requeue, the mark is lowered to just before it.
 coalesce((SELECT least(m.mark, (
       SELECT r.sequence - 1 FROM {deliveries} r WHERE r.handler = u.handler AND r.key = u.key AND r.sequence <= m.mark
@@ -83,7 +91,8 @@ coalesce((SELECT least(m.mark, (
       ->> (u.handler || ' ' || u.key))::bigint AS mark OFFSET 0) m), -1)
 
 -- name: rename_session
--- Gives the session's row a new owner and the next free session number, and reassigns its lanes to that number.
+-- Gives the session's row a new owner and the next free session number, and reassigns its lanes to that number. While
+-- vacuum is held back, this keeps the unique indexes on both columns from checking ever more dead versions of the row.
 -- binds: owner turn no renamed
 WITH free AS MATERIALIZED (
   SELECT n.no FROM (SELECT ((:no::smallint + g - 1) % 255 + 1)::smallint AS no FROM generate_series(1, 254) g) n

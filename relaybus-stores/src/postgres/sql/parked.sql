@@ -3,7 +3,8 @@
 -- sets or clears `parked`, because a requeue by release 0.2.0 leaves the old value in place.
 
 -- name: is_parked
--- The cast keeps the planner from using the indexes that cover all dead letters.
+-- Whether the row `p` is a dead letter that parks its key. The cast keeps the planner from using the indexes that cover
+-- all dead letters, so that it uses the smaller index of parked ones.
 p.parked AND p.dead::int = 1
 
 -- name: parks
@@ -15,13 +16,15 @@ p.parked AND p.dead::int = 1
 {#revised}, parked = NULL{/revised}
 
 -- name: first_parked
--- Selects the first parked dead letter, on a session's connection. Sorts are disabled there, so the planner uses the
--- index of parked dead letters, the only one with this order. While that index is still being built, it reads an index
--- of all dead letters. The cast in `is_parked` would prevent that, and each claim would scan the table.
+-- Selects the first dead letter that parks its key. Sorts are disabled on a session's connection, where this runs, so
+-- the planner uses the index of parked dead letters, the only one with this order. While that index is still being
+-- built, it reads an index of all dead letters. Writing `dead::int = 1`, as `is_parked` does, would prevent that
+-- fallback, and each claim would scan the table.
 p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 
 -- name: parked_at
--- The sequence number of the first parked dead letter of the handler and key of `u`.
+-- The sequence number of the first dead letter that parks the handler and ordering key in the including statement's row
+-- `u`, or null if that key is not parked.
 (SELECT p.sequence FROM {deliveries} p WHERE p.handler = u.handler AND p.key = u.key AND {>first_parked})
 
 -- name: parked_of_the_key

@@ -1,14 +1,16 @@
 -- Statements that delete expired rows, erase payloads, and read the store's metadata.
 
 -- name: is_expired
--- Whether the last completion of the event `e` is before the cutoff. The planner can turn each subquery into a hash table.
+-- Whether the last completion of the event `e` is before the retention cutoff `before`. An event without a recorded
+-- completion time counts as completed `slack` seconds after it was stored. The planner can turn each subquery into a
+-- hash table.
 CASE WHEN e.created_at + make_interval(secs => :slack::float8) < :before
   THEN NOT EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at >= :before)
   ELSE EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at < :before) END
 
 -- name: purge_candidates
--- Finds the expired events that have no deliveries left, with their row versions. `SEARCHING` in `retention/purge.rs` holds the
--- planner settings for this statement.
+-- Finds the expired events that have no deliveries left, with their row versions. `SEARCHING` in `retention/purge.rs`
+-- holds the planner settings for this statement.
 -- binds: before slack limit
 SELECT e.id, e.version::text::bigint FROM (
   SELECT e.id, e.xmin AS version FROM {events} e WHERE e.created_at < :before AND {>is_expired} ORDER BY e.created_at) e
@@ -53,8 +55,9 @@ UPDATE {events} e SET payload = :payload::text::json, headers = :headers::text::
 (:keeps_dead::boolean OR NOT d.dead{#revised} OR d.parked{/revised})
 
 -- name: erase_by_lookup
--- Like `erase`, but instead of scanning all deliveries it uses the three index lookups that `operate/locate.rs`
--- describes.
+-- Erases the payloads of the given events, except those that a delivery still needs. Unlike `erase`, it does not scan
+-- all deliveries, but finds an event's deliveries through three indexes: by event id if they have `updated_at`, by key
+-- and sequence number, and by a due time equal to the event's `created_at`.
 -- binds: ids payload headers keeps_dead keys
 WITH wanted AS MATERIALIZED (
   SELECT w.key, e.* FROM unnest(:ids::bytea[], :keys::bigint[]) AS w(id, key)
@@ -74,13 +77,15 @@ UPDATE {events} SET payload = :payload::text::json, headers = :headers::text::js
 WHERE id = ANY(ARRAY(SELECT unnest(:ids) EXCEPT SELECT event_id FROM needed))
 
 -- name: prefers_lookup
--- Whether to use `erase_by_lookup`: the deliveries table is too large to scan, and the index for lookups by event is
--- valid.
+-- Whether erasing payloads should find each event's deliveries through indexes (`erase_by_lookup`) instead of scanning
+-- them all: the deliveries table is larger than 1 MB, and its partial index on the event id is valid.
 SELECT pg_relation_size('{deliveries}') > 1000000
   AND EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{schema}.{moved}') AND indisvalid)
 
 -- name: lookup_finds_all
--- Whether the index lookups of `erase_by_lookup` can find every existing delivery.
+-- Whether erasing payloads can rely on index lookups (`erase_by_lookup`) to find every delivery. They find a delivery
+-- without `updated_at` only if it is not dead and its handler, sequence number or due time match its event's. Release
+-- 0.1.0 or a manual update can leave other rows, whose payloads would be erased too early.
 SELECT count(*) = 0 FROM {deliveries} d JOIN {events} e ON e.id = d.event_id
 WHERE d.updated_at IS NULL AND (d.dead OR d.handler <> ALL(e.handlers) OR d.sequence IS DISTINCT FROM e.sequence
   OR d.key IS NULL AND d.available_at <> e.created_at)
@@ -103,7 +108,8 @@ SELECT id, name FROM {handlers}
 SELECT 1::bigint WHERE has_table_privilege('{handlers}', 'SELECT')
 
 -- name: handlers_for_client
--- With the column types that every client's adapter can read.
+-- Lists the handlers' numbers and names through the application's own database client. The casts give column types that
+-- the adapter of every supported client can read.
 SELECT id::bigint, name::text FROM {handlers}
 
 -- name: database_identity
@@ -119,8 +125,8 @@ FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) 
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
 -- name: functions
--- Whether this role may call the function that completes deliveries, and whether a function uses the tables of another schema, as it
--- does after its schema was renamed or copied.
+-- Returns whether this role may call the store's SQL function that completes deliveries, and whether one of the store's
+-- functions refers to the tables of another schema, as it does after its schema was renamed or copied.
 SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false),
   EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{publish}'))
     AND strpos(prosrc, '{deliveries}') = 0)

@@ -1,14 +1,15 @@
 -- The admin queries of `operate/`. They run with sorts, hash joins and merge joins disabled. Each ORDER BY therefore
 -- selects an index, and rows stay in that index's order. `BETWEEN x AND x` replaces `= x` where an equality would let
 -- the planner drop the column from the ORDER BY and choose another index.
--- `dead > false` and `dead < true` mean `dead` and `NOT dead`, but select specific partial indexes: see `schema/mod.rs`.
+-- `dead > false` and `dead < true` mean `dead` and `NOT dead`, but select specific partial indexes: see
+-- `schema/mod.rs`.
 
 -- name: handler_number
 (SELECT id FROM {handlers} WHERE name = :handler::text)
 
 -- name: all_sessions
--- All sessions. The condition is always true and makes the scan use an index, because the table stays bloated after
--- vacuum was held back.
+-- All sessions. The condition is always true, and only makes the scan use an index. A sequential scan could be slow,
+-- because the table stays bloated after an old snapshot has kept vacuum from cleaning it.
 {sessions} s WHERE s.lease_expires_at >= '-infinity'
 
 -- name: is_not_held
@@ -96,8 +97,8 @@ FROM {deliveries} d WHERE d.handler = {>handler_number} AND d.key = :key::bigint
 WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.sequence LIMIT :limit), {>delivery_columns}
 
 -- name: chain
--- Returns the first delivery in the queue of a handler and key, and counts the deliveries ahead of and behind the given
--- event.
+-- For one handler and ordering key, returns the earliest claimed delivery or, if none is claimed, the earliest
+-- delivery. It also counts the deliveries ahead of and behind the given event.
 -- binds: handler key event counted
 WITH own AS (SELECT sequence FROM {events} WHERE id = :event)
 SELECT f.*,
@@ -170,7 +171,9 @@ WITH found AS (
 SELECT {#history}(SELECT count(*) FROM {completed}){/history}{^history}0::bigint{/history} AS completed
 
 -- name: deliveries_of
--- Finds the deliveries of the given events, with the three index lookups that `operate/locate.rs` describes.
+-- Finds the deliveries of the given events. No index covers all deliveries by event, so it uses three lookups: by event
+-- id for rows that have `updated_at`, by key and sequence number for other keyed rows, and by a due time equal to the
+-- event's `created_at` for the rest.
 -- binds: events keys handlers
 WITH moved AS MATERIALIZED (
   SELECT x.* FROM unnest(:events::bytea[]) AS w(id)
@@ -241,9 +244,11 @@ WHERE h.id IS NOT NULL
 ORDER BY age(h.id) DESC, h.rank, h.since LIMIT 1
 
 -- name: lock_holders
--- The sessions at the start of each chain of long lock waits in this database. It reads none of the store's tables, which may be locked.
--- Every role sees `pg_locks`. Its `waitstart` exists since version 14, and `query_start` is hidden for other roles.
--- Left out are index builds and vacuums that wait, the application's own advisory locks, and a holder that has only just begun, as on a hot key.
+-- Finds the server connections that are at the start of each chain of long lock waits in this database. It reads none
+-- of the store's tables, which may be locked. Every role sees `pg_locks`, whose `waitstart` exists since PostgreSQL 14.
+-- The fallback, `query_start`, is hidden for other roles. The query ignores waiting index builds and vacuums, the
+-- application's own advisory locks, and a blocking transaction that began less than two seconds ago, as is normal when
+-- many publishers use one ordering key.
 WITH RECURSIVE locks AS MATERIALIZED (
   SELECT l.*, CASE WHEN NOT l.granted THEN (to_jsonb(l) ->> 'waitstart')::timestamptz END AS began FROM pg_locks l
   WHERE NOT l.granted OR l.locktype = 'tuple'

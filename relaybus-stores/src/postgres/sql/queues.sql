@@ -70,8 +70,8 @@ SELECT queue, available_at, has_index FROM q WHERE n > 0 OR NOT has_index ORDER 
   (SELECT {tenant_of_headers} FROM (SELECT :headers::json AS headers) one){/queues}
 
 -- name: queues_of_batch
--- Looks up an event's queue and tenant by its id, in a JSON object built from the batch. Unlike a join, this keeps the
--- order of the rows.
+-- Looks up an event's scheduling queue and tenant by the event's id, in a JSON object built from the batch that is
+-- being published. Unlike a join, this keeps the order of the rows.
 (SELECT jsonb_object_agg(encode(b.id, 'hex'), jsonb_build_array({queue_of_headers}, {tenant_of_headers}))
   FROM (SELECT unnest(:ids::bytea[]) AS id, unnest(:headers::json[]) AS headers) b WHERE headers IS NOT NULL) -> encode(id, 'hex')
 

@@ -1,8 +1,8 @@
 -- Statements that record schema revisions in `meta`, and that check row-level security and the sequences.
 
 -- name: record_session
--- Records the revision of a session's code, and deletes the records of ended sessions. A record is written after its
--- session's row, so a record without such a row belongs to a session that has ended.
+-- Records in `meta` which schema revision a session's code was written for, and deletes the records of ended sessions.
+-- A record is written after its session's row, so a record without such a row belongs to a session that has ended.
 WITH ended AS (
   DELETE FROM {meta} WHERE name IN (
     SELECT m.name FROM {meta} m WHERE starts_with(m.name, 'session:')
@@ -28,9 +28,10 @@ FROM unnest(string_to_array(:tables::text, ' ')) name JOIN pg_class c ON c.oid =
 WHERE c.relrowsecurity AND row_security_active(c.oid)
 
 -- name: lagging_sequences
--- Lists the sequences that are behind the stored rows, each with the highest value in use. Each sequence is read after
--- the snapshot was taken, so a concurrent publish cannot make it look behind. The events have no index on their
--- sequence numbers, so they are scanned only if the sequence is unused or already known to be behind.
+-- Lists the store's sequences whose value is lower than a number that the stored rows already use, each with the
+-- highest number in use. Each sequence is read after the snapshot was taken, so a concurrent publish cannot make it
+-- look behind. The events have no index on their sequence numbers, so they are scanned only if the sequence is unused
+-- or already known to be behind.
 WITH numbers AS MATERIALIZED (
   SELECT pg_sequence_last_value({numbers_literal}) AS last,
     greatest((SELECT max(id) FROM {deliveries}), (SELECT max(epoch) FROM {sessions})) AS used
@@ -49,8 +50,9 @@ SELECT s::text, 1 FROM to_regclass('{subscriptions_version}') s
 WHERE CASE WHEN has_sequence_privilege(s, 'UPDATE') AND current_setting('transaction_read_only') = 'off' THEN pg_sequence_last_value(s) IS NULL END
 
 -- name: advance_sequence
--- Advances a sequence past `highest`. The advisory lock keeps a second process from setting the sequence back, and the
--- margin covers values that publishers draw meanwhile.
+-- Advances a sequence that is behind the stored rows past `highest`, the highest number in use. The advisory lock keeps
+-- a second process from setting the sequence back, and the margin of 100000 covers the numbers that publishers allocate
+-- meanwhile.
 WITH locked AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock_class}::bigint))
 SELECT setval(:sequence::text::regclass, :highest::bigint + 100000) FROM locked
 WHERE coalesce(pg_sequence_last_value(:sequence::text::regclass), 0) < :highest::bigint

@@ -12,7 +12,8 @@ ON CONFLICT (no) DO NOTHING RETURNING no, epoch
 SELECT 255 - count(*) AS free FROM {sessions}
 
 -- name: ends
--- The lease expiry of session `s` on its worker's monotonic clock, in microseconds.
+-- The lease expiry of session `s` on its worker's monotonic clock, in microseconds. `ahead` is the offset that the
+-- worker adds to that clock to store the expiry as a wall-clock time.
 ((extract(epoch FROM s.lease_expires_at) * 1000000)::bigint - s.ahead)
 
 -- name: others
@@ -69,9 +70,10 @@ UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNI
 UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 
 -- name: shares
--- Returns the lane owners of each of the session's handlers, one row per handler. One of the rows also has the leases
--- of the other sessions, and the free-slot reports of those that are alive. `pg_stat_get_activity` replaces the view
--- `pg_stat_activity`, which joins two catalogs for every connection.
+-- Returns what a session needs to balance lanes: the lane owners of each of its handlers, one row per handler. One of
+-- the rows also has the leases of the other sessions, and what the live ones report about their free slots. The
+-- function `pg_stat_get_activity` is cheaper than the view `pg_stat_activity`, which joins two catalogs for every
+-- connection.
 -- binds: owner ended sessions_mark earlier_xid
 WITH live AS MATERIALIZED (
   SELECT owner, no, handlers, wants, cardinality(in_flight) > 0 AS holds, life, lease_expires_at, ahead, lease, clock
@@ -82,8 +84,9 @@ WITH live AS MATERIALIZED (
     {>ends} AS ends, coalesce(s.lease, 0) * 1000::bigint AS lease, coalesce(s.clock, 0)::bigint AS clock
   FROM live s WHERE s.owner <> :owner
 ), o AS MATERIALIZED (
-  -- o: the age of the oldest open transaction that may have written or is waiting for a lock. `hidden` means that the
-  -- age is unreliable, because other users' transactions or prepared transactions are not included.
+  -- o: the age of the oldest open transaction that may have written or is waiting for a lock. Scans for due deliveries
+  -- go back that far, to find those that commit late. `hidden` means that the age is unreliable, because other users'
+  -- transactions or prepared transactions are not included.
   SELECT extract(epoch FROM clock_timestamp()
       - min(a.xact_start) FILTER (WHERE a.backend_xid IS NOT NULL OR a.wait_event_type = 'Lock'))::float8 AS age,
     coalesce(bool_or(a.backend_type IS NULL), false) OR EXISTS (SELECT 1 FROM pg_prepared_xacts p WHERE p.database = current_database()) AS hidden
@@ -125,8 +128,9 @@ WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) >
 EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
 
 -- name: held_rows
--- The deliveries that a session may be running. The cast keeps the planner from using the due-order indexes. Tables of
--- revision 3 have no primary key, so there `a` and `b` each scan one of those indexes instead.
+-- The deliveries that a session may be running, found by the ids in `in_flight`. The cast `dead::int` keeps the planner
+-- from using the indexes by due time instead of the primary key. Tables of schema revision 3 have no primary key, so
+-- there `a` and `b` each scan one of those indexes.
 -- binds: handlers scan_to in_flight
 WITH by_id AS MATERIALIZED (
   SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d

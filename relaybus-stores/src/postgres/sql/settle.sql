@@ -24,8 +24,9 @@ SELECT EXISTS (SELECT 1 FROM me) AS alive, (SELECT array_agg(id) FROM u) AS appl
 d.key IS {#keyed}NOT {/keyed}NULL
 
 -- name: complete
--- Deletes one completed delivery, found through the due-order index. Also records a late completion for purges, and
--- copies the delivery to the history table if that is enabled.
+-- Deletes one completed delivery, found through the index by due time. If its event was stored before `late_before`, it
+-- also records the completion time, from which a purge counts the retention period. It copies the delivery to the
+-- history table if that is enabled.
 WITH done AS (
   DELETE FROM {deliveries} d
   WHERE d.handler = :handler AND d.available_at = :due_at::timestamptz AND d.id = :id AND d.claims = :claims AND NOT d.dead
@@ -49,9 +50,10 @@ SELECT id FROM done
 -- Completes a delivery in its handler's transaction. Returns 1 if this is still the transaction that the store began,
 -- and the delivery's id if the row was deleted.
 --
--- It also sets a TCP timeout. This response is all that the client has left to read, so a missing acknowledgement means
--- that its machine is down, and the row must not stay locked for the default quarter of an hour. The timeout is set
--- only on Linux, because servers on other systems would log that they do not support it.
+-- It also sets a TCP timeout of 15 seconds. This response is all that the worker has left to read, so a missing
+-- acknowledgement means that its machine is down. The delivery's row must not then stay locked for TCP's default of a
+-- quarter of an hour. The timeout is set only on Linux, because servers on other systems would log that they do not
+-- support it.
 -- binds: late_before now handler due_at id claims
 {>complete}
 SELECT (current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open')::int::bigint, (SELECT id FROM done),
@@ -125,8 +127,9 @@ WITH me AS MATERIALIZED (
 SELECT count(*) AS moved FROM u
 
 -- name: is_to_be_brought_forward
--- Selects the deliveries that a clock jump has delayed: those that were already due at `was_due`, those of events
--- without a delay and, if `retries` is set, scheduled retries.
+-- Selects the deliveries whose due time is in the future only because the clock jumped back: those that were already
+-- due at `was_due`, the time of the previous dispatch cycle, those of events without a delay and, if `retries` is set,
+-- scheduled retries.
 d.available_at > :now::timestamptz AND d.available_at <= :latest::timestamptz
       AND get_bit(h.mask, d.lane) <> 0 AND d.id <> ALL(:in_hand::bigint[])
       AND (d.available_at <= :was_due::timestamptz OR (:retries::boolean AND d.claims > 0)

@@ -1,5 +1,6 @@
--- The statements of admin actions. They run with the planner settings that `queries.sql` describes. A statement that
--- applies a change returns one row for each affected row, and the caller counts them.
+-- The statements of admin actions. They run with sorts, hash joins and merge joins disabled, so each ORDER BY selects
+-- an index (see `queries.sql`). A statement that applies a change returns one row for each affected row, and the caller
+-- counts them.
 
 -- name: open_record
 -- Creates the action's audit log row if it is missing. It checks first, because a conflicting insert would use up an
@@ -15,9 +16,9 @@ UPDATE {actions} SET body = :body, steps = steps + 1, hits = hits + :hits, finis
 RETURNING number, body, steps, hits, finished
 
 -- name: unchanged_dead
--- Finds the given dead letters whose `claims` counters are unchanged since the operator read them. The statement that
--- modifies them must compare `claims` again, because the server rechecks only its own conditions after a wait for a row
--- lock.
+-- Finds the given dead letters whose fencing counter `claims` is unchanged since the operator read them. The UPDATE or
+-- DELETE that follows must compare `claims` again: after waiting for a row lock, the server rechecks only that
+-- statement's own conditions, not those of this CTE.
 WITH found AS MATERIALIZED (
   SELECT d.*, w.place FROM unnest(:ids::bigint[], :claims::int[]) WITH ORDINALITY AS w(id, claims, place)
   CROSS JOIN LATERAL (SELECT x.ctid AS tid, x.claims FROM {deliveries} x WHERE x.dead AND x.id BETWEEN w.id AND w.id ORDER BY x.id LIMIT 1) d

@@ -5,9 +5,10 @@
 SELECT pg_sequence_last_value({subscriptions_version_literal})
 
 -- name: advance_version
--- Advances the version by a random amount, so that a sequence restored from a backup is unlikely to reach a version
--- that a publisher has cached. The server writes a sequence to the WAL only every 32 values, so advancing by more than
--- that also makes the change survive a crash.
+-- Advances the version of the subscriptions, which tells publishers that their cached copy is outdated. The amount is
+-- random, so that a sequence restored from a backup is unlikely to reach a version that a publisher has cached. The
+-- server writes a sequence to the WAL only every 32 values, so advancing by more than that also makes the change
+-- survive a crash.
 SELECT max(nextval({subscriptions_version_literal})) FROM generate_series(1, 33 + (random() * 4000)::int)
 
 -- name: all_subscriptions
@@ -30,12 +31,14 @@ SELECT CASE WHEN has_sequence_privilege(s, 'USAGE, SELECT') THEN pg_sequence_las
 FROM to_regclass('{subscriptions_version}') s
 
 -- name: snapshot_has_subscriptions
--- Returns a row if this snapshot's subscriptions are current. That is the case if no other transaction has begun to
--- update the row of `meta` that `note_change` increments.
+-- Returns a row if the subscriptions that this transaction's snapshot shows are current. Every added or removed
+-- subscription also updates this row of `meta`, so they are current if no other transaction has begun to update it
+-- (`xmax` is 0).
 SELECT 1::bigint FROM {meta} WHERE name = 'subscriptions' AND xmax::text = '0'
 
 -- name: subscriptions_for_client
--- With the column types that every client's adapter can read.
+-- Lists the subscriptions through the application's own database client. The casts give column types that the adapter
+-- of every supported client can read.
 SELECT h.id::bigint, h.name::text, s.type::text, s.ready::int::bigint, (extract(epoch FROM s.seen_at) * 1000000)::bigint
 FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
 

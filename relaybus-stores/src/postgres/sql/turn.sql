@@ -18,7 +18,8 @@ WITH done AS (
   {>delete_done}
   RETURNING d.id, d.event_id, d.handler, d.attempts, d.available_at
 ), late AS (
-  -- late: records the completion time of events that were completed long after they were stored, for purges.
+  -- late: records the completion time of events that were completed long after they were stored. Without a record, a
+  -- purge assumes that an event was completed within an hour, and would delete these too early.
   INSERT INTO {completions} AS c (event_id, completed_at)
   SELECT DISTINCT x.event_id, :now::timestamptz FROM done x JOIN unnest(:late::bigint[]) AS l(id) USING (id) ORDER BY 1
   ON CONFLICT (event_id) DO UPDATE SET completed_at = greatest(c.completed_at, EXCLUDED.completed_at)
@@ -33,7 +34,8 @@ WITH done AS (
 
 -- name: session_row
 place AS MATERIALIZED (
-  -- place: the ctid and statement number of the session's row, found by the ctid hint or else by its owner.
+  -- place: the ctid and statement number of the session's row. The row is sought first at `row_at`, the ctid at which
+  -- it was last written, and otherwise through the index on `owner`.
   SELECT x.ctid AS tid, x.turn FROM {sessions} x WHERE x.ctid = :row_at::tid AND x.owner = :owner
   UNION ALL SELECT x.ctid, x.turn FROM {sessions} x WHERE x.owner = :owner LIMIT 1
 )
@@ -45,8 +47,8 @@ UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timest
 -- name: recorded
 -- The last steps of every claiming statement: they find the session's row and record the claimed deliveries in it.
 {>session_row}, rec AS MATERIALIZED (
-  -- rec: writes the in-flight list, and renews the lease if `expiry` is set. It runs only if a delivery was picked or
-  -- `always` is set, and the statement number is not outdated.
+  -- rec: writes the ids of the in-flight deliveries to the session's row, and renews the lease if `expiry` is set. It
+  -- runs only if a delivery was claimed or `always` forces the write, and the statement number is not outdated.
   {>renew_session}
     in_flight = :running::bigint[] || ARRAY(SELECT id FROM picked)
   WHERE s.ctid = (SELECT tid FROM place) AND s.owner = :owner AND s.turn < :turn AND (:always::boolean OR EXISTS (SELECT 1 FROM picked))
@@ -61,7 +63,8 @@ FROM {deliveries} d
       WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NULL AND {>due_after_cursor}
 
 -- name: due_after_cursor
--- Up to `h.cap` due deliveries after the cursor of `h`, in this session's lanes, that the session does not hold.
+-- Selects up to `h.cap` due deliveries after the cursor (`h.cat`, `h.cid`), a due time and an id. They must be in this
+-- session's lanes (the bitmap `h.mask`), and not already claimed by it (`own`).
 d.available_at <= :now::timestamptz
         AND (d.available_at, d.id) > (h.cat, h.cid) AND get_bit(h.mask, d.lane) <> 0 AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.available_at, d.id LIMIT h.cap
@@ -83,9 +86,9 @@ NULL::smallint[] AS handlers, NULL::bigint[] AS rows, NULL::bigint[] AS ours, NU
 NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
 
 -- name: picked_events
--- The events of the claimed deliveries. The join with `rec` returns no rows unless the claim was recorded. `OFFSET 0`
--- forces one lookup by id for each event: with a large backlog, the planner expects thousands of claimed rows and would
--- scan the whole table instead.
+-- The events of the claimed deliveries. `rec` is the update that records the claim in the session's row, so the join
+-- returns no rows if that update was rejected. `OFFSET 0` forces one lookup by id for each event: with a large backlog,
+-- the planner expects thousands of claimed rows and would scan the whole table instead.
 e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload
 FROM rec CROSS JOIN picked k CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id = k.event_id OFFSET 0) e
 
@@ -97,8 +100,9 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
   NULL::text AS event_key, NULL::bytea AS correlation_id, NULL::bytea AS causation_id, NULL::json AS headers, NULL::json AS payload
 
 -- name: scan_keyed
--- Reads each handler's due keyed deliveries after its cursor. The lane mask only flags rows, after the limit. As a
--- filter, it could make the scan read a million followers in other sessions' lanes.
+-- Reads each handler's due keyed deliveries after its cursor. Rows in this session's lanes (the bitmap `mask`) are only
+-- flagged as `ours`, after the limit. Filtering by lane could make the scan read a million followers in other sessions'
+-- lanes.
 SELECT x.*, get_bit(h.mask, x.lane) <> 0 AS ours
 FROM unnest(:handlers::smallint[], :keyed_rows::int[], :keyed_at::timestamptz[], :keyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
 CROSS JOIN LATERAL (
@@ -135,7 +139,8 @@ LIMIT :keyed_limit::int
   -- scanned: due keyed deliveries in all lanes, read only to discover their keys.
   {>scan_keyed}
 ), heads AS MATERIALIZED (
-  -- heads: the keys that this claim may take, scanned or named directly, except those in flight or paused.
+  -- heads: the ordering keys that this claim may take, except those in flight or paused. They come from the scan of due
+  -- deliveries or from the parameter `on_keys`, which names keys such as those whose run has just ended.
   SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, CASE WHEN max(u.after) < 0 THEN {>key_mark} ELSE -1 END AS mark{/marks}{#revised},
     -- The sequence number at which a parked dead letter ends the run. If these handlers have no parked dead letters,
     -- one lookup establishes that for all keys.
@@ -146,7 +151,8 @@ LIMIT :keyed_limit::int
   WHERE (u.handler, u.key) NOT IN (SELECT b.h, b.k FROM unnest(:busy_handlers::smallint[], :busy_keys::bigint[]) AS b(h, k))
   GROUP BY 1, 2
 ), runs AS MATERIALIZED (
-  -- runs: for each key, the consecutive due deliveries from its head, within the run length and the run budget.
+  -- runs: for each key, the consecutive due deliveries from its head. A run has at most `run_length` deliveries, and
+  -- the keys share `run_budget` followers equally.
   SELECT h.after, h.at, r.* FROM heads h CROSS JOIN LATERAL (
     SELECT x.*, bool_and(x.available_at <= :now::timestamptz) OVER w AS due, bool_and(x.claims = 0) OVER w AS clean, row_number() OVER w AS pos,
       bool_and(x.claims IN (0, coalesce(x.error_id, 0))) OVER w AS rejoins, first_value(x.id) OVER w AS first
@@ -158,15 +164,16 @@ LIMIT :keyed_limit::int
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
-  -- A delivery that was claimed before runs alone, unless `rejoins` exempts it (see `settle/mod.rs`). It may also have been
-  -- requeued or reassigned together with earlier deliveries that lie before `after`, so its run must start at the key's
-  -- true head.
+  -- A delivery that was claimed before (not `clean`) runs alone, because it may have crashed its worker, unless that
+  -- worker released it and marked it as safe (`rejoins`). It may also have been requeued or reassigned together with
+  -- earlier deliveries that lie before `h.after`, where this search began, so its run must start at the key's true
+  -- head.
   WHERE r.due AND (r.clean OR (r.pos = 1 OR r.rejoins) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
 ), firsts AS MATERIALIZED (
-  -- firsts: ranks each handler's claimable keys, first those that continue after a sequence number, then named keys
-  -- that the scan did not find, then the scanned keys by due time.
+  -- firsts: ranks each handler's claimable keys for its free slots. Keys that continue a run which has just ended come
+  -- first, then other keys from the parameter `on_keys` that the scan did not find, then the scanned keys by due time.
   SELECT handler, key, row_number() OVER (PARTITION BY handler ORDER BY after DESC, at NULLS FIRST) AS n FROM runs WHERE pos = 1
 ), chosen AS MATERIALIZED (
   -- chosen: interleaves unkeyed deliveries and keys, and the handlers, up to each handler's slots and the limit.
@@ -231,8 +238,9 @@ WITH done AS (
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
   {>no_scan},
-  -- Checks only the first 32 due keyed deliveries of each handler. If all 32 are in other sessions' lanes, it still
-  -- reports true, so that the next cycle scans further with the full statement.
+  -- Reports whether a keyed delivery may be due, which this statement cannot claim. It checks only the first 32 due
+  -- keyed deliveries of each handler. If all 32 are in other sessions' lanes, it still reports true, so that the next
+  -- cycle scans further with the statement `turn`, which claims both kinds.
   EXISTS (
     SELECT 1 FROM unnest(:keyed_handlers::smallint[], :keyed_masks::bytea[], :keyed_at::timestamptz[], :keyed_id::bigint[]) AS h(hid, mask, cat, cid)
     CROSS JOIN LATERAL (
@@ -261,8 +269,9 @@ SELECT (SELECT array_agg(id) FROM done) AS done, (SELECT turn FROM place) AS tur
   (SELECT tid FROM rec) AS recorded
 
 -- name: loose
--- The key lookup, a loose index scan: returns the head of each key of a handler without reading its followers. A head
--- that waits behind a parked dead letter is reported with the due time infinity.
+-- A loose index scan that returns the heads of up to `keys` ordering keys of a handler, in key order after the key
+-- `behind`, without reading their followers. A head that waits behind a parked dead letter is reported with the due
+-- time infinity.
 -- binds: handler behind keys
 WITH RECURSIVE k AS (
   (SELECT d.handler, d.key, d.sequence, d.available_at, d.lane, 1 AS n FROM {deliveries} d
