@@ -1,4 +1,4 @@
-//! Generates the `EventStore` methods that a store only passes on to its `Inner`.
+//! Generates the `EventStore` methods that a store only forwards to its `Inner`, the state that its clones share.
 
 /// Implements the listed methods of `EventStore` by calling the method of the same name on `self.inner`. With
 /// `through name:` in front of the list, each result passes through the store's method `name`. The caller imports

@@ -38,7 +38,7 @@ pub(crate) fn decode_id(bytes: &[u8]) -> Option<String> {
 const HYPHENS: [usize; 4] = [8, 13, 18, 23];
 /// For each of a UUID's 16 bytes, the offset of its two hexadecimal digits in the UUID's text.
 const DIGITS_OF: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
-/// Maps each lowercase hexadecimal digit to its value, and every other byte to 255.
+/// Maps each lowercase hexadecimal digit to its value, and every other byte to 255, which marks the text as not a UUID.
 const VALUES: [u8; 256] = {
     let mut values = [255; 256];
     let mut value = 0;

@@ -1,9 +1,9 @@
 //! Recognizes the connections of the stores' own transactions when application code publishes through them.
 //!
 //! A handler gets the database client's plain connection type, which does not show who began its transaction. The store
-//! must know: after its own transaction has ended early, a nested `begin` opens a new top-level transaction, and an event
-//! published there would commit without the earlier writes. A connection is recognized by its address, which a box keeps
-//! stable.
+//! must know: after its own transaction has ended early, a nested `begin` opens a new top-level transaction, and an
+//! event published there would commit without the earlier writes. A connection is recognized by its address, which a
+//! box keeps stable.
 
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
@@ -11,7 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 static ADDRESSES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
-/// Whether `connection` belongs to a transaction that a store has opened.
+/// Whether `connection` belongs to a transaction that a store has opened, rather than one that the application began
+/// itself. The connection's type does not show that, so the stores register their connections by address.
 pub(crate) fn is_store_transaction<C: ?Sized>(connection: &C) -> bool {
     addresses().contains(&std::ptr::from_ref(connection).addr())
 }
@@ -20,10 +21,12 @@ fn addresses() -> MutexGuard<'static, BTreeSet<usize>> {
     ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Wraps a database client's transaction, and registers its connection so that [`is_store_transaction`] recognizes it.
+/// Wraps a transaction that a store has opened, and registers its connection's address until it is dropped.
+/// [`is_store_transaction`] can then distinguish that connection from those of the application's own transactions.
 #[derive(Debug)]
 pub(crate) struct Registered<T> {
-    /// Declared first so that it is dropped first: the address must be unregistered before its memory can be reused.
+    /// Keeps the address of the transaction's connection registered. It is declared first so that it is dropped first:
+    /// the address must be unregistered before its memory can be reused.
     _entry: Entry,
     transaction: Box<T>,
 }

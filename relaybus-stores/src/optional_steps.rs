@@ -11,26 +11,27 @@ use tokio::sync::oneshot;
 
 use crate::background::{AbortOnDrop, spawn, timeout};
 
-/// How long `setup` waits for the optional steps before it returns. On a small store they finish within this time, so
-/// the upgrade is complete even if the process exits soon afterwards.
+/// How long `setup` waits for the optional upgrade steps, such as index builds, before it leaves them to run in the
+/// background. On a small store they finish within this time, so the upgrade is complete even if the process exits soon
+/// afterwards.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// When `setup` may return.
+/// How much of a schema upgrade `setup` waits for before it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// As soon as this code can use the store.
+    /// Return as soon as this release can use the store, and build missing indexes in the background.
     Usable,
-    /// Only when the optional steps are applied too.
+    /// Return only when the optional upgrade steps, such as index builds, are applied too.
     Complete,
 }
 
-/// The task that applies a store's optional steps.
+/// The background task that applies the schema upgrade steps that a store can work without, such as index builds.
 #[derive(Debug, Default)]
 pub(crate) struct OptionalSteps(Mutex<Option<AbortOnDrop>>);
 
 impl OptionalSteps {
-    /// Starts `steps`, unless an earlier call's steps are still running. If they fail or take long, a warning names the
-    /// `missing` indexes.
+    /// Starts the optional upgrade `steps` in the background, unless an earlier call's steps are still running, and
+    /// waits briefly for them. If they fail or take long, a warning names the `missing` indexes.
     pub(crate) async fn start(
         &self,
         missing: &[String],

@@ -1,7 +1,7 @@
 //! The SQL that derives a delivery's queue from its event's headers. PostgreSQL and SQLite both understand it.
 //!
-//! It repeats `QueueId::of`, so that SQL functions, triggers and older publishers get the same queue. The contract suite
-//! compares the two.
+//! It repeats `QueueId::of`, so that SQL functions, triggers and older publishers get the same queue. The contract
+//! suite compares the two.
 
 use relaybus::event::{PRIORITY_HEADER, TENANT_HEADER, TENANT_LENGTH};
 
@@ -23,7 +23,8 @@ pub(crate) fn tenant_of(headers: &str) -> String {
     )
 }
 
-/// `replace` handles the Turkish locale, in which `lower` turns `I` into a dotless letter.
+/// Returns an SQL expression for the event's priority header in lowercase. `replace` handles the Turkish locale, in
+/// which `lower` would turn the `I` of `HIGH` into a dotless letter.
 fn priority(headers: &str) -> String {
     format!("lower(replace(trim({headers} ->> '{PRIORITY_HEADER}'), 'I', 'i'))")
 }

@@ -19,12 +19,15 @@ use relaybus::{Error, Result};
 
 /// The schema revision that this release of the code implements.
 pub(crate) const REVISION: i64 = 5;
-/// The oldest revision of the code that respects every opt-in feature.
+/// The schema revision of the first release that respects every opt-in feature, such as parked keys and durable
+/// subscriptions. Workers of older releases ignore those features.
 const KNOWS_ALL_FEATURES: i64 = 4;
-/// The minimum reader that `setup` writes. Release 0.2.0 starts only if it finds exactly this number.
+/// The *minimum reader* that `setup` stores: the oldest revision of the code that may start on the store. Release 0.2.0
+/// starts only if it finds exactly this number.
 pub(crate) const MINIMUM_READER: i64 = 3;
 
-/// The two version numbers that a store records in its database: see the module documentation.
+/// The two version numbers that a store records in its database. `revision` counts the applied schema upgrades, and
+/// `minimum_reader` is the oldest revision of the code that may start on the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SchemaVersion {
     pub(crate) minimum_reader: i64,
@@ -32,7 +35,8 @@ pub(crate) struct SchemaVersion {
 }
 
 impl SchemaVersion {
-    /// Interprets the stored values. Releases up to 0.2.0 kept only `version`, which served as both numbers.
+    /// Interprets the stored settings `version`, the oldest revision of the code that may start on the store, and
+    /// `revision`, the schema's own revision. Releases up to 0.2.0 store only `version`, which then serves as both.
     pub(crate) fn new(version: i64, revision: Option<i64>) -> Self {
         let revision = revision.filter(|_| version >= MINIMUM_READER);
         Self {
@@ -41,8 +45,8 @@ impl SchemaVersion {
         }
     }
 
-    /// Fails if the store's minimum reader is above `own`, the revision of the running code. `place` names the store's
-    /// tables or collections in the error message.
+    /// Fails if the running code is too old for the store: `own`, the schema revision that it implements, is below the
+    /// oldest one that the store admits. `place` names the store's tables or collections in the error message.
     pub(crate) fn require_reader(self, own: i64, place: &str) -> Result<()> {
         if self.minimum_reader <= own {
             return Ok(());
@@ -71,7 +75,8 @@ pub(crate) fn session_revisions(settings: Vec<(String, i64)>) -> Vec<(String, i6
         .collect()
 }
 
-/// Fails if a worker of an older release has a live session. An upgrade must not be finalized in that case.
+/// Fails if a worker of an older release has a live session. `finalize_upgrade` must not proceed in that case, because
+/// it keeps older releases from starting on the store.
 ///
 /// `recorded` returns each session's owner name and the revision that it has recorded. Releases up to 0.2.0 record
 /// none.
@@ -106,8 +111,9 @@ pub(crate) async fn warn_about_older_sessions(
     Ok(())
 }
 
-/// Returns whether all live sessions belong to releases that know every opt-in feature. A PostgreSQL session records
-/// its revision shortly after it has opened, so this retries for a second before it returns `false`.
+/// Returns whether all live sessions belong to releases that know every opt-in feature, such as parked keys. `recorded`
+/// reads the schema revision that each session has stored for its release. A PostgreSQL session stores it shortly after
+/// it has opened, so this retries for a second before it returns `false`.
 #[cfg(any(feature = "postgres", test))]
 pub(crate) async fn all_sessions_are_current<F: Future<Output = Result<Vec<(String, i64)>>>>(
     store: &impl EventStore,
@@ -137,7 +143,8 @@ async fn older_sessions(
     let now = now.unwrap_or_else(|| SystemClock::default().now());
     let monotonic = Timestamp::EPOCH.after(SystemClock::default().monotonic());
     let sessions = admin.sessions(now, monotonic).await?;
-    // Read the revisions after the sessions, so that a session which opens in between is not mistaken for an older one.
+    // A session without a recorded schema revision counts as one of an older release. Read the revisions after the
+    // sessions, so that a session which opens in between is not mistaken for such a one.
     let recorded = recorded.await?;
     let is_current = |name: &str| {
         let mut recorded = recorded.iter();

@@ -25,7 +25,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The template sections to enable in a statement, each with its name and its number of repetitions.
+/// The optional sections (`{#name} .. {/name}`) of an SQL template to include in a statement, each with its name and
+/// its number of repetitions.
 pub(crate) type Parts<'a> = &'a [(&'a str, usize)];
 
 /// An expanded SQL statement with numbered parameters, ready to be sent.
@@ -60,8 +61,9 @@ impl Statement {
 #[derive(Debug, Default)]
 pub(crate) struct BoundNames(Vec<&'static str>);
 
-/// The name under which a null is bound to pad an unused row of a repeated section. It matches any parameter of such a
-/// section.
+/// The bind name for padding. A statement that repeats a section once per row, as a multi-row `INSERT` does, may have
+/// room for more rows than the caller has, and the unused rows are bound as nulls under this name. The debug check of
+/// bind names accepts it for any parameter of such a section.
 pub(crate) const FILLER: &str = "";
 
 impl BoundNames {
@@ -83,7 +85,7 @@ impl BoundNames {
 #[derive(Debug)]
 pub(crate) struct Templates {
     templates: HashMap<&'static str, Template>,
-    /// The template sections that are enabled in every statement.
+    /// The optional template sections (`{#name} .. {/name}`) that are included in every statement.
     always: Vec<&'static str>,
     /// Whether a parameter may be written as an anonymous `?` instead of `$n`.
     allows_anonymous: bool,
@@ -93,7 +95,8 @@ pub(crate) struct Templates {
 struct Template {
     name: &'static str,
     body: String,
-    /// The parameter names on the template's `binds` line, if it has one.
+    /// The order in which callers bind the parameters, from the template's `-- binds:` line. If it is empty, they are
+    /// bound in the order of their first appearance.
     order: Vec<&'static str>,
 }
 
@@ -123,7 +126,8 @@ impl Templates {
         self
     }
 
-    /// Builds a statement from the template `name`, with the sections in `parts` enabled.
+    /// Builds a statement from the SQL template `name`, including the optional sections (`{#part} .. {/part}`) that
+    /// `parts` lists.
     pub(crate) fn statement(&self, name: &str, parts: Parts<'_>) -> Statement {
         let text = self.templates.get(name);
         let whole = text.and_then(|text| self.expand(&text.body, parts));
@@ -166,7 +170,8 @@ impl Templates {
                     }
                     behind
                 }
-                // This brace starts no tag, so it is literal SQL, such as the empty array `'{}'`.
+                // This brace starts no template tag (`{>`, `{#` or `{^`), so it is literal SQL, such as the empty array
+                // `'{}'`.
                 _ => {
                     text.push('{');
                     tag
@@ -301,8 +306,9 @@ fn repeat(text: &mut String, inner: &str, part: &str, times: usize, between: &st
     }
 }
 
-/// Whether `word`, an entry of a `binds` line, refers to the parameter `name`. An entry names either one parameter, or
-/// a repeated section and thereby all its parameters.
+/// Whether `word` refers to the parameter `name`. `word` is an entry of a template's `-- binds:` line, which sets the
+/// bind order. It names either one parameter, or a repeated section such as `rows` and thereby all its parameters, such
+/// as `rows.0.id`.
 fn is_named(name: &str, word: &str) -> bool {
     if word.contains('.') {
         without_index(name) == word

@@ -73,7 +73,8 @@ pub(super) fn sqlstate_of_cause(cause: &(dyn std::error::Error + 'static)) -> Op
     is_lost.then(|| "08006".to_owned())
 }
 
-/// Like [`fault_in`], for the SQLSTATE of any client's error.
+/// Classifies the SQLSTATE of a handler's error, from any client, as a fault of the database, or returns `None` if the
+/// handler is responsible. `is_read_only` is whether the server is known to reject all writes (`25006`).
 pub(super) fn fault_of_code(code: &str, is_read_only: bool) -> Option<StoreFault> {
     match code {
         code if ends_connection(code) => Some(StoreFault::Broken),
@@ -116,14 +117,16 @@ pub(super) fn is_built_without_tls(error: &sqlx::Error) -> bool {
     matches!(error, sqlx::Error::Tls(cause) if cause.to_string().contains("without TLS support"))
 }
 
-/// The fix for a build without TLS. The TLS features of other clients and other sqlx versions do not apply to the store.
+/// The advice in messages about a store that was compiled without TLS. The store connects with sqlx 0.9, so the TLS
+/// features of other clients and other sqlx versions do not apply to it.
 pub(super) const ENABLE_TLS: &str = r#"enable a TLS feature of sqlx 0.9, or, if you use another client or version, add the dependency `sqlx-tls = { package = "sqlx", version = "0.9", default-features = false, features = ["tls-rustls"] }`"#;
 
 /// Names an append in error messages, as in "could not store events".
 pub(super) const STORING: &str = "store events";
 /// Names the completion of a transactional handler's delivery in error messages.
 pub(super) const COMPLETING: &str = "complete a delivery";
-/// The SQLSTATE with which `sql/complete_function.sql` reports a transaction that has ended early.
+/// The custom SQLSTATE that the SQL function for completing deliveries (`sql/complete_function.sql`) raises if the
+/// handler's transaction has already ended, for example through the handler's own `COMMIT`.
 const ENDED_EARLY: &str = "RB001";
 /// Names a dispatch cycle in error messages.
 pub(super) const TURN: &str = "claim, complete or renew deliveries";
@@ -136,7 +139,8 @@ pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
     coded_error(what, &code, Box::new(error))
 }
 
-/// Like [`store_error`], for any client's error that has a SQLSTATE.
+/// Converts any client's error with the SQLSTATE `code` into a relaybus error, whose message gives the cause and the
+/// fix. `what` names the failed operation, as in "could not {what}".
 pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     let retryable =
         |reason: &str, error| Error::store_retryable(format!("could not {what}, {reason}"), error);
@@ -145,12 +149,13 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     let conflict = |source| Error::SerializationFailure { source };
     match code {
         "40001" => conflict(Some(error)),
-        // The transaction has ended early: none is open (25P01), a nested transaction's savepoint is gone (3B001), the
-        // cursor that protects a shared transaction is gone (34000), or the SQL function `complete` did not find the
-        // transaction's marker.
+        // The transaction ended before the store committed it. Either none is open (25P01), or something that lasts
+        // only as long as the transaction is gone: a nested transaction's savepoint (3B001), the cursor that the store
+        // declares to make a handler's own `COMMIT` fail (34000), or the setting that marks the store's own
+        // transactions (`ENDED_EARLY`).
         "25P01" | "3B001" | "34000" | ENDED_EARLY => Error::transaction_ended(Some(error)),
-        // The store's SQL checks raise their error by reading a setting that does not exist. The server's message
-        // contains that setting's name in every language.
+        // Plain SQL cannot raise an error, so the store's checks that a transaction is still open fail by reading a
+        // setting that does not exist. The server's message contains that setting's name in every language.
         "42704" if has_ended(&*error) => Error::transaction_ended(Some(error)),
         "40P01" => retryable(
             "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order",
@@ -216,7 +221,8 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     }
 }
 
-/// Whether the error or one of its causes comes from a check in SQL that found the transaction ended.
+/// Whether the error or one of its causes comes from one of the store's SQL checks that its transaction is still open.
+/// Such a check fails by reading the nonexistent setting named below.
 fn has_ended(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
         .any(|error| error.to_string().contains("relaybus.transaction_has_ended"))

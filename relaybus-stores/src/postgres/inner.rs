@@ -39,7 +39,8 @@ pub(super) struct Inner {
     /// The connection pool for transactions, which is either supplied by the application or owned by the store.
     pub(super) pool: PgPool,
     pub(super) owns_pool: bool,
-    /// See [`Inner::watch_supplied_pool`].
+    /// The task that shuts the store down when the application closes the pool that it has supplied. See
+    /// [`Inner::watch_supplied_pool`].
     pub(super) pool_watch: OnceLock<AbortOnDrop>,
     pub(super) kept: Arc<ReusableConnections>,
     /// Whether the store may call the SQL function that completes deliveries (`sql/complete_function.sql`).
@@ -60,19 +61,23 @@ pub(super) struct Inner {
     pub(super) lock_class: i32,
     /// The database's name and the server's address, for error messages.
     pub(super) address: String,
-    /// The cache that maps handler names to their numbers.
+    /// The cache that maps handler names to the small integers that stand for them in the tables.
     pub(super) handlers: RwLock<NumberCache>,
-    /// The subscriptions that were last read for a publisher whose transaction could not read them.
+    /// A cache of the durable subscriptions with their version. It serves publishers that cannot read them in their own
+    /// transaction, because their role lacks access or their snapshot is outdated.
     pub(super) subscriptions: tokio::sync::Mutex<Option<Versioned>>,
     pub(super) waiting_since: WaitingSince,
     pub(super) wakeups: Arc<Wakeups>,
     /// What this process has observed of other sessions' leases, from which it decides when they have expired.
     pub(super) lease_observations: Mutex<LeaseObservations>,
-    /// The candidates for deletion that an unfinished purge has found and not yet deleted.
+    /// The expired events that a purge has found and not yet deleted. A purge deletes in batches, and its next batch
+    /// continues with these instead of searching again.
     pub(super) purge_candidates: Mutex<Option<Candidates>>,
-    /// Whether `erase` can find every delivery by an index lookup from its event. `None` until that has been checked.
+    /// Whether erasing payloads can find all deliveries of an event by index lookups, instead of scanning the
+    /// deliveries. `None` until that has been checked.
     pub(super) lookup_finds_all: Mutex<Option<bool>>,
-    /// See [`Inner::count_marks`].
+    /// The low-water marks from which the admin query that counts each handler's deliveries starts, so that it skips
+    /// dead index entries while vacuum is held back. See [`Inner::count_marks`].
     pub(super) marks: Mutex<Option<LowWaterMarks>>,
     pub(super) share: Share,
     pub(super) optional_steps: OptionalSteps,

@@ -175,7 +175,8 @@ impl PostgresStore {
     ///
     /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
     /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
-    /// events, so make sure that you have upgraded those first. Finally, it drops an index that only older releases use.
+    /// events, so make sure that you have upgraded those first. Finally, it drops an index that only older releases
+    /// use.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` if the store is not set up, has lost an index, or a worker of an older release is
@@ -329,8 +330,9 @@ impl EventStore for PostgresStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        // Check first that the transaction is still open. If it has ended early, the server session may be read-only
-        // (see `connection/pooled_transaction`), and the rejected completion would look like a failover.
+        // Check first that the handler has not ended the transaction. Outside its transactions the store may keep the
+        // connection read-only (see `connection/pooled_transaction`), so the server would reject the completion as a
+        // write on a read-only connection, which looks like a failover.
         commit::check(transaction, commit::CHECK_MARKER).await?;
         self.inner
             .complete_in(transaction.handle(), completed, now)

@@ -33,8 +33,8 @@ pub(super) const INTERNAL_CONNECTIONS: u32 = 4;
 /// A pool connection that has been idle for longer than this is pinged before it is reused.
 const TEST_AFTER: Duration = Duration::from_secs(1);
 
-/// Makes the server check that the client is still connected while a statement runs. Otherwise a killed process keeps its
-/// locks until the statement ends, and blocks the worker that retries the event.
+/// Makes the server check that the client is still connected while a statement runs. Otherwise a killed process keeps
+/// its locks until the statement ends, and blocks the worker that retries the event.
 pub(super) const CHECK_CLIENT: &str = "client_connection_check_interval = 250";
 
 /// How a worker learns that another process has published events.
@@ -107,7 +107,8 @@ impl PostgresStoreBuilder {
     }
 
     /// Sets the schema that contains the store's tables. The name may contain lowercase letters, digits and `_`.
-    /// `setup` creates the schema if it does not exist. Defaults to `public`, whatever the connection's `search_path` is.
+    /// `setup` creates the schema if it does not exist. Defaults to `public`, whatever the connection's `search_path`
+    /// is.
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = schema.into();
         self.is_schema_given = true;
@@ -153,7 +154,8 @@ impl PostgresStoreBuilder {
     /// `max_prepared_statements = 0`). If you leave the option enabled behind such a pooler, the store detects the
     /// pooler before it sends its first statement. It then disables prepared statements and logs a warning.
     ///
-    /// Without prepared statements, a publish first checks that its transaction is open, which can take one more round trip.
+    /// Without prepared statements, a publish first checks that its transaction is open, which can take one more round
+    /// trip.
     #[doc(alias = "pgbouncer")]
     pub fn prepared_statements(mut self, prepare: bool) -> Self {
         self.prepared = prepare;
@@ -164,8 +166,8 @@ impl PostgresStoreBuilder {
     /// during a backlog. Defaults to `true` on the store's own pool, and to `false` on a pool that you supply through
     /// [`with_pool`](super::PostgresStore::with_pool) or [`transactions_on`](super::PostgresStore::transactions_on).
     ///
-    /// The pool's hooks do not run between chained events. Do not enable this if you rely on them, for example to undo a
-    /// handler's `SET search_path`.
+    /// The pool's hooks do not run between chained events. Do not enable this if you rely on them, for example to undo
+    /// a handler's `SET search_path`.
     #[doc(alias("after_release", "recycle"))]
     pub fn chain_transactions(mut self, chain: bool) -> Self {
         self.chains = Some(chain);
@@ -194,7 +196,8 @@ impl PostgresStoreBuilder {
     /// concurrency of these handlers exceeds the limit.
     ///
     /// In addition to the pool, the store opens these connections: up to four for its internal statements, one for each
-    /// dispatcher, two for notifications of new events, two for publishing without a transaction, and two for admin actions.
+    /// dispatcher, two for notifications of new events, two for publishing without a transaction, and two for admin
+    /// actions.
     #[doc(alias = "pool size", alias = "connection pool")]
     pub fn max_connections(mut self, connections: u32) -> Self {
         self.connections = connections.max(1);
@@ -246,7 +249,7 @@ impl PostgresStoreBuilder {
         ))
     }
 
-    /// The additional schema steps that the enabled options require.
+    /// The schema changes that only `scheduling(true)` needs, or none if that option is off.
     pub(super) fn optional_steps(&self) -> &'static [Step] {
         if self.scheduling { &SCHEDULING } else { &[] }
     }
@@ -279,8 +282,9 @@ impl PostgresStoreBuilder {
         }
     }
 
-    /// Creates the pool for the store's internal statements. It stores no events, so opening one of its connections
-    /// does not invalidate the cache of handler numbers.
+    /// Creates the pool for the store's internal statements, such as lookups and purges. A new connection of the main
+    /// pool may lead to a restored database, and so invalidates the cached numbers that stand for handlers in the
+    /// tables. This pool stores no events, so its new connections leave that cache alone.
     pub(super) fn internal_pool(
         &self,
         link: &Arc<ServerLink>,

@@ -132,8 +132,8 @@ impl Names {
         }
     }
 
-    /// The first of the two keys of the advisory locks that this store's publishers take. It is a hash of the schema
-    /// and the table prefix, so that stores in one database do not block each other.
+    /// The first of the two integers that identify each advisory lock that a publisher takes on an ordering key. It is
+    /// a hash of the schema and the table prefix, so that stores in one database do not block each other.
     pub(super) fn lock_class(&self) -> i32 {
         super::encoding::args::key_lock_id(super::encoding::args::key_hash(&format!(
             "relaybus keys {}.{}",
@@ -313,18 +313,21 @@ statements! {
     }
 }
 
-/// The variants of the statements for each state of the schema. It dereferences to the set that matches the schema.
+/// The store's SQL statements, in one set for each state of the schema. It dereferences to the set that matches the
+/// tables.
 ///
-/// The tables of release 0.2.0 lack the objects that [`Step::Addition`](super::schema::Step) creates. The set for those
-/// tables works on upgraded tables too, so it is used until the additions have been seen. The set can change at any
-/// time, so a statement must take the same binds in both.
+/// The tables of release 0.2.0 lack the *additions*: the objects for optional features, such as subscriptions and
+/// parked keys, which [`Step::Addition`](super::schema::Step) creates. The set for those tables (`plain`) works on
+/// upgraded tables too, so it is used until the store has seen the additions. The set can change at any time, so a
+/// statement must take the same binds in both.
 #[derive(Debug)]
 pub(super) struct Statements {
     plain: Sql,
-    /// The statements with the template sections `revised` enabled, for a schema that has the additions.
+    /// The statements for a schema that has the objects for optional features, such as subscriptions and parked keys.
+    /// They include the `{#revised}` sections of the SQL templates.
     revised: Sql,
-    /// The statements with the template sections `revised` and `queues` enabled. They are built when the schema is
-    /// found to have the objects for scheduling.
+    /// The statements for a schema that also has the objects for priorities, tenants and rate limits. They include the
+    /// `{#revised}` and `{#queues}` sections of the SQL templates, and are built when the store finds those objects.
     queued: OnceLock<Sql>,
     has_additions: AtomicBool,
     has_detected: AtomicBool,
@@ -354,13 +357,15 @@ impl Statements {
         self.queued.get().is_some()
     }
 
-    /// Switches to the statements that put deliveries into their queues.
+    /// Switches to the statements that assign each delivery to its priority or tenant queue. Call this once the schema
+    /// is known to have the columns for that.
     pub(super) fn use_queues(&self, names: &Names, history: bool) {
         self.queued
             .get_or_init(|| Sql::new(&templates(names, history, &["revised", "queues"])));
     }
 
-    /// Returns whether the tables have been checked for the additions at least once.
+    /// Returns whether the store has checked at least once if the schema has the objects for optional features, such as
+    /// subscriptions and parked keys. Until then, it assumes that they are missing.
     pub(super) fn has_detected(&self) -> bool {
         self.has_detected.load(Ordering::Acquire)
     }
@@ -378,7 +383,8 @@ impl Deref for Statements {
     }
 }
 
-/// Loads the SQL templates and fills in the store's names. The sections in `parts` are enabled in every statement.
+/// Loads the SQL templates and fills in the store's table names. The optional sections (`{#part} .. {/part}`) that
+/// `parts` lists are included in every statement.
 pub(super) fn templates(names: &Names, history: bool, parts: &[&'static str]) -> Templates {
     Templates::new(
         &FILES,

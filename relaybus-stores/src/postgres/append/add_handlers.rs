@@ -14,12 +14,12 @@ use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 
 impl Inner {
-    /// Adds the missing deliveries to events that are already stored and not erased. `known` holds their indexes in
-    /// `rows`.
+    /// Handles events that were published again: gives each stored event a delivery for every handler that never had
+    /// one, unless its payload is erased. `known` holds the indexes of those events in `rows`.
     ///
-    /// An event's entry in `outcomes` stays `None` if the event was deleted meanwhile, or if another append has added
-    /// one of the same handlers to it. The latter happens only if the transaction ended without its client's knowledge,
-    /// and so released the row locks.
+    /// An event's entry in `outcomes` stays `None`, so that the caller tries it again, if the event was deleted
+    /// meanwhile or another publish has added one of the same handlers to it. The latter happens only if the
+    /// transaction ended without its client's knowledge, and so released the row locks.
     pub(super) async fn add_handlers(
         &self,
         handle: &mut PgHandle<'_>,
@@ -163,13 +163,14 @@ struct NewDeliveries {
     keys: Vec<Option<i64>>,
     lanes: Vec<i16>,
     due: Vec<Option<Timestamp>>,
-    /// The publisher's time of storing, or `None` to use the server's clock.
+    /// The current time on the publisher's clock, or `None` if the statement should use the server's clock.
     stored: Option<Timestamp>,
 }
 
 impl NewDeliveries {
-    /// Adds one delivery. It takes its ordering key from the stored event, not from the duplicate in `row`. A stored
-    /// event without a sequence number is unordered, so its delivery gets no key.
+    /// Adds one delivery to the stored event `known`, which was published again as `row`. The ordering key comes from
+    /// the stored event, not from the duplicate. A stored event without a sequence number is unordered, so its delivery
+    /// gets no key.
     fn push(&mut self, row: &Row<'_>, handler: i16, known: &ExistingEvent) {
         let key = known.sequence.and(known.key.as_deref());
         self.ids.push(Some(Cow::Owned(row.id.to_vec())));
@@ -195,7 +196,8 @@ impl NewDeliveries {
         values.push("key_numbers", PgValue::Int8s(self.keys));
         values.push("lanes", PgValue::Int2s(self.lanes));
         values.push("due_times", PgValue::Times(self.due));
-        // `due_times` has a due time for each delivery, so the common due time is not needed.
+        // The statement falls back to `due` for a delivery without an entry in `due_times`. Here every delivery has
+        // one.
         values.push("due", PgValue::Time(None));
         values.push("now", PgValue::Time(self.stored));
         values

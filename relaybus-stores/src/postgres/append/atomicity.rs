@@ -1,8 +1,8 @@
 //! Keeps an event from committing outside the transaction that holds its data.
 //!
 //! A client can believe in a transaction that has ended: it does not see a `COMMIT` or `ROLLBACK` sent as SQL, and sqlx
-//! rolls back the outer transaction when a nested `begin` is cancelled or fails. So the statement that stores events checks
-//! for itself (`in_transaction` in `sql/append.sql`), and fails before it writes an event.
+//! rolls back the outer transaction when a nested `begin` is cancelled or fails. So the statement that stores events
+//! checks for itself (`in_transaction` in `sql/append.sql`), and fails before it writes an event.
 //!
 //! Through a pooler, that check comes too late. Some clients parse and run a statement in two round trips, and outside
 //! a transaction the second can reach a server session that holds another client's unnamed statement. A pooler that
@@ -26,27 +26,31 @@ use crate::rejections::without_transaction;
 /// Checks that a transaction is open: `SAVEPOINT` fails outside one.
 const PROBE: &str = "SAVEPOINT relaybus_probe; RELEASE relaybus_probe";
 
-/// What the statement that stores events checks about its transaction. The numbers are the values of the parameter
+/// What the statement that stores events checks about its transaction, which may have ended without the client's
+/// knowledge. The events would then commit without the caller's data. The numbers are the values of the parameter
 /// `required` in `sql/append.sql`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Required {
     /// No check: the statement may run in autocommit mode.
     Nothing = 0,
-    /// The statement must run in a transaction that began before it.
+    /// The statement must run in an explicit transaction, not in autocommit mode.
     Transaction = 1,
-    /// The statement must run in a transaction that the store has marked with the setting in [`MARK`].
+    /// The statement must run in the very transaction in which the store has set its transaction-local marker setting
+    /// ([`MARK`]), not in a later one on the same connection.
     Mark = 2,
 }
 
 impl Inner {
-    /// Decides which transaction check the statements of a publish must make. If the client does not know of an open
-    /// transaction, or a pooler may be in use, this first sends a probe that fails if no transaction is open.
+    /// Makes sure that a publish cannot commit outside the caller's transaction. Returns the check that the inserting
+    /// statement must make for that. If the client does not know of an open transaction, or a connection pooler may be
+    /// in use, this first sends a probe statement that fails if no transaction is open.
     pub(super) async fn require_open(
         &self,
         handle: &mut PgHandle<'_>,
         first: &NewEvent,
     ) -> Result<Required> {
-        // Without prepared statements, the application's pool may go through a pooler although the store does not.
+        // Whether no connection pooler can be in the way. If prepared statements are turned off, the application's pool
+        // may go through a pooler even though the store's own connections do not.
         let is_direct = self.link.features().listens && self.prepared();
         let (required, probe): (Required, &str) = match &mut handle.0 {
             Kind::Detached(_) => return Ok(Required::Nothing),
@@ -98,8 +102,9 @@ async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<()
 
 /// Replaces a misleading "read-only" error with `TransactionEnded`, if that is the real cause.
 ///
-/// A guarded server session is read-only outside the store's transaction (see `connection/pooled_transaction`). If that
-/// transaction has ended early, the server rejects a publish before the statement can check the transaction's marker.
+/// The store makes the connections of its own pool read-only outside its transactions (see
+/// `connection/pooled_transaction`). If the application has ended such a transaction, the server rejects a publish as
+/// read-only before the statement can check for an open transaction. This function makes that check separately.
 pub(super) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
     if let Error::Store {
         source: Some(source),

@@ -1,4 +1,5 @@
-//! Tracks contended keys, so that publishes with such a key skip the shared connections and use the pool.
+//! Tracks contended ordering keys. A publish without a transaction normally uses one of two connections that all such
+//! publishes share (`shared_connections`), but with a contended key it uses the connection pool instead.
 //!
 //! When an application transaction holds the lock on a key, a publish with that key occupies a shared connection
 //! for the whole `lock_timeout`. Many such publishes would block all other publishers. So when a statement times
@@ -14,17 +15,20 @@ use relaybus::store::AppendBatch;
 use crate::postgres::background::lock;
 use crate::postgres::encoding::args::{key_hash, key_lock_id};
 
-/// How long a key counts as contended after a publish has timed out waiting for its lock.
+/// How long an ordering key counts as contended after a publish has timed out waiting for its lock. Meanwhile,
+/// publishes with that key wait on a pool connection, instead of blocking a connection that other publishers share.
 const CONTENDED_FOR: Duration = Duration::from_secs(1);
-/// Once the map has this many entries, each addition first removes the expired ones.
+/// Once the map of contended keys has this many entries, each addition first removes the expired ones.
 const PRUNE_THRESHOLD: usize = 64;
 
-/// Maps the advisory lock number of each contended key to the time until which it counts as contended.
+/// The ordering keys whose lock a publish has recently timed out on. Maps each key's advisory lock number to the time
+/// until which it counts as contended.
 #[derive(Debug, Default)]
 pub(crate) struct ContendedKeys(Mutex<HashMap<i32, Timestamp>>);
 
 impl ContendedKeys {
-    /// Records the batch's keys as contended, after a statement with only this batch has hit its lock timeout.
+    /// Records the batch's ordering keys as contended, after a statement has timed out waiting for a lock. That
+    /// statement must have carried no other publisher's batch, whose keys could have been the cause.
     pub(crate) fn add(&self, batch: &AppendBatch) {
         let mut held = lock(&self.0);
         if held.len() >= PRUNE_THRESHOLD {
@@ -33,8 +37,8 @@ impl ContendedKeys {
         held.extend(key_lock_ids(batch).map(|slot| (slot, batch.now.after(CONTENDED_FOR))));
     }
 
-    /// Forgets the batch's keys after the batch has obtained their locks, which shows that the blocking transaction has
-    /// ended.
+    /// Stops treating the batch's ordering keys as contended. Call this after the batch has obtained their locks, which
+    /// shows that the blocking transaction has ended.
     pub(crate) fn remove(&self, batch: &AppendBatch) {
         let mut held = lock(&self.0);
         if !held.is_empty() {
@@ -44,7 +48,8 @@ impl ContendedKeys {
         }
     }
 
-    /// Whether the batch has a contended key, and is therefore likely to wait for a lock.
+    /// Whether a publish has recently timed out on the lock of one of the batch's ordering keys, so that this batch is
+    /// likely to wait too.
     pub(crate) fn overlaps(&self, batch: &AppendBatch) -> bool {
         let mut slots = key_lock_ids(batch).peekable();
         if slots.peek().is_none() {

@@ -61,14 +61,16 @@ impl Inner {
             return Ok(Appended::default());
         }
         self.own_locks.reject_self_deadlock(None, batch)?;
-        // The choice of path depends on whether there is a pooler, so detect that first.
+        // Behind a connection pooler the events need an explicit transaction instead of one autocommit statement, so
+        // find out first whether there is a pooler.
         self.detect_pooler().await?;
         let mut sent = self.append_by_shared(batch).await?;
         let mut share = None;
         if !matches!(sent, Sent::Stored) && may_wait(batch) {
             share = Some(self.shares.publish().await?);
             if matches!(sent, Sent::Unsent) {
-                // The contended key or a shared connection may have become free during the wait for the pool share.
+                // The line above waited for a permit to use a pool connection. Meanwhile the key's lock or one of the
+                // dedicated publishing connections may have become free, so try those connections again.
                 sent = self.append_by_shared(batch).await?;
             }
         }
@@ -97,8 +99,9 @@ impl Inner {
         new: bool,
     ) -> Result<Appended> {
         let events: Vec<&NewEvent> = batch.events.iter().collect();
-        // Cache the handler numbers before the transaction begins. Behind a pooler, each open transaction occupies a
-        // server session. If all of them waited for another session to look up the numbers, they would deadlock.
+        // Look up and cache the numbers that stand for the handlers in the tables before the transaction begins,
+        // because that may need a second connection. Behind a pooler, each open transaction occupies a server
+        // connection, so they would deadlock if all of them waited for another one.
         self.stored_ids_of(&events, None).await?;
         // Override the role's default isolation level. At a stricter level, the transaction could not add deliveries to
         // an event that was committed after its snapshot.
@@ -111,27 +114,31 @@ impl Inner {
             .insert_or_extend(&mut handle, &Row::all(batch, &names), new)
             .await?;
         tx.commit().await.map_err(Error::from)?;
-        // If an earlier statement with an unknown outcome stored the events, no dispatcher was woken for them. In that
-        // case, empty outcomes wake the dispatchers for the whole batch.
+        // Unless the batch is `new`, an earlier statement with an unknown outcome may have stored it without waking any
+        // dispatcher, and the outcomes then list its events as duplicates. Passing no outcomes wakes the dispatchers
+        // for all events of the batch.
         let outcomes = if new { &stored.outcomes[..] } else { &[] };
         self.wakeups.committed(&WakeTargets::of(batch, outcomes));
         Ok(stored)
     }
 
-    /// Tries to store a batch through the shared connections. Either this publisher sends it, possibly with other
-    /// publishers' batches, or another publisher does. If the outcome is in doubt, a batch of one event is resent once,
-    /// alone. A larger batch is left to the transaction.
+    /// Tries to store a batch with one autocommit statement, on one of the dedicated connections that publishes without
+    /// a transaction share. Either this publisher sends it, possibly with other publishers' batches, or another
+    /// publisher does. If the outcome is unknown, a batch of one event is resent once, alone. For a larger batch, the
+    /// caller falls back to an explicit transaction.
     async fn append_by_shared(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let mut fresh = batch.events.iter().all(|event| event.fresh_id);
         let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;
-        // Behind a pooler, a statement needs an explicit transaction, which only the last path provides.
+        // Behind a connection pooler (`settings` is `false`), a statement needs an explicit transaction. `Unsent` makes
+        // the caller fall back to one.
         if !is_small || !self.link.features().settings {
             return Ok(Sent::Unsent);
         }
         let mut sent = Sent::Unsent;
         for _ in 0..2 {
             // Several events that may already exist need a transaction, because adding their missing deliveries takes
-            // further statements. A batch with a contended key would block a shared connection.
+            // further statements. A batch whose ordering key was recently found locked would wait for that lock, and
+            // block a connection that other publishers share.
             if (batch.events.len() > 1 && !fresh) || self.contended_keys.overlaps(batch) {
                 break;
             }
@@ -153,8 +160,9 @@ impl Inner {
         Ok(sent)
     }
 
-    /// Sends a batch on a shared connection. If its ids are newly generated (`fresh`), the same statement also carries
-    /// the batches of queued publishers.
+    /// Sends a batch on one of the connections that publishes without a transaction share. If its ids are newly
+    /// generated (`fresh`), the same statement also carries the batches of the publishers that are waiting for a
+    /// connection.
     async fn send(
         self: &Arc<Self>,
         mut permit: ConnectionPermit,
@@ -173,8 +181,9 @@ impl Inner {
         } else {
             Vec::new()
         };
-        // Leave out batches with a contended key or another subscriptions version. Dropping a `BatchedPublish` makes
-        // its publisher resend alone.
+        // `others` are the batches of waiting publishers, to be sent in the same statement. Leave out any that would
+        // probably wait for a key's lock, and any with another subscriptions version, because a statement checks only
+        // one. Dropping such a batch makes its publisher send it alone.
         others.retain(|other| {
             let other = &other.queued.batch;
             !self.contended_keys.overlaps(other)
@@ -188,8 +197,8 @@ impl Inner {
         let all = events.iter().zip(&names).zip(of);
         let rows = all.map(|((event, names), batch)| Row::new(event, names, batch));
         let mut rows: Vec<Row<'_>> = rows.collect();
-        // A statement uses one clock for all its rows: the publishers' times if any row requires that, else the
-        // server's.
+        // The rows may come from several publishers, but a statement takes all its timestamps from one source: the
+        // publishers' clocks if any row requires that, and otherwise the server's.
         let uses_publisher_clock = rows.iter().any(|row| row.uses_publisher_clock);
         rows.iter_mut()
             .for_each(|row| row.uses_publisher_clock = uses_publisher_clock);
@@ -224,7 +233,9 @@ impl Inner {
     /// Tries to store a batch with one autocommit statement on a pool connection.
     async fn append_by_pool(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let fresh = batch.events.iter().all(|event| event.fresh_id);
-        // Behind a pooler, a statement needs an explicit transaction. So do several events that may already exist.
+        // Leave two cases to the caller's fallback, an explicit transaction: several events that may already exist,
+        // whose missing deliveries take further statements, and any batch behind a connection pooler (`settings` is
+        // `false`).
         if (batch.events.len() > 1 && !fresh) || !self.link.features().settings {
             return Ok(Sent::Unsent);
         }

@@ -1,7 +1,8 @@
 //! Inserts events and their deliveries with one statement, choosing the cheapest statement that fits the batch.
 //!
-//! The statements for few keys store nothing while any transaction is in many-keys mode (see `key_locks`). The
-//! insert is then repeated with the statement for many keys.
+//! Ordering keys are normally locked with advisory locks, but a transaction with too many keys for that locks table
+//! rows instead (*many-keys mode*, see `key_locks`). While any transaction is in that mode, the ordinary statements
+//! store nothing, and the insert is repeated with a slower statement that also locks those rows.
 
 use std::collections::HashSet;
 
@@ -24,8 +25,8 @@ impl Inner {
         if rows.is_empty() {
             return Ok(Stored::All(0));
         }
-        // The statements for fresh ids only report how many deliveries they inserted, so they cannot show whether a
-        // batch without deliveries was stored.
+        // The faster statements for newly generated (`fresh`) ids only report how many deliveries they inserted, so
+        // they cannot show whether a batch without deliveries was stored.
         let fresh = fresh && rows.iter().any(|row| !row.handlers.is_empty());
         let slots = key_lock_ids(rows);
         let locks = KeyLocks::of(handle, slots.len());
@@ -36,8 +37,9 @@ impl Inner {
             if slots.is_empty() || stored.len() > 0 {
                 return Ok(stored);
             }
-            // Nothing was stored: the events already exist, the subscriptions have changed, or some transaction is in
-            // many-keys mode. The statement for many keys handles the last case.
+            // Nothing was stored: the events already exist, the subscriptions have changed, or some transaction has so
+            // many ordering keys that it locks them as table rows instead of with advisory locks. The slower statements
+            // below handle the last case, because they lock those rows too.
         }
         let values = values_of(rows, self.lock_class, Some((slots, locks)), fresh);
         if fresh {
@@ -111,7 +113,8 @@ impl Inner {
     }
 }
 
-/// Which of a statement's events were inserted: the first so many (all or none), or those with the given indexes.
+/// Which of a statement's events were inserted. `All` comes from an all-or-nothing statement, and holds the number of
+/// events or 0. `Some` comes from a statement that skips existing events, and holds the indexes of the inserted ones.
 pub(crate) enum Stored {
     All(usize),
     Some(HashSet<usize>),

@@ -31,16 +31,19 @@ use crate::postgres::sql::MAX_KEY_LOCKS;
 pub(crate) enum KeyLocks {
     /// The transaction has at most [`MAX_KEY_LOCKS`] keys, and takes an advisory lock for each.
     Few = 0,
-    /// The store does not know how many keys the transaction has locked, so the statement counts them in a
-    /// transaction-local setting and chooses the mode itself.
+    /// The store does not know how many keys the transaction has locked, for example because the application opened it.
+    /// The statement then counts them in a transaction-local setting, and itself chooses between advisory locks (few
+    /// keys) and row locks (many keys).
     Counted = 1,
-    /// The transaction has more than [`MAX_KEY_LOCKS`] keys, and locks a row of `busy_keys` for each.
+    /// The transaction has more than [`MAX_KEY_LOCKS`] keys. So many advisory locks could fill the server's lock table,
+    /// so it locks a row of the table `busy_keys` for each key instead.
     Many = 2,
 }
 
 impl KeyLocks {
-    /// Chooses the mode in which the handle's transaction locks `more` keys, in addition to those that it already
-    /// holds.
+    /// Chooses how the handle's transaction locks `more` ordering keys, in addition to those that it already holds:
+    /// with advisory locks (`Few`), with row locks (`Many`), or as the statement decides from its own count
+    /// (`Counted`).
     pub(crate) fn of(handle: &PgHandle<'_>, more: usize) -> Self {
         match &handle.0 {
             _ if more > MAX_KEY_LOCKS => Self::Many,

@@ -6,7 +6,8 @@ use relaybus::store::AppendBatch;
 
 /// The maximum size of an event's payload and headers together, in bytes: 256 MiB.
 pub const MAX_EVENT_BYTES: usize = 256 << 20;
-/// A valid JSON payload of at most this many bytes cannot exceed `MAX_DEPTH`, because each level takes two bytes.
+/// A valid JSON payload of at most this many bytes cannot be nested deeper than `MAX_DEPTH`, because each level takes
+/// two brackets. Its depth is therefore not checked.
 const SHALLOW_BYTES: usize = 2 * MAX_DEPTH;
 /// The maximum nesting depth of arrays and objects in a payload. The server parses JSON recursively on a stack of 2 MB
 /// by default, and exceeding it would abort the caller's transaction.

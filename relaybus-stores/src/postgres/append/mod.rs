@@ -82,8 +82,9 @@ impl Inner {
         first: &NewEvent,
     ) -> Result<Appended> {
         let required: Required = self.require_open(handle, first).await?;
-        // Only the store's own transactions are checked for a self-deadlock. A plain connection may belong to the very
-        // transaction that encloses the caller, which holds the locks itself.
+        // Reject a publish that would wait forever for a key or id that a transaction around the caller has locked.
+        // This is checked only for a transaction that the store opened. A plain connection may belong to that very
+        // enclosing transaction, and would then hold the locks itself.
         if let Some(state) = handle.state() {
             self.own_locks
                 .reject_self_deadlock(Some(&state.holder.transaction), batch)?;
@@ -124,8 +125,9 @@ impl Inner {
         stored
     }
 
-    /// Tries to add a `NOTIFY` to a transaction of the application. Returns `false` if too many other transactions are
-    /// already notifying (see `notify` in `sql/append.sql`).
+    /// Tries to add a `NOTIFY` to a transaction of the application, so that its commit wakes the dispatchers. Returns
+    /// `false` if too many other transactions are already notifying, because PostgreSQL serializes their commits (see
+    /// `notify` in `sql/append.sql`).
     async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
         let values = Values::one("wake", PgValue::text(payload));
         let result = handle
@@ -141,10 +143,11 @@ impl Inner {
         Ok(number(count).is_ok_and(|count| count > 0))
     }
 
-    /// Returns each event's encoded id and alias, and the numbers of its handlers.
+    /// Returns each event's identifiers as the tables store them: its id, its alias (the id to use if its own belongs
+    /// to a different event), and the small integers that stand for its handlers.
     ///
-    /// Without a `transaction`, acquire the connection for the insert before calling this, because opening a connection
-    /// invalidates the cached numbers (see `handler_numbers`).
+    /// Without a `transaction`, acquire the connection for the insert before calling this. A new connection may lead to
+    /// a restored database, and so invalidates the cached handler numbers (see `handler_numbers`).
     pub(crate) async fn stored_ids_of(
         self: &Arc<Self>,
         events: &[&NewEvent],
@@ -267,8 +270,9 @@ impl Inner {
                     outcomes: outcomes.into_iter().flatten().collect(),
                 });
             }
-            // An event was neither inserted nor found, probably because the subscriptions version is outdated. If a
-            // concurrent purge was the cause instead, the bus merely reloads the subscriptions unnecessarily.
+            // An event was neither inserted nor found among the stored ones. The insert stores nothing if the
+            // publisher's version of the subscriptions is outdated, so that is the likely cause. If a concurrent purge
+            // deleted the event instead, the bus merely reloads the subscriptions unnecessarily.
             if may_be_outdated {
                 return Err(Error::subscriptions_changed(Vec::new()));
             }

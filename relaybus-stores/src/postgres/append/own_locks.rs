@@ -30,12 +30,15 @@ fn locks(event: &NewEvent) -> impl Iterator<Item = Lock> {
     let key = event
         .order_key()
         .map(|key| Lock::Key(key_lock_id(key_hash(key.as_str()))));
-    // No other publish can use an id that the bus has just generated, so such an id is not tracked.
+    // Only a caller-supplied id is a lock that another publish could wait for. No other publish can use an id that the
+    // bus has just generated.
     let id = (!event.fresh_id).then(|| Lock::Id(event.envelope.id.clone()));
     key.into_iter().chain(id)
 }
 
-/// The locks that each of the store's open transactions holds in this process.
+/// The ordering keys and event ids that each of the store's open transactions in this process has locked by publishing.
+/// A publish that is called inside such a transaction, but uses another connection, would wait for them forever, so the
+/// store rejects it.
 #[derive(Debug, Default)]
 pub(crate) struct OwnLocks(Mutex<Vec<(Database, HashSet<Lock>)>>);
 
@@ -73,7 +76,8 @@ impl OwnLocks {
     }
 }
 
-/// One transaction's entry in [`OwnLocks`]. Dropping it removes the entry.
+/// One transaction's entry in [`OwnLocks`], the registry of locked ordering keys and event ids with which the store
+/// detects self-deadlocks. Dropping it removes the entry.
 #[derive(Debug)]
 pub(crate) struct TransactionLocks {
     /// Identifies the transaction, and reports whether the calling code runs inside it.
@@ -95,7 +99,8 @@ impl TransactionLocks {
         }
     }
 
-    /// Records the keys and ids of a batch that the transaction is about to lock.
+    /// Records the ordering keys and event ids of a batch that the transaction is about to lock, so that a nested
+    /// publish on another connection is rejected instead of waiting for them forever.
     pub(crate) fn record(&mut self, batch: &AppendBatch) {
         let mut taken = batch.events.iter().flat_map(locks).peekable();
         if taken.peek().is_none() {

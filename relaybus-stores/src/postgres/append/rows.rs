@@ -31,8 +31,8 @@ pub(crate) fn targets_of(rows: &[Row<'_>]) -> WakeTargets {
     targets
 }
 
-/// Deliveries do not record the size of an event of at most this many bytes, and claims do not count it toward their
-/// byte limit.
+/// A delivery's row records the size of its event, so that a claim can limit the bytes that it loads. For an event of
+/// at most this many bytes the size is left out, which keeps most rows small, and claims do not count it.
 const SMALL_BYTES: usize = 4_096;
 
 /// The cap on an event's delay, which keeps its due time within the range of `timestamptz`.
@@ -41,7 +41,8 @@ const MAX_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
 /// The numbers that stand for an event's handlers in the tables, in the handlers' order and without duplicates.
 pub(crate) type Numbers = SmallVec<[i16; 4]>;
 
-/// An event's identifiers in their stored form: its encoded id and alias, and the numbers of its handlers.
+/// An event's identifiers as the tables store them: its id, its alias (the id to use if its own belongs to a different
+/// event), and the small integers that stand for its handlers.
 pub(crate) struct StoredIds {
     pub(crate) id: Vec<u8>,
     pub(crate) alias: Option<Vec<u8>>,
@@ -57,10 +58,12 @@ pub(crate) struct Row<'e> {
     /// The version of the subscriptions from which the publisher chose the handlers. It is the same for all rows of a
     /// statement.
     pub(crate) version: Option<i64>,
-    /// What the statement checks about its transaction. It is the same for all rows of a statement.
+    /// How the inserting statement checks that the caller's transaction is still open. It is the same for all rows of a
+    /// statement.
     pub(crate) required: Required,
-    /// The `NOTIFY` payload that the statement sends if its transaction has already been allowed to notify. It is the
-    /// same for all rows of a statement.
+    /// The payload of the `NOTIFY` that wakes the dispatchers for these events. The inserting statement sends it only
+    /// if an earlier publish has already added a `NOTIFY` to the same transaction, which saves a separate statement. It
+    /// is the same for all rows of a statement.
     pub(crate) wake: Option<&'e str>,
     pub(crate) handlers: &'e Numbers,
     pub(crate) now: Timestamp,
@@ -100,13 +103,14 @@ impl<'e> Row<'e> {
         self.event.due_at <= self.now && !self.handlers.is_empty()
     }
 
-    /// The publisher's time of storing, or `None` to use the server's clock.
+    /// The event's creation time on the publisher's clock, or `None` if the statement should use the server's clock.
     pub(crate) fn publisher_time(&self) -> Option<Timestamp> {
         self.uses_publisher_clock.then_some(self.now)
     }
 
-    /// The value of the parameter `due`. With the publisher's clock, this is the due time. With the server's clock, it
-    /// is the delay, encoded as a time after the Unix epoch.
+    /// The value of the inserting statement's parameter `due`. If the event is timed by the publisher's clock, this is
+    /// its due time. Otherwise it is the event's delay, encoded as a time after the Unix epoch, which the server adds
+    /// to its own time.
     pub(crate) fn due(&self) -> Timestamp {
         let due_at = self.event.due_at;
         if self.uses_publisher_clock {
@@ -155,7 +159,8 @@ impl<'e> Row<'e> {
         Cow::Borrowed(self.event.envelope.payload.as_str())
     }
 
-    /// The bytes of the payload and headers, or 0 for a small event. See `size` in `sql/append.sql`.
+    /// The size of the payload and headers in bytes, which a claim counts toward its limit on the bytes that it loads.
+    /// It is 0 for a small event, which claims do not count. See `size` in `sql/append.sql`.
     fn size(&self) -> i32 {
         let envelope = &self.event.envelope;
         let (payload, headers) = (envelope.payload.as_str(), envelope.headers.as_json());
@@ -204,8 +209,8 @@ impl<'e> Row<'e> {
 
 /// The parameter values for the statements that insert a batch: one array for each column.
 ///
-/// An array is left empty if every row has the column's usual value. The statement then uses a scalar parameter, such
-/// as `type` for `types`, or null.
+/// To keep the message small, an array is left empty if all rows have the same value or none. The statement then uses a
+/// scalar parameter, such as `type` for the array `types`, or null.
 pub(crate) fn values_of<'e>(
     rows: &[Row<'e>],
     lock_class: i32,
@@ -290,7 +295,8 @@ fn push_events<'e>(values: &mut Values<'e>, rows: &[Row<'e>]) {
     values.push("same_handlers", PgValue::Int2s(same));
 }
 
-/// Collects one column of `rows`, or returns an empty array if every value equals `usual`.
+/// Collects one column of `rows` as an array parameter. Returns an empty array if every value equals `usual`, because
+/// the statement then uses that value for all rows.
 fn unless_uniform<'e, T: PartialEq>(
     rows: &[Row<'e>],
     usual: &T,
@@ -302,8 +308,9 @@ fn unless_uniform<'e, T: PartialEq>(
     }
 }
 
-/// The handler numbers of all events, concatenated in `all`. `firsts` and `lasts` give each event's slice of that
-/// array, as 1-based inclusive bounds.
+/// The handlers of a batch's events, as the small integers that stand for them in the tables. PostgreSQL has no ragged
+/// arrays, so the lists are concatenated in `all`. `firsts` and `lasts` give each event's slice of that array, as
+/// 1-based inclusive bounds.
 #[derive(Default)]
 struct Handlers {
     all: Vec<i16>,
@@ -311,8 +318,8 @@ struct Handlers {
     lasts: Vec<i32>,
 }
 
-/// Concatenates the events' handler numbers. If all events have the same handlers, the second value is that common
-/// list, and the slice bounds are left empty.
+/// Concatenates the events' lists of handlers into one array parameter, with the bounds of each event's slice. If all
+/// events have the same handlers, the second value is that common list, and the bounds are left empty.
 fn handlers_of(rows: &[Row<'_>]) -> (Handlers, Vec<i16>) {
     let mut handlers = Handlers::default();
     for row in rows {
@@ -340,7 +347,8 @@ struct Deliveries<'e> {
     keys: Vec<Option<i64>>,
     /// The 1-based position of each delivery's event in the batch.
     positions: Vec<i32>,
-    /// The size of each delivery's event in bytes, or 0 for a small event. Empty if all events are small.
+    /// The size of each delivery's event in bytes, with which a claim limits how much it loads. It is 0 for an event of
+    /// at most `SMALL_BYTES`, and the array is empty if all events are that small.
     sizes: Vec<i32>,
 }
 

@@ -47,28 +47,32 @@ use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, tim
 use crate::postgres::connection::login::CurrentOptions;
 use crate::postgres::connection::pooler::{ServerLink, adapt_options};
 
-/// The number of shared connections. While one waits for its commit, the other can send. With more connections, fewer
-/// events would share a statement.
+/// The number of dedicated connections that all publishes without a transaction share. While one waits for its commit,
+/// the other can send. Publishers that wait for a connection are batched into one statement, so more connections would
+/// mean smaller batches.
 pub(crate) const PUBLISHING_CONNECTIONS: usize = 2;
-/// The maximum number of events in one statement on a shared connection. `MAX_BYTES` limits their total size. A larger
-/// batch uses
-/// the pool, so that small publishes do not wait behind it.
+/// The maximum number of events in one statement on the connections that publishes without a transaction share.
+/// `MAX_BYTES` limits their total size. A larger batch uses the connection pool, so that small publishes do not wait
+/// behind it.
 pub(crate) const MAX_EVENTS: usize = 100;
 pub(crate) const MAX_BYTES: usize = 256 << 10;
 /// The interval of the check for idle connections. A connection that stays unused between two checks is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a publisher waits in the queue before it falls back to the pool. This is longer than a typical disk stall,
-/// because such a stall would delay commits on the pool too.
+/// How long a publisher waits for one of the dedicated publishing connections before it falls back to the connection
+/// pool. This is longer than a typical disk stall, because such a stall would delay commits on the pool too.
 const QUEUE_TIMEOUT: Duration = SERVER_TIMEOUT;
 const SETTINGS: [(&str, &str); 4] = [
     ("default_transaction_isolation", "read committed"),
-    // In milliseconds: longer than a commit takes, and shorter than the server's `deadlock_timeout`.
+    // The wait for an ordering key's lock, in milliseconds. It is longer than another publisher's commit takes. It is
+    // shorter than the server's `deadlock_timeout`, so that a deadlock fails this statement rather than an application
+    // transaction.
     ("lock_timeout", "50"),
     ("plan_cache_mode", "force_generic_plan"),
     ("jit", "off"),
 ];
 
-/// A copy of a queued publisher's batch, which another publisher can send for it.
+/// A copy of the batch of a publisher that waits for a connection. The publisher that gets the next connection can send
+/// it together with its own batch.
 pub(crate) struct QueuedBatch {
     pub(crate) batch: AppendBatch,
     bytes: usize,
@@ -91,19 +95,21 @@ pub(crate) fn bytes_of(batch: &AppendBatch) -> usize {
     batch.events.iter().map(of).sum()
 }
 
-/// The result of a publisher's request for a shared connection.
+/// The result of a publisher's request for one of the connections that publishes without a transaction share.
 pub(crate) enum SendOutcome {
-    /// The publisher got a permit and sends its events itself.
+    /// The publisher may use a connection, and sends its events itself.
     Send(ConnectionPermit),
-    /// Another publisher has stored the events.
+    /// Another publisher has stored the events, in one statement with its own.
     Stored,
     /// The events were not sent. The publisher falls back to the pool.
     Unsent,
-    /// The events were sent, but the result is unknown. The publisher resends them on its own.
+    /// Another publisher took the events to send them, but did not confirm that they are stored. The waiting publisher
+    /// resends them on its own.
     InDoubt,
 }
 
-/// The shared connections and the queue of publishers that wait for them.
+/// The dedicated connections that all publishes without a transaction share, and the queue of publishers that wait for
+/// them.
 #[derive(Debug)]
 pub(crate) struct SharedConnections {
     login: CurrentOptions,
@@ -115,7 +121,8 @@ pub(crate) struct SharedConnections {
 struct State {
     /// The idle connections, with the most recently used one last.
     free: Vec<IdleConnection>,
-    /// The number of permits that publishers hold, plus the connections in `free`.
+    /// How many of the `PUBLISHING_CONNECTIONS` are accounted for: those that publishers are using or opening, plus the
+    /// idle ones in `free`.
     taken: usize,
     waiting: VecDeque<Waiting>,
     /// The ticket number of the publisher that joined the queue most recently.
@@ -135,7 +142,8 @@ struct IdleConnection {
 
 struct Waiting {
     number: u64,
-    /// The batch for another publisher to send, or `None` if this publisher must send it alone.
+    /// A copy of the waiting publisher's batch, which the next publisher to get a connection may send with its own.
+    /// `None` if the batch must be sent alone, because its events may already exist.
     queued: Option<QueuedBatch>,
     reply: oneshot::Sender<Reply>,
 }
@@ -173,8 +181,9 @@ impl SharedConnections {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the caller gets a permit, or until another publisher has sent the caller's batch. `queued` copies
-    /// that batch, and is called only if the caller has to join the queue.
+    /// Waits until the caller may use one of the shared connections, or until another publisher has sent the caller's
+    /// batch together with its own. `queued` copies the batch for that purpose, and is called only if the caller has to
+    /// wait.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         queued: impl FnOnce() -> Option<QueuedBatch>,
@@ -237,7 +246,8 @@ impl SharedConnections {
         }
     }
 
-    /// Passes a released permit to the first waiting publisher. If none is waiting, the connection becomes idle.
+    /// Passes the right to use a connection, and the connection if it is open, to the first waiting publisher. If none
+    /// is waiting, the connection becomes idle.
     fn release(self: &Arc<Self>, connection: Option<PgConnection>, is_shared: bool) {
         let first = {
             let mut state = self.state();
@@ -257,8 +267,8 @@ impl SharedConnections {
                 }
             }
         };
-        // Send without holding the mutex. If the receiver has gone, the permit is dropped, which calls this method
-        // again.
+        // Pass the connection to the waiting publisher without holding the mutex. If that publisher has been cancelled,
+        // its permit is dropped here, which calls this method again and locks the mutex.
         drop(
             first
                 .0
@@ -292,7 +302,8 @@ impl SharedConnections {
         }
     }
 
-    /// Like [`SharedConnections::close`], but drops the idle connections instead of closing them gracefully.
+    /// Like [`SharedConnections::close`], but does not wait: it drops the idle connections instead of closing them
+    /// gracefully.
     pub(crate) fn force_close(&self) {
         drop(self.end());
     }
@@ -341,11 +352,13 @@ async fn close_idle(shared: Weak<SharedConnections>) {
     }
 }
 
-/// The exclusive right to use one shared connection. Dropping it passes it to the next waiting publisher.
+/// The exclusive right to use one of the connections that publishes without a transaction share. Dropping it passes it
+/// to the next waiting publisher.
 pub(crate) struct ConnectionPermit {
     shared: Arc<SharedConnections>,
     connection: Option<PgConnection>,
-    /// Whether the connection's previous statement carried the batches of several publishers.
+    /// Whether the connection's previous statement carried the batches of several publishers. If so, the next sender
+    /// yields once, so that those publishers can queue their next batches in time.
     is_shared: bool,
 }
 
@@ -367,10 +380,12 @@ impl ConnectionPermit {
         Ok(opened)
     }
 
-    /// Takes from the front of the queue as many batches as fit into one statement together with `batch`.
+    /// Takes the batches of the longest-waiting publishers, as many as fit into one statement together with the
+    /// caller's `batch`. The caller sends them all.
     pub(crate) async fn take_queued(&mut self, batch: &AppendBatch) -> Vec<BatchedPublish> {
-        // The publishers of the previous statement have just been notified, and are likely to publish again. Yield, so
-        // that they can join the queue in time for this statement.
+        // `is_shared` means that the connection's previous statement stored the events of several publishers. They have
+        // just learned the result, and are likely to publish again. Yield, so that they can join the queue in time for
+        // this statement.
         if self.is_shared {
             tokio::task::yield_now().await;
         }
@@ -426,8 +441,8 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// A queued publish that another publisher has taken over to send. Dropping it reports [`SendOutcome::InDoubt`] to the
-/// waiting publisher.
+/// The batch of a waiting publisher, which another publisher has taken to send together with its own. Dropping it
+/// reports [`SendOutcome::InDoubt`] to the waiting publisher, which then sends the batch itself.
 pub(crate) struct BatchedPublish {
     pub(crate) queued: QueuedBatch,
     reply: oneshot::Sender<Reply>,

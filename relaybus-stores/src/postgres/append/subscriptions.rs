@@ -63,8 +63,8 @@ impl Inner {
         }
         match self.subscriptions_from_outside(version).await {
             Some(read) => read.map(Some),
-            // A serialization failure makes the caller retry, and the new transaction's snapshot has the current
-            // subscriptions.
+            // No second connection was available to read the subscriptions, and this transaction's snapshot is too old
+            // to see the current ones. A serialization failure makes the caller retry with a new snapshot.
             None if is_outdated => Err(Error::SerializationFailure {
                 source: Some(unavailable().into()),
             }),
@@ -72,8 +72,8 @@ impl Inner {
         }
     }
 
-    /// Reads the subscriptions in the publisher's transaction. This also caches their handlers' numbers, which a
-    /// transaction with an older snapshot might not see.
+    /// Reads the subscriptions in the publisher's transaction. This also caches the numbers that stand for their
+    /// handlers in the tables, because another publisher's transaction with an older snapshot might not see those.
     async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
         use PgColumn::{Int8, Text};
         let opened: u64 = self.link.connection_epoch();
@@ -111,9 +111,10 @@ impl Inner {
         Ok(subscriptions)
     }
 
-    /// Switches to the statements that check the subscriptions version, now that the tables are known to have one. This
-    /// is needed if the store was never set up or verified, or if the tables have been upgraded since. The remaining
-    /// checks, such as that for a pooler, need a connection and run in the background.
+    /// Switches the store to the SQL statements for a schema with subscriptions, after a publisher has found that the
+    /// tables have them. This is needed if the store was never set up or verified, or if the tables have been upgraded
+    /// since. The remaining detection, of a connection pooler and of the store's SQL functions, needs another
+    /// connection and so runs in the background.
     fn note_additions(self: &Arc<Self>, has_queues: bool) {
         if self.sql.has_additions() {
             return;
@@ -123,12 +124,13 @@ impl Inner {
         }
         self.sql.set_has_additions(true);
         let inner: Arc<Self> = Arc::clone(self);
-        // An error is ignored, because without these checks the store merely uses slower statements.
+        // An error is ignored, because until the detection succeeds the store merely uses slower statements.
         detach(async move { drop(inner.detect_additions().await) });
     }
 
-    /// Returns the subscriptions from the cache if it has the current `version`, and otherwise reads them on a second
-    /// connection. Returns `None` if no connection was available in time.
+    /// Gets the subscriptions for a publisher that cannot read them in its own transaction: from the store's cache if
+    /// that has the current `version`, and otherwise on a second connection. Returns `None` if no connection was
+    /// available in time.
     async fn subscriptions_from_outside(
         self: &Arc<Self>,
         version: Option<i64>,

@@ -1,4 +1,5 @@
-//! The adapter for deadpool-postgres. The parent module chooses the release.
+//! The adapter for deadpool-postgres. It is compiled once for each supported release, which the parent module imports
+//! as `client`.
 
 use std::error::Error;
 use std::fmt;

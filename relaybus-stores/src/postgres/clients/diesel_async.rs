@@ -34,8 +34,8 @@ fn depth_of(connection: &mut AsyncPgConnection) -> u32 {
     depth(Manager::transaction_manager_status_mut(connection))
 }
 
-/// Whether a nested transaction was cancelled while it began or ended. Diesel's next transaction call would then panic in a
-/// debug build.
+/// Whether a nested transaction was cancelled while it began or ended. Diesel's next transaction call would then panic
+/// in a debug build.
 fn was_cancelled(connection: &mut AsyncPgConnection) -> bool {
     // Diesel reports any connection with an open transaction as broken, so the transaction status is removed during the
     // check.
@@ -63,7 +63,8 @@ async fn run(
         let affected: usize = ExecuteDsl::execute(sql, connection).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(affected as u64));
     }
-    // `RunQueryDsl` cannot be implemented for `Sql` in a way that both releases accept.
+    // Call `internal_load` instead of the usual `RunQueryDsl::load`, because `RunQueryDsl` cannot be implemented for
+    // `Sql` in a way that both supported releases of diesel-async accept.
     let rows = LoadQuery::<_, UntypedRow>::internal_load(sql, connection)
         .await
         .map_err(failed)?;
@@ -118,7 +119,8 @@ impl PgClientPool for Pool<AsyncPgConnection> {
 
     async fn roll_back(mut open: Open) {
         let connection: &mut AsyncPgConnection = &mut open;
-        // At a greater depth Diesel would only roll back a savepoint, so the connection is closed instead.
+        // If a nested transaction is still open, Diesel would only roll back its savepoint. The connection is then not
+        // released, so dropping `open` closes it.
         if depth_of(connection) == 1
             && !was_cancelled(connection)
             && Manager::rollback_transaction(connection).await.is_ok()

@@ -33,8 +33,9 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// Defaults to `false`.
     const ENDS_UNNOTICED: bool = false;
 
-    /// Whether the client can roll back to the savepoint of an earlier nested transaction, as sqlx does after a cancelled
-    /// nested commit. Events then share no transaction in which a savepoint remains. Defaults to `true`.
+    /// Whether the client can roll back to the savepoint of an earlier nested transaction, as sqlx does after a
+    /// cancelled nested commit. That could undo the writes of another event in the same transaction, so the store then
+    /// lets several events share a transaction only while no savepoint remains in it. Defaults to `true`.
     const REUSES_SAVEPOINTS: bool = true;
 
     /// Returns the maximum number of connections in the pool.
@@ -59,10 +60,11 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// be used again.
     fn roll_back(transaction: Self::Transaction) -> impl Future<Output = ()> + Send;
 
-    /// Ends a transaction that has done nothing, and returns its connection to the pool. If that fails, the connection must
-    /// not be used again.
+    /// Ends a transaction that has done nothing, and returns its connection to the pool. If that fails, the connection
+    /// must not be used again.
     ///
-    /// Such a transaction follows each commit. The default rolls it back, which the server's statistics count as a failure, so
+    /// The store commits with plain SQL and begins such a transaction in the same message, because the client still
+    /// considers one to be open. The default rolls it back, which the server's statistics count as a failure, so
     /// implement this with a commit.
     fn end_empty(transaction: Self::Transaction) -> impl Future<Output = ()> + Send {
         Self::roll_back(transaction)

@@ -1,4 +1,5 @@
-//! The adapter for SeaORM. The parent module chooses the release, and supplies what differs between releases.
+//! The adapter for SeaORM. It is compiled once for each supported release. The parent module imports that release as
+//! `client`, and supplies the functions that differ between releases.
 //!
 //! SeaORM panics on an array that contains a null, and has no timestamp type without further features. Such values are
 //! therefore bound as text, which the statements cast. SeaORM always prepares a statement that has parameters.
@@ -110,7 +111,8 @@ impl PgClientPool for DatabaseConnection {
     const ENDS_UNNOTICED: bool = true;
 
     fn max_connections(&self) -> u32 {
-        // SeaORM panics for any other database. `begin_transaction` reports that mistake.
+        // `get_postgres_connection_pool` panics if the connection is not a PostgreSQL one. `begin_transaction` reports
+        // that mistake as an error.
         let pool = is_postgres(self).then(|| self.get_postgres_connection_pool());
         pool.map_or(1, |pool| pool.options().get_max_connections())
     }

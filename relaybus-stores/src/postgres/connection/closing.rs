@@ -1,8 +1,10 @@
-//! Closes the store's connections: when its last bus stops, or when the application closes the pool that it has supplied.
+//! Closes the store's connections: when its last bus stops, or when the application closes the pool that it has
+//! supplied.
 //!
-//! In the second case the bus may still be running, as at the end of a `#[sqlx::test]`. Its sessions stop claiming, and each
-//! one closes as soon as its calls have ended and their results are stored. The other connections close with the last
-//! session, because they hold the liveness lock. `publish_detached` and admin queries still work afterwards, on new connections.
+//! In the second case the bus may still be running, as at the end of a `#[sqlx::test]`. Its sessions stop claiming, and
+//! each one closes as soon as its handlers have returned and their results are stored. The other connections close with
+//! the last session, because one of them holds the liveness lock. `publish_detached` and admin queries still work
+//! afterwards, on new connections.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -30,7 +32,8 @@ impl Inner {
         self.internal_pool.close().await;
     }
 
-    /// Starts the task that waits for the application to close its pool.
+    /// If the application has supplied the pool, starts a task that waits for it to be closed. The task then wakes the
+    /// dispatchers, which end their sessions, and closes the store's own connections if no session is open.
     pub(crate) fn watch_supplied_pool(self: &Arc<Self>) {
         if self.owns_pool {
             return;

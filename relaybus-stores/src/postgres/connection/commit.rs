@@ -1,8 +1,8 @@
 //! The state and the commit that the store's transactions share, whichever client has opened them.
 //!
-//! The commit takes one round trip, together with the completion of a handler's deliveries. Another transaction follows it,
-//! because the client still considers one to be open. That transaction either serves the handler's next delivery (*chaining*),
-//! or stays empty and is committed when the connection is reused or returned.
+//! The commit takes one round trip, together with the completion of a handler's deliveries. Another transaction follows
+//! it, because the client still considers one to be open. That transaction either serves the handler's next delivery
+//! (*chaining*), or stays empty and is committed when the connection is reused or returned.
 //!
 //! Invariant: when several events share a transaction (*shared events*), the writes of one event commit only with its
 //! completion, even if another event's handler commits, rolls back or cancels a nested transaction. Handwritten SQL can
@@ -34,30 +34,36 @@ use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
 
-/// The SQLSTATE with which the function in `sql/complete_function.sql` rejects a delivery that the worker no longer holds.
+/// The custom SQLSTATE that the SQL function for completing deliveries (`sql/complete_function.sql`) raises if the
+/// worker's fencing token is outdated.
 const LEASE_LOST: &str = "RB002";
-/// Fails if the transaction is aborted, or if it lacks the setting with which the store marks its own transactions. The
-/// error comes from reading a setting that does not exist.
+/// Checks that the transaction that the store began is still open. It fails if the transaction is aborted, or lacks the
+/// transaction-local setting that the store sets at `BEGIN`. Plain SQL cannot raise an error, so it reads a setting
+/// that does not exist.
 pub(crate) const CHECK_MARKER: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
     THEN current_setting('relaybus.transaction_has_ended') END";
-/// Fails with [`IN_SAVEPOINT`] while a savepoint exists. `ROLLBACK TO` keeps its savepoint, so this detects such a
-/// rollback.
+/// Fails with [`IN_SAVEPOINT`] while a savepoint exists, because PostgreSQL cannot export a snapshot there. When
+/// several events share a transaction, this detects a handler that has rolled back to an earlier event's savepoint,
+/// because `ROLLBACK TO` keeps its savepoint.
 const NO_SAVEPOINT: &str = "SELECT pg_export_snapshot()";
 const IN_SAVEPOINT: &str = "25001";
-/// Makes a handler's own `COMMIT` fail: a commit runs the query of a `WITH HOLD` cursor, and this query raises an
-/// error. Declaring the cursor takes a snapshot, so it cannot precede a handler's `SET TRANSACTION`.
+/// Makes a handler's own `COMMIT` fail while several events share a transaction, where it would commit the earlier
+/// events' writes without completing their deliveries. A commit runs the query of a `WITH HOLD` cursor, and this query
+/// raises an error. Declaring the cursor takes a snapshot, so it cannot precede a handler's `SET TRANSACTION`.
 const FORBID_COMMIT: &str = "DECLARE relaybus_shared CURSOR WITH HOLD FOR SELECT current_setting('relaybus.transaction_has_ended')";
 const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
 
-/// Everything that a transaction has besides its connection. Declare this field after the connection, so that it is
-/// dropped later, and a handler's share of the pool is released only after the connection.
+/// The state of a transaction that the store has opened, apart from its connection. It holds a handler's permit to use
+/// a pool connection, so declare it after the connection: the permit is then dropped only after the connection.
 pub(crate) struct CommitState {
-    /// The statements that begin the next transaction on this connection, or `None` if the connection returns to its
-    /// pool after each commit.
+    /// The statements that follow each commit to begin the transaction for the handler's next delivery on the same
+    /// connection, or `None` if the connection returns to its pool after each commit.
     chain: Option<String>,
-    /// Whether the server session is read-only outside this transaction.
+    /// Whether the store has made the connection read-only outside this transaction. If the application ends the
+    /// transaction itself, its later writes then fail instead of committing one by one.
     pub(crate) is_guarded: bool,
-    /// Whether several events share this transaction, so that [`FORBID_COMMIT`] is in force.
+    /// Whether several events are handled in this transaction, so that the store has run [`FORBID_COMMIT`] to make a
+    /// handler's own `COMMIT` fail.
     is_shared: bool,
     pub(crate) flags: TransactionState,
     wakeups: Arc<Wakeups>,
@@ -101,7 +107,9 @@ pub(crate) enum CommitOutcome {
 
 /// The parts of a commit that depend on the client.
 pub(crate) trait Commits: StoreTransaction {
-    /// See [`PgClientPool::REUSES_SAVEPOINTS`](crate::postgres::clients::PgClientPool::REUSES_SAVEPOINTS).
+    /// Whether the client can roll back to the savepoint of an earlier nested transaction, which could undo the writes
+    /// of another event in the same transaction. See
+    /// [`PgClientPool::REUSES_SAVEPOINTS`](crate::postgres::clients::PgClientPool::REUSES_SAVEPOINTS).
     const REUSES_SAVEPOINTS: bool;
 
     fn state(&mut self) -> &mut CommitState;
@@ -120,7 +128,9 @@ pub(crate) trait Commits: StoreTransaction {
     fn release(self, is_usable: bool) -> impl Future<Output = ()> + Send;
 }
 
-/// Implements [`StoreTransaction::protect_writes`].
+/// Implements [`StoreTransaction::protect_writes`], which the bus calls after each of several events that share a
+/// transaction. It checks that the transaction is still open. The first call also keeps the handlers of later events
+/// from committing the writes so far.
 pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<(), Error> {
     let state = transaction.state();
     match (state.is_shared, state.is_guarded) {
@@ -128,7 +138,8 @@ pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<()
         (true, false) => check(transaction, CHECK_MARKER).await,
         (false, _) => {
             let mut statements = vec![CHECK_MARKER];
-            // A rollback to an older savepoint would also remove the cursor, so check that no savepoint exists.
+            // `FORBID_COMMIT` declares a cursor that makes a handler's own `COMMIT` fail. A rollback to an older
+            // savepoint would remove that cursor, so check first that no savepoint exists.
             statements.extend(T::REUSES_SAVEPOINTS.then_some(NO_SAVEPOINT));
             statements.push(FORBID_COMMIT);
             check(transaction, &statements.join("; ")).await?;
@@ -147,8 +158,9 @@ pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Resu
     })
 }
 
-/// Runs the `completion` statement and the checks, and commits unless one of them fails. Returns the next transaction
-/// on the same connection, if the caller `wants_chain` and chaining is enabled.
+/// Commits in one round trip. The same message first runs the `completion` statement, which completes a handler's
+/// deliveries, and checks that the transaction is intact. If either fails, nothing commits. Returns a new transaction
+/// on the same connection for the handler's next delivery, if the caller `wants_chain` and `chain_transactions` is on.
 pub(crate) async fn commit_after<T: Commits>(
     mut transaction: T,
     completion: Option<&str>,
@@ -166,7 +178,8 @@ pub(crate) async fn commit_after<T: Commits>(
         (state.is_guarded && chain.is_none()).then_some(UNGUARD),
     ];
     let before: Vec<&str> = checks.into_iter().flatten().collect();
-    // `AND CHAIN` passes on the isolation level, so it only suits a transaction that nothing will use.
+    // The client library still considers a transaction open, so another one must follow the commit. `AND CHAIN` would
+    // pass on this transaction's isolation level, so it is used only if the next transaction stays empty.
     let from_commit: &[&str] = match &chain {
         Some(begin) => &["COMMIT", begin],
         None if state.is_guarded => &["COMMIT", "BEGIN"],

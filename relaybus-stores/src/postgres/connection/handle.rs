@@ -55,8 +55,9 @@ pub(crate) struct TransactionState {
     pub(crate) call_in_progress: bool,
     /// Whether the transaction's connection was lost.
     pub(crate) lost: bool,
-    /// Whether the commit can skip its check that the transaction is still open. That is so if the last statement
-    /// stored an event, which makes the same check, and the application has not had access to the connection since.
+    /// Whether the commit can skip its check that the application has not ended the transaction. That is so if the last
+    /// statement stored an event, because that statement makes the same check, and the application has not had access
+    /// to the connection since.
     pub(crate) is_verified: bool,
     /// The transaction's timeout.
     pub(crate) budget: Option<Duration>,
@@ -114,8 +115,9 @@ pub trait PgClient: Send {
     /// Like [`query`](Self::query), but leaves no prepared statement on the server. The store calls this method when
     /// its prepared statements are turned off. The default calls `query`.
     ///
-    /// The store also calls it, without values and columns, to check that a transaction is open. Send such a statement in one
-    /// round trip, so that a pooler cannot split it between sessions. Override this method if `query` takes more.
+    /// The store also calls it, without values and columns, to check that a transaction is open. Send such a statement
+    /// in one round trip, so that a pooler cannot split it between sessions. Override this method if `query` takes
+    /// more.
     ///
     /// # Errors
     /// The same as for `query`.
@@ -138,9 +140,9 @@ pub trait PgClient: Send {
     /// Sends `statement` ahead of the next query without waiting for its result, and returns whether it did.
     ///
     /// Implement this if the client parses and runs a query in one round trip and also implements
-    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). Such a query cannot otherwise tell that its
-    /// transaction has ended.
-    /// `prepared` is whether the store will call `query` rather than `query_unprepared`.
+    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). The store cannot detect from inside such a query
+    /// that the transaction has ended, so it first sends a `statement` that sets a transaction-local marker. `prepared`
+    /// is whether the store will call `query` rather than `query_unprepared`.
     fn send_ahead(&mut self, _statement: &str, _prepared: bool) -> bool {
         false
     }
@@ -315,8 +317,8 @@ impl RunError {
         }
     }
 
-    /// Like [`Self::into_error`], but reports the server's timeout errors as `TransactionTimeout` if the transaction
-    /// has a timeout (`budget`).
+    /// Converts this to a relaybus error about the operation `what`. If the transaction has a timeout (`budget`), the
+    /// server's timeout errors become `TransactionTimeout`.
     pub(crate) fn into_error_within(self, what: &str, budget: Option<Duration>) -> Error {
         match (budget, self.code().as_deref()) {
             (Some(budget), Some("57014" | "25P03" | "25P04")) => Error::TransactionTimeout {

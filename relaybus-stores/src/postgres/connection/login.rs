@@ -34,8 +34,9 @@ impl CurrentOptions {
         self.pool.connect_options().as_ref().clone()
     }
 
-    /// Calls `take` with the pool's options if they have been replaced since the previous call. Concurrent callers wait
-    /// until `take` returns, so that none of them connects with the old options.
+    /// Calls `take` with the pool's connect options if the application has replaced them since the previous call, for
+    /// example to rotate a password. Concurrent callers wait until `take` returns, so that none of them connects with
+    /// the old options.
     pub(crate) fn if_changed(&self, take: impl FnOnce(PgConnectOptions)) {
         let now = self.pool.connect_options();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);

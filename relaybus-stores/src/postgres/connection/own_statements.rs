@@ -3,8 +3,8 @@
 //! Each statement is its own transaction. Behind a pooler it is wrapped in an explicit transaction, because sqlx
 //! sends a statement in two parts and the pooler could switch the server session between them.
 //!
-//! These statements are rare, so their pool normally has one connection. It grows only while statements really overlap, and
-//! [`trim`] shrinks it again.
+//! These statements are rare, so their pool normally has one connection. It grows only while statements really overlap,
+//! and [`trim`] shrinks it again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +54,9 @@ impl Inner {
         Ok(pool)
     }
 
-    /// Returns a pool on which to check the application's connection settings. If the store owns the transaction pool,
-    /// this is the internal pool, so that the transaction pool opens no connection until it is needed.
+    /// Returns a pool on which to check how the application's connections are configured, such as TLS and
+    /// `search_path`. If the store has created the transaction pool itself, the internal pool has the same options and
+    /// is used instead, so that the transaction pool opens no connection until it is needed.
     pub(crate) async fn pool_for_checks(&self) -> Result<&PgPool> {
         if self.owns_pool {
             self.internal_pool().await
@@ -100,8 +101,9 @@ impl Inner {
             .map_err(|error| self.failed(what, error))
     }
 
-    /// Like [`Inner::fetch`], but returns sqlx's error, or `Err(None)` if the Tokio runtime has shut down. The probe
-    /// for a pooler must have run already.
+    /// Runs a statement in its own transaction on the internal pool, and returns sqlx's error, or `Err(None)` if the
+    /// Tokio runtime has shut down. `detect_pooler` must have run already, because the statement needs an explicit
+    /// transaction behind a connection pooler.
     async fn try_fetch(
         &self,
         statement: &Statement,

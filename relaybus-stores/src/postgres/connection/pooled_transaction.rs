@@ -1,7 +1,7 @@
 //! A connection that the store has taken from a sqlx pool, and how it returns there.
 //!
-//! On the store's own pool, without a pooler, the session is *guarded*: it is read-only except for the store's transaction. If that
-//! transaction ends early, the application's later writes fail instead of committing one by one.
+//! On the store's own pool, without a pooler, the session is *guarded*: it is read-only except for the store's
+//! transaction. If that transaction ends early, the application's later writes fail instead of committing one by one.
 //!
 //! Invariant: the pool never hands out a connection that is still guarded or inside a transaction.
 //!
@@ -12,8 +12,8 @@
 //! | That task fails, or the message that begins fails halfway | The pool retires its connections |
 //! | The runtime ends, or the connection is lost | sqlx closes a connection that it could not test |
 //!
-//! sqlx starts to return the connection of a failed `begin` just before it reports the error. That return takes a round trip, so
-//! only a thread that is suspended in between retires it too late. `read_only` then closes it.
+//! sqlx starts to return the connection of a failed `begin` just before it reports the error. That return takes a round
+//! trip, so only a thread that is suspended in between retires it too late. `read_only` then closes it.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -27,8 +27,9 @@ use super::pooler::ServerLink;
 use crate::lent::Registered;
 use crate::postgres::background::{detach, instant};
 
-/// Makes the server session read-only by default, and commits that setting. It must run in an empty transaction. The
-/// chained transaction inherits that transaction's access mode, so it can still write if the earlier one could.
+/// Makes the connection read-only outside the store's transaction, so that writes fail instead of autocommitting if the
+/// application ends that transaction early. It commits the setting, so it must run in an empty transaction. The
+/// transaction that `AND CHAIN` begins inherits that one's access mode, so it can still write if the earlier one could.
 pub(super) const GUARD: &str = "SET default_transaction_read_only = on; COMMIT AND CHAIN";
 pub(super) const UNGUARD: &str = "RESET default_transaction_read_only";
 /// The maximum number of tries for a rollback. sqlx first reports the pending errors of statements whose futures were
@@ -41,17 +42,19 @@ pub(crate) struct PooledTransaction {
     pub(super) transaction: Registered<Transaction<'static, Postgres>>,
     /// When it was taken from the pool.
     pub(super) since: Instant,
-    /// Whether the transaction is the unused one that follows a commit. The server session is then not guarded
-    /// (read-only by default) any more, so there is nothing to undo.
+    /// Whether this is the empty transaction that the store begins after each commit, because sqlx expects one to be
+    /// open. The commit has already removed the store's read-only setting from the connection, so there is nothing to
+    /// undo.
     pub(super) is_empty: bool,
     pool: PgPool,
-    /// Set if the store makes this server session read-only outside its transaction. If that cannot be undone, this is
-    /// used to retire the pool's connections.
+    /// Set if the store makes this connection read-only outside its transaction. If that cannot be undone, the store
+    /// uses this link to replace the pool's connections, so that a read-only one is never reused.
     guard: Option<Arc<ServerLink>>,
 }
 
 impl PooledTransaction {
-    /// Takes a connection and sends `begin`. The caller must not drop this future.
+    /// Takes a pool connection and sends `begin`. The caller must not drop this future, because the connection could
+    /// then return to the pool with an open transaction.
     pub(super) async fn begin(
         pool: PgPool,
         begin: String,
@@ -73,7 +76,8 @@ impl PooledTransaction {
         Ok(Checkout::new(pooled, |pooled| detach(pooled.end())))
     }
 
-    /// Undoes any uncommitted work, and returns the connection to the pool. The caller must not drop this future.
+    /// Undoes any uncommitted work, and returns the connection to the pool. The caller must not drop this future,
+    /// because the connection could then return while the store's settings still make it read-only.
     pub(super) async fn end(mut self) {
         if !self.is_empty {
             let mut closed = self.pool.close_event();
@@ -84,7 +88,8 @@ impl PooledTransaction {
                 (Ok(Err(_)), Some(link)) => return link.read_only.retire_connections(),
             }
         }
-        // A rollback of the empty transaction would appear as a failure in the server's statistics.
+        // Only an empty transaction is left, which sqlx still has to end. Commit it, because a rollback would appear as
+        // a failure in the server's statistics.
         drop(self.transaction.into_inner().commit().await);
     }
 }
@@ -95,7 +100,8 @@ fn session_survives(error: &sqlx::Error) -> bool {
     error.is_some_and(|error| error.severity() == PgSeverity::Error)
 }
 
-/// Rolls back whichever transaction is open, and leaves an empty one if sqlx expects one.
+/// Rolls back whichever transaction is open, and begins an empty one if sqlx still considers one to be open. With
+/// `is_guarded`, it also undoes the setting with which the store made the connection read-only.
 async fn roll_back(connection: &mut PgConnection, is_guarded: bool) -> sqlx::Result<()> {
     let mut statements = vec!["ROLLBACK"];
     if is_guarded {

@@ -26,11 +26,14 @@ use super::read_only::ReadOnly;
 use crate::postgres::background::{SERVER_TIMEOUT, timed_out, timeout};
 use crate::postgres::error::sqlstate;
 
-/// The dummy setting that the probe sends at connection startup, to see whether startup settings reach the server.
+/// A dummy setting that the store sends at connection startup to detect a connection pooler. If the setting does not
+/// reach the server, a pooler has dropped it.
 const PROBE_SETTING: &str = "relaybus.arrived";
-/// How many rounds of queries check whether two connections each keep their own server session.
+/// How many rounds of queries check whether two connections each keep their own server process. If they do not, a
+/// connection pooler in transaction mode is in between.
 const PROBE_ROUNDS: usize = 4;
-/// Returns its own name in the server's list of prepared statements, which shows whether a pooler has renamed it.
+/// A query that returns its own name in the server's list of prepared statements. A connection pooler that supports
+/// prepared statements renames them, so the name shows whether it does.
 const NAMES: &str = "SELECT name FROM pg_prepared_statements WHERE statement LIKE 'SELECT name FROM pg_prepared_statements%'";
 /// The prefix of the names that sqlx gives to prepared statements.
 const OURS: &str = "sqlx_s_";
@@ -80,14 +83,17 @@ pub(crate) struct ServerLink {
     /// Whether the application has enabled prepared statements.
     wants_prepared: bool,
     found: OnceCell<(SessionFeatures, Server)>,
-    /// Set when an error shows that a pooler loses prepared statements. It overrides the result of the probe.
+    /// Set when an error shows that a connection pooler loses prepared statements. It overrides `found`, the result of
+    /// the one-time check for a pooler.
     lost_prepared: AtomicBool,
-    /// Counts the connections that the store has opened for writing. See [`ServerLink::connection_epoch`].
+    /// Counts the connections that the store has opened for writing. A new one may lead to a restored server, so a
+    /// higher count invalidates cached data. See [`ServerLink::connection_epoch`].
     opened: AtomicU64,
     /// Whether row-level security applied to the store's tables at the last check.
     has_row_security: AtomicBool,
     pub(crate) read_only: ReadOnly,
-    /// Whether the store's pools close each connection after its use.
+    /// Whether the store's own pools close each connection after its use. Set once the application has closed the pool
+    /// that it supplied, so that the store leaves no connection open.
     pub(crate) closes_on_release: AtomicBool,
 }
 
@@ -104,8 +110,8 @@ impl ServerLink {
         }
     }
 
-    /// Returns which session features work. Until the probe has run, it assumes that neither startup settings nor
-    /// prepared statements do.
+    /// Returns which connection features work, given that a connection pooler may break some. Until the store has
+    /// checked for a pooler, it assumes that neither startup settings nor prepared statements work.
     pub(crate) fn features(&self) -> SessionFeatures {
         let found = self.found.get().map(|(features, _)| *features);
         let found = found.unwrap_or(SessionFeatures {
@@ -126,8 +132,9 @@ impl ServerLink {
         found.map(|(_, server)| *server).unwrap_or_default()
     }
 
-    /// Counts a new connection. Call this before sending anything on it. Connections to a pooler in transaction mode
-    /// are not counted, because they do not show whether the server has changed.
+    /// Counts a new connection, which invalidates cached data because it may lead to a restored or replaced server.
+    /// Call this before sending anything on it. Connections to a pooler in transaction mode are not counted, because
+    /// they do not show whether the server has changed.
     pub(crate) fn note_opened(&self) {
         if self.features().listens {
             self.opened.fetch_add(1, Ordering::AcqRel);
@@ -148,7 +155,9 @@ impl ServerLink {
         self.has_row_security.load(Ordering::Relaxed)
     }
 
-    /// The value of the setting `row_security` for sessions: see the module `row_security`.
+    /// The value of PostgreSQL's setting `row_security` for the connections of dispatchers and admin actions. It is
+    /// `off` while no table has row-level security, so that enabling that later causes an error instead of silently
+    /// hiding rows. See `schema/row_security`.
     pub(crate) fn row_security(&self) -> &'static str {
         if self.has_row_security() { "on" } else { "off" }
     }
@@ -214,7 +223,8 @@ async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
         .unwrap_or_else(timed_out)
 }
 
-/// Runs the probe: detects which session features work, and what the server supports.
+/// Opens test connections to detect a connection pooler. Returns which features work through it (startup settings,
+/// prepared statements and `LISTEN`), and what the server supports.
 async fn probe(options: &PgConnectOptions) -> sqlx::Result<(SessionFeatures, Server)> {
     match connect(&options.clone().options([(PROBE_SETTING, "on")])).await {
         Ok(mut connection) => {
@@ -254,8 +264,8 @@ async fn probe(options: &PgConnectOptions) -> sqlx::Result<(SessionFeatures, Ser
     ))
 }
 
-/// Adapts the connect options of an internal connection to the result of the probe. It adds `settings` if startup
-/// settings work, and disables the statement cache if prepared statements do not.
+/// Adapts connect options to any connection pooler that the store has detected. It adds `settings` if startup settings
+/// reach the server, and disables the statement cache if prepared statements do not work.
 pub(crate) fn adapt_options(
     options: PgConnectOptions,
     features: SessionFeatures,
@@ -279,13 +289,15 @@ fn pooler_options(options: PgConnectOptions) -> PgConnectOptions {
     options.extra_float_digits(None)
 }
 
-/// Whether each connection keeps a server session to itself, judged by the backend process ids of two connections.
+/// Whether each connection keeps a server session to itself, which is not so behind a pooler in transaction mode. It
+/// compares the backend process ids of two connections over several queries.
 async fn keeps_sessions(options: &PgConnectOptions) -> sqlx::Result<(bool, Server)> {
     let (mut one, mut other) = (connect(options).await?, connect(options).await?);
     let server = Server::behind(&mut one).await;
     let (first, second) = (session(&mut one).await?, session(&mut other).await?);
-    // If the two connections simply alternated, a round-robin pooler could always give each the same session. So the
-    // number of queries on one of them grows with each round.
+    // A pooler in transaction mode reveals itself when a connection's backend process changes. If the two connections
+    // simply alternated their queries, a round-robin pooler could always give each the same backend. So the number of
+    // queries on one of them grows with each round.
     for round in 1..=PROBE_ROUNDS {
         for _ in 0..round {
             if session(&mut other).await? != second {
@@ -306,7 +318,8 @@ async fn session(connection: &mut PgConnection) -> sqlx::Result<i32> {
         .try_get(0)
 }
 
-/// Whether the pooler supports prepared statements, which shows in its giving them names of its own.
+/// Whether the connection pooler supports prepared statements. Such a pooler renames them, so this prepares a statement
+/// and checks that the server does not list it under sqlx's name.
 async fn names_statements(options: &PgConnectOptions) -> sqlx::Result<bool> {
     let mut connection = connect(&options.clone().statement_cache_capacity(1)).await?;
     sqlx::raw_sql("BEGIN").execute(&mut connection).await?;

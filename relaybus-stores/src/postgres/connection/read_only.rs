@@ -33,13 +33,14 @@ use crate::postgres::error::sqlstate;
 
 /// The minimum interval between two checks for read-only connections.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay before the first check, which lets the failed transaction return its connection to the pool.
+/// The delay between a failed transaction and the check for read-only connections that it triggers. The check sees only
+/// idle connections, so the transaction's connection needs time to return to the pool.
 const RETURN_DELAY: Duration = Duration::from_millis(20);
-/// How many more checks follow one that closed a connection or found no writable server. They catch the read-only
-/// connections that were in use at the time.
+/// How often the check for read-only connections is repeated after it has closed one or found no writable server. A
+/// check sees only idle connections, so the repetitions catch those that were in use at the time.
 const RECHECKS: u32 = 4;
 
-/// The state of the search for read-only connections.
+/// The state of the background task that replaces pool connections which have stayed read-only after a failover.
 #[derive(Debug, Default)]
 pub(crate) struct ReadOnly {
     check_requested: Notify,
@@ -61,12 +62,14 @@ impl ReadOnly {
         retired_at.is_some_and(|at| age >= elapsed_since(at))
     }
 
-    /// Requests a check of the pools, because a statement may have run on a read-only connection.
+    /// Asks the background task to check the pools for read-only connections and replace them, because a statement may
+    /// have run on one.
     pub(crate) fn request_check(&self) {
         self.check_requested.notify_one();
     }
 
-    /// Requests a check of the pools if the error is a rejected write.
+    /// Asks the background task to check the pools for read-only connections, if the error is a write that was rejected
+    /// as read-only.
     pub(crate) fn note(&self, error: &sqlx::Error) {
         if is_read_only_error(error) {
             self.request_check();

@@ -16,18 +16,21 @@ use super::checkout::Checkout;
 use super::pooled_transaction::PooledTransaction;
 use crate::postgres::background::{detach, elapsed_since, instant, sleep};
 
-/// A connection that is unused for this long returns to the pool, at the latest after twice this time.
+/// How long the store keeps a connection after a commit for the next transaction, which saves sqlx's ping on its return
+/// to the pool. An unused connection returns after this time, or at the latest after twice this time.
 const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 
-/// The kept connections, each with the time at which it became idle, oldest first.
+/// The connections that the store keeps for reuse after their commits, each with the time at which it became idle,
+/// oldest first.
 type Idle = Vec<(Checkout<PooledTransaction>, Instant)>;
 
 #[derive(Debug)]
 pub(crate) struct ReusableConnections {
     pool: PgPool,
-    /// The kept connections, or `None` while the task that returns them to the pool is not running.
+    /// The connections that are kept after a commit for the next transaction, or `None` while the task that returns
+    /// unused ones to the pool is not running.
     idle: Mutex<Option<Idle>>,
 }
 
@@ -49,7 +52,8 @@ impl ReusableConnections {
         (elapsed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(pooled)
     }
 
-    /// Keeps a connection whose transaction is empty, or returns it to the pool.
+    /// Keeps a connection briefly after its commit, so that the next transaction can skip the pool. The connection
+    /// returns to the pool instead if the pool is exhausted or the connection has been checked out for too long.
     pub(crate) fn put(self: &Arc<Self>, pooled: Checkout<PooledTransaction>) {
         let pool = &self.pool;
         let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
@@ -66,8 +70,8 @@ impl ReusableConnections {
     }
 }
 
-/// The task that returns idle connections. Dropping it returns all of them, because sqlx can only do that while the
-/// runtime exists.
+/// The task that returns to the pool the connections that were kept after a commit and not reused. Dropping it, as at a
+/// runtime shutdown, returns all of them, because sqlx can only do that while the runtime exists.
 struct Returning(Arc<ReusableConnections>);
 
 impl Returning {

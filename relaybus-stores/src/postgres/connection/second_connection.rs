@@ -16,8 +16,9 @@ use crate::postgres::options::CONNECTION_WAIT;
 
 const POOLER_WAIT: Duration = Duration::from_secs(2);
 
-/// When the first publisher began to wait for a second connection. The background tasks that the publishers wait for
-/// own the value, so it is reset when those tasks end.
+/// The start of the deadline that publishers share while they hold a transaction open and wait for a lookup on a second
+/// connection: the time when the first of them began to wait. The background tasks that run the lookups own the value,
+/// so it is reset when those tasks end.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingSince(Mutex<Weak<Instant>>);
 
@@ -35,13 +36,16 @@ impl WaitingSince {
 }
 
 impl Inner {
-    /// Runs `work`, which uses the store's own connections. Returns `None` if the deadline passes first.
+    /// Runs `work`, which needs a second connection while the calling publisher holds a transaction open. Behind a
+    /// pooler, such publishers can occupy every server connection and deadlock. They therefore share a deadline, after
+    /// which this returns `None`.
     pub(crate) async fn on_second_connection<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let limit: Duration = match (self.link.is_known(), self.link.features().settings) {
-            // Without a pooler, no publisher can occupy the store's own connections.
+            // The store is known to connect without a pooler. Open transactions then cannot occupy the connections that
+            // `work` needs, so it runs without a deadline.
             (true, true) => return Some(Box::pin(work).await),
             (true, false) => POOLER_WAIT,
             (false, _) => CONNECTION_WAIT,
@@ -57,7 +61,8 @@ impl Inner {
     }
 }
 
-/// The error of a publish that has timed out waiting for a second connection.
+/// The error of a publish that needed a second connection to look up its handlers or subscriptions, and timed out
+/// waiting for one.
 pub(crate) fn unavailable() -> Error {
     Error::store_retryable(
         "could not store events, because the transaction cannot look up their handlers and no second connection was available: end the transaction and try again",

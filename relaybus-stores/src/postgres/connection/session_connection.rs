@@ -25,7 +25,8 @@ const SETTINGS: [(&str, &str); 6] = [
     ("plan_cache_mode", "force_generic_plan"),
     ("enable_seqscan", "off"),
     ("enable_bitmapscan", "off"),
-    // With few live rows among many dead ones, the planner would read the smallest index and sort.
+    // In a table with few live rows among many dead tuples, the planner would otherwise read the smallest index and
+    // sort, instead of using the index that has the right order.
     ("enable_sort", "off"),
     ("jit", "off"),
 ];
@@ -44,7 +45,8 @@ pub(crate) struct SessionConnection {
     link: Arc<ServerLink>,
     /// Whether [`SessionConnection::run`] has begun a transaction that is still open.
     in_transaction: bool,
-    /// Set whenever a connection is opened, because the server may have restarted or failed over in the meantime.
+    /// Set whenever a connection is opened. The server may have restarted or failed over in the meantime, so the next
+    /// dispatch cycle discards the session's low-water marks, and clears this flag.
     pub(crate) is_new: bool,
 }
 
@@ -83,7 +85,8 @@ impl SessionConnection {
         adapt_options(self.login.options(), self.link.features(), &settings)
     }
 
-    /// A `BEGIN` that applies the same settings as `options` to one transaction, for use behind a pooler.
+    /// A `BEGIN` that applies the session's timeout and planner settings to one transaction. It is used behind a
+    /// connection pooler, which does not pass on settings that are sent at connection startup.
     fn begin(&self) -> String {
         let mut text = format!(
             "{BEGIN}; SET LOCAL statement_timeout = {}; SET LOCAL row_security = {}",

@@ -24,7 +24,8 @@ use crate::postgres::background::timeout;
 use crate::postgres::error::{STORING, store_error};
 use crate::postgres::options::CONNECTION_WAIT;
 
-/// The semaphores that limit how many pool connections handlers and waiting publishes may use.
+/// The semaphores that keep part of the connection pool free for the application. They limit the connections of
+/// transactional handlers, and of publishes without a transaction that may wait for a lock.
 #[derive(Debug)]
 pub(crate) struct PoolQuotas {
     handlers: Arc<Semaphore>,
@@ -40,7 +41,8 @@ pub(crate) struct PoolPermit(
 );
 
 impl PoolQuotas {
-    /// Divides a pool that has this many connections.
+    /// Divides a pool of this many connections among transactional handlers, publishes that may wait for a lock, and
+    /// the application.
     pub(crate) fn of(connections: u32) -> Self {
         let (handlers, publishes) =
             shares(usize::try_from(connections).unwrap_or(Semaphore::MAX_PERMITS));

@@ -9,7 +9,8 @@ use crate::postgres::background::{detach, sleep};
 
 const MAX_IDLE: Duration = Duration::from_millis(200);
 
-/// The kept connection, and a count of the calls of `put`. The count keeps an earlier call's timer from closing a
+/// The connection of the last admin action, which stays open briefly for the next one, and a count of the calls of
+/// `put`. Each `put` starts a timer that closes the connection, and the count keeps an earlier timer from closing a
 /// connection that has been reused since.
 #[derive(Debug, Default)]
 pub(crate) struct IdleAdminConnection(Mutex<(Option<SessionConnection>, u64)>);
@@ -23,7 +24,8 @@ impl IdleAdminConnection {
         self.lock().0.take()
     }
 
-    /// Keeps a connection that has no open transaction.
+    /// Keeps a connection for the next admin action, and closes it if none takes it within `MAX_IDLE`. The connection
+    /// must have no open transaction.
     pub(crate) fn put(self: &Arc<Self>, connection: SessionConnection) {
         let (spare, mut kept) = (Arc::clone(self), self.lock());
         kept.1 += 1;

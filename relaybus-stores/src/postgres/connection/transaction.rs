@@ -3,13 +3,14 @@
 //! Invariant: a transaction commits or rolls back as a whole. The module `commit` lists the checks that ensure this,
 //! and the module `pooled_transaction` returns the connection to the pool.
 //!
-//! - *The `begin` future is dropped.* sqlx 0.9.0 forgets a transaction whose `BEGIN` is in flight, so `BEGIN` runs to completion
-//!   in its own task. If the caller has gone by then, the transaction is rolled back.
+//! - *The `begin` future is dropped.* sqlx 0.9.0 forgets a transaction whose `BEGIN` is in flight, so `BEGIN` runs to
+//!   completion in its own task. If the caller has gone by then, the transaction is rolled back.
 //! - *The transaction ends early*, through a cancelled or failed nested `begin` or the application's own `COMMIT` or
-//!   `ROLLBACK`, and another one may begin. So `BEGIN` sets a marker, a setting that is local to the transaction, and the
-//!   statements that store events, complete a delivery and commit all check it.
-//! - *The client's process or machine disappears.* By default the server would keep the transaction and its locks for up to two
-//!   hours, so the store sets [`Inner::liveness_settings`]: for the session on its own pool, and otherwise in each transaction.
+//!   `ROLLBACK`, and another one may begin. So `BEGIN` sets a marker, a setting that is local to the transaction, and
+//!   the statements that store events, complete a delivery and commit all check it.
+//! - *The client's process or machine disappears.* By default the server would keep the transaction and its locks for
+//!   up to two hours, so the store sets [`Inner::liveness_settings`]: for the session on its own pool, and otherwise in
+//!   each transaction.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -37,8 +38,9 @@ use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::options::CHECK_CLIENT;
 
-/// Sets the marker that identifies a transaction of the store. It is transaction-local, so it disappears however the
-/// transaction ends. No rollback to a savepoint can undo it, because it is set first.
+/// Sets a marker at the start of a transaction, with which later statements check that the application has not ended
+/// that transaction. The setting is transaction-local, so it disappears however the transaction ends. No rollback to a
+/// savepoint can undo it, because it is set first.
 pub(crate) const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
 /// With these TCP keepalives, the server detects a lost client after 19 seconds, before that worker's lease has
 /// expired.
@@ -54,8 +56,8 @@ const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 /// run your own queries in it. Dropping it rolls it back.
 pub struct PgTransaction {
     pooled: Checkout<PooledTransaction>,
-    /// The short-lived cache that takes the connection after the commit, if the server session is guarded (see
-    /// `pooled_transaction`).
+    /// Keeps the connection for a few milliseconds after the commit, so that the next transaction can skip the pool.
+    /// Only used on the store's own pool, without a connection pooler.
     kept: Arc<ReusableConnections>,
     state: CommitState,
 }
@@ -104,14 +106,16 @@ impl Inner {
         } else {
             None
         };
-        // Make the server session read-only outside this transaction only if the store has the session to itself.
-        // Behind a pooler, other clients use it too.
+        // A *guarded* connection is read-only outside this transaction, so that writes fail instead of autocommitting
+        // if the application ends the transaction early. That is safe only if the store has the server session to
+        // itself: on its own pool, and not behind a connection pooler.
         let is_guarded = self.owns_pool && self.link.features().settings;
         let modes = isolation_text(options);
         let settings = settings_text(options, self.link.server().version);
         let (pooled, chain) = if is_guarded {
-            // `READ WRITE` overrides the session's read-only default. That is safe, because a chained transaction only
-            // follows a committed completion, which proves that the session may write.
+            // `chain` begins the transaction for the handler's next delivery, right after this one commits.
+            // `READ WRITE` overrides the read-only default that the store sets on the connection. That is safe, because
+            // the commit has just completed a delivery, which proves that the connection may write.
             let chain = format!("BEGIN READ WRITE{modes}; {settings}");
             (self.begin_guarded(modes, &settings).await?, chain)
         } else {
@@ -261,7 +265,9 @@ impl StoreTransaction for PgTransaction {
     }
 
     async fn rollback(self) -> Result<()> {
-        // A handler's transaction, which has a `share`, needs no warning, because the bus reports its early end.
+        // If sqlx has already ended the transaction, later writes failed with a confusing "read-only" error, so log the
+        // cause. A handler's transaction (the kind that has a `share`) needs no warning, because the bus reports its
+        // early end.
         if self.state.is_guarded && self.state.share.is_none() && !self.is_in_transaction() {
             tracing::warn!(
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
@@ -300,7 +306,8 @@ impl StoreTransaction for PgTransaction {
         protect_writes(self).await
     }
 
-    /// Identifies this transaction, so that code inside it cannot wait for its locks through another publish.
+    /// Identifies this transaction. The store uses that to reject a publish that is called inside it on another
+    /// connection, and would wait forever for its locks.
     fn database(&self) -> Option<&Database> {
         Some(&self.state.flags.holder.transaction)
     }

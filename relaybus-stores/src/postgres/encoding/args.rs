@@ -222,8 +222,9 @@ impl Encode<'_, Postgres> for NullTid {
     }
 }
 
-/// Makes sqlx cache the types `tid` and `tid[]` on this connection. Otherwise it would look them up between parsing and
-/// running an unnamed statement, and that lookup would make the server discard the statement.
+/// Makes sqlx cache the types `tid` and `tid[]` (row locations) on a connection that does not use prepared statements.
+/// Otherwise sqlx would look them up between parsing and running an unnamed statement, and that lookup would make the
+/// server discard the statement.
 pub(crate) async fn cache_tid_types(connection: &mut PgConnection) -> sqlx::Result<()> {
     sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
     let binds = Binds::default().with(NullTid("tid")).with(NullTid("tid[]"));

@@ -19,8 +19,9 @@
 //!   the cache whenever it opens a connection for writing, and reads the numbers again. A connection to the
 //!   restored server is never used with numbers from before the restore.
 //!
-//! A publish inside a transaction reads the numbers through that transaction. Waiting for a second connection could deadlock
-//! behind a pooler, so only an unregistered name, or a role that may not read the table, needs one (`second_connection`).
+//! A publish inside a transaction reads the numbers through that transaction. Waiting for a second connection could
+//! deadlock behind a pooler, so only an unregistered name, or a role that may not read the table, needs one
+//! (`second_connection`).
 //!
 //! # Races
 //!
@@ -54,23 +55,25 @@ use crate::postgres::inner::Inner;
 
 /// The second key of the advisory lock that serializes the registration of handler names.
 const REGISTRATION: i32 = -2;
-/// How many handler numbers exist. They run from 1 to this value.
+/// The tables refer to each handler by a `smallint` instead of its name. These numbers run from 1 to this value.
 const NUMBERS: u64 = i16::MAX as u64;
 
-/// The in-process cache of handler numbers.
+/// The in-process cache of the numbers that stand for handler names in the tables.
 #[derive(Debug, Default)]
 pub(crate) struct NumberCache {
     numbers: HashMap<HandlerId, i16>,
-    /// The value of `ServerLink::connection_epoch` when the numbers were read. The cache is stale once another
-    /// connection has been opened. `None` if it is empty or has been invalidated explicitly.
+    /// How many connections the store had opened (`ServerLink::connection_epoch`) when the numbers were read. A newer
+    /// connection may lead to a restored database, and so makes the cache stale. `None` if the cache is empty or has
+    /// been invalidated explicitly.
     opened: Option<u64>,
 }
 
 impl Inner {
-    /// Returns the numbers of the handlers in `names`, and registers those that have none yet.
+    /// Returns the numbers that stand for the handlers `names` in the tables, and registers the handlers that have none
+    /// yet.
     ///
-    /// A caller that writes these numbers must acquire its connection before this call, because a new connection
-    /// invalidates the cache.
+    /// A caller that writes these numbers must acquire its connection before this call. A new connection may lead to a
+    /// restored database with other numbers, and so invalidates the cache.
     pub(crate) async fn handler_numbers<'n>(
         &self,
         names: impl Iterator<Item = &'n HandlerId> + Clone + Send,
@@ -93,7 +96,9 @@ impl Inner {
         })
     }
 
-    /// Like [`Self::handler_numbers`], for a caller that has a transaction open on `handle`.
+    /// Returns the numbers that stand for the handlers `names` in the tables, for a caller that has a transaction open
+    /// on `handle`. It reads them in that transaction, and uses a second connection only if some are missing there,
+    /// because waiting for one can deadlock behind a pooler.
     pub(crate) async fn handler_numbers_in<'n>(
         self: &Arc<Self>,
         handle: &mut PgHandle<'_>,
@@ -118,8 +123,8 @@ impl Inner {
         }
     }
 
-    /// Returns the number of a handler whose delivery this process has claimed. A stale cache entry is acceptable,
-    /// because a completion with a wrong number merely fails.
+    /// Returns the number that stands for a handler in the tables, for completing a delivery that this process has
+    /// claimed. A stale cache entry is acceptable, because a completion with a wrong number merely fails.
     pub(crate) async fn claimed_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
         let last = {
             let cache = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
@@ -131,7 +136,8 @@ impl Inner {
         }
     }
 
-    /// Returns a handler's number, or `None` if the handler is not registered. This does not register it.
+    /// Returns the number that stands for a handler in the tables, or `None` if the handler is not registered. This
+    /// does not register it.
     pub(crate) async fn known_handler(&self, name: &HandlerId) -> Result<Option<i16>> {
         let known = self.with_cache(|numbers| numbers.get(name).copied());
         match known {
@@ -140,7 +146,8 @@ impl Inner {
         }
     }
 
-    /// Calls `read` with the cached numbers, or with an empty map if the cache is stale.
+    /// Calls `read` with the cached map from handler names to their numbers in the tables. It passes an empty map if
+    /// the store has opened a connection since, which may lead to a restored database.
     fn with_cache<T>(&self, read: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
         let cache = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
         if cache.opened == Some(self.link.connection_epoch()) {
@@ -150,7 +157,8 @@ impl Inner {
         }
     }
 
-    /// Invalidates the cache, so that the next lookup reads the numbers again.
+    /// Invalidates the cached map from handler names to their numbers in the tables, so that the next lookup reads it
+    /// again.
     pub(crate) fn invalidate_numbers(&self) {
         self.handlers
             .write()
@@ -159,7 +167,8 @@ impl Inner {
     }
 
     async fn register(&self, mut wanted: Vec<String>) -> Result<()> {
-        // Sort the names, so that a hash collision between two of them is always resolved in the same way.
+        // A handler's number is the hash of its name, or the next free number. Sort the names, so that a collision
+        // between two of them is always resolved in the same way.
         wanted.sort_unstable();
         wanted.dedup();
         let (pool, names) = (
@@ -203,8 +212,8 @@ impl Inner {
 
     pub(crate) async fn read_handlers(&self) -> Result<HashMap<HandlerId, i16>> {
         const READING: &str = "read the handlers";
-        // Read the count before the query. A connection that is opened during the query may lead to a restored
-        // database, and must invalidate this result.
+        // Note before the query how many connections the store has opened. One that is opened during the query may lead
+        // to a restored database, and must invalidate the cached result.
         let opened = self.link.connection_epoch();
         let rows = self
             .fetch_with_retry(READING, &self.sql.known_handlers)
@@ -216,8 +225,8 @@ impl Inner {
         Ok(numbers)
     }
 
-    /// Reads the handler numbers in the caller's transaction. It first checks that the role may read the table, and
-    /// returns an empty map if not, because a permission error would abort the transaction.
+    /// Reads the map from handler names to their numbers in the caller's transaction. It first checks that the role may
+    /// read the table, and returns an empty map if not, because a permission error would abort the transaction.
     async fn read_handlers_in(
         &self,
         handle: &mut PgHandle<'_>,
@@ -252,7 +261,9 @@ impl Inner {
         Ok(numbers)
     }
 
-    /// Caches handler numbers. `opened` is the value of `ServerLink::connection_epoch` from before they were read.
+    /// Caches the numbers that stand for handlers in the tables. `opened` is how many connections the store had opened
+    /// (`ServerLink::connection_epoch`) before they were read. Numbers from before a newer connection are discarded,
+    /// because that connection may lead to a restored database.
     pub(crate) fn cache_numbers(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
         let mut cache = self
             .handlers

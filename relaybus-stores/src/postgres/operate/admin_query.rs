@@ -31,7 +31,8 @@ pub(super) struct AdminQuery<'a> {
     statement: &'a Statement,
     binds: Binds,
     limit: Duration,
-    /// Additional planner settings, which are applied after [`BY_INDEXES`] and so override it.
+    /// Additional planner settings. They are applied after [`BY_INDEXES`], which allows only plain index scans, and so
+    /// override it.
     settings: &'static str,
 }
 

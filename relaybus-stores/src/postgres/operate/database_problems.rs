@@ -22,11 +22,11 @@ use crate::postgres::inner::Inner;
 /// A held-back vacuum is reported only when the deliveries table has at least this many dead tuples.
 const MIN_DEAD_ROWS: u64 = 10_000;
 const MIN_DURATION: Duration = Duration::from_secs(300);
-/// The minimum age, in transaction ids, of a snapshot that is reported. A long `READ COMMITTED` transaction whose
-/// current snapshot is younger does no harm.
+/// A transaction is reported for holding back vacuum only if its snapshot is at least this many transaction ids old. A
+/// long `READ COMMITTED` transaction whose current snapshot is younger does no harm.
 const MIN_TRANSACTIONS: u64 = 1_000;
-/// The minimum age, in transaction ids, if the holder's start time is unknown. The server has no start time for a
-/// replication slot or a standby, and hides that of another role's transaction.
+/// If it is unknown since when vacuum has been held back, that is reported only from this age on, in transaction ids.
+/// The server has no start time for a replication slot or a standby, and hides that of another role's transaction.
 const MIN_TRANSACTIONS_WITHOUT_TIME: u64 = 100_000;
 
 const STANDBY_FIX: &str =
@@ -41,7 +41,8 @@ pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<DatabasePr
     let mut found = vec![index_problem(&store.missing_index_names().await?)];
     match query.fetch(store, |row| problem(row, now)).await {
         Ok(holders) => found.extend(holders),
-        // A server can deny access to its statistics.
+        // This check needs the server's statistics views, to which a server can deny access. Report the other problems
+        // anyway.
         Err(error) => {
             tracing::debug!(error = %Escaped(&error), "could not check what holds back vacuum")
         }

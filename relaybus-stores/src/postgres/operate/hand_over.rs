@@ -20,7 +20,8 @@ pub(super) async fn hand_over(
     limit: usize,
 ) -> sqlx::Result<Option<usize>> {
     if from == to {
-        // `hand_over` deletes a delivery whose event already lists `to` as a handler, so here it would delete them all.
+        // The statement `hand_over` deletes a delivery instead of reassigning it if the handler `to` has already had
+        // that event. With `from == to`, it would delete them all.
         return Ok(Some(0));
     }
     let of_from = || Binds::default().bind("from", from);

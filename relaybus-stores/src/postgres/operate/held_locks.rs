@@ -1,5 +1,5 @@
-//! Reports the transactions whose locks other sessions have been waiting for. A holder's query is never read, because it can
-//! contain the application's data.
+//! Reports the transactions whose locks other database connections have been waiting for. Such a transaction's query
+//! text is never read, because it can contain the application's data.
 
 use relaybus::admin::words::{counted, printable, rough_span};
 use relaybus::store::operate::{Count, DatabaseProblem, Waiters};
@@ -66,7 +66,9 @@ fn lock_holder(row: &PgRow, now: Timestamp) -> sqlx::Result<(Waiters, DatabasePr
     ))
 }
 
-/// A sentence about the holder's session, followed by a space. Empty if nothing is known.
+/// Returns a sentence for a problem report that names the role, application and database of the server connection in
+/// `row`, which holds a lock or holds back vacuum. The sentence ends with a space, and is empty if all three are
+/// unknown.
 pub(super) fn origin(row: &PgRow) -> sqlx::Result<String> {
     let mut origin: Vec<String> = Vec::new();
     for column in ["role", "application", "database"] {

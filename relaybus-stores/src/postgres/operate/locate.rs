@@ -37,7 +37,8 @@ pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>
     Ok(Some(Located { event, deliveries }))
 }
 
-/// Reads no payloads, and skips the events' other handlers, whose deliveries may have to be scanned.
+/// Looks up the deliveries `ids` through their events. It reads no payloads, and searches only among the handlers that
+/// `ids` name, because finding another handler's delivery of the same event may take a scan.
 pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
     let events: Vec<Vec<u8>> = ids
         .iter()
@@ -55,7 +56,7 @@ pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<
     query.fetch(store, rows::delivery).await
 }
 
-/// Binds the stored id of each event and the number of its key.
+/// Binds each event's encoded id and the hash of its ordering key, by which the event's deliveries are looked up.
 fn event_binds(events: Vec<(Vec<u8>, Option<i64>)>) -> Binds {
     let (events, keys): (Vec<_>, Vec<_>) = events.into_iter().unzip();
     Binds::default().bind("events", events).bind("keys", keys)

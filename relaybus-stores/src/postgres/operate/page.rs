@@ -67,8 +67,8 @@ fn statement<'s>(
     }
 }
 
-/// A pagination cursor: the last delivery's values for the sort columns of all listings. `kind` is its error
-/// fingerprint.
+/// A pagination cursor: the sort values of the last delivery on a page. Each kind of listing sorts by some of these
+/// columns. `error_id` is a dead letter's error fingerprint.
 #[derive(Clone, Copy)]
 struct PageCursor {
     error_id: i32,

@@ -62,8 +62,8 @@ pub(super) fn target_binds(target: &PauseTarget) -> Binds {
 }
 
 impl Inner {
-    /// Reloads the session's set of paused handlers and keys. `shares` is a result row of the statement `shares`, which
-    /// says whether any pauses exist.
+    /// Reloads the session's set of paused handlers and keys. `shares` is a result row of the statement that reads lane
+    /// ownership. It also says whether any pauses exist, which usually saves the query for them.
     pub(crate) async fn reload_pauses(
         &self,
         session: &mut PostgresSession,

@@ -25,11 +25,13 @@ use crate::postgres::inner::Inner;
 use crate::postgres::sql::BY_INDEXES;
 
 const ACTING: &str = "apply an admin action";
-/// Begins a step's transaction. The timeouts release its locks if the operator's process freezes in the middle of it.
+/// Begins one transaction of an admin action. The timeouts release its locks if the operator's process freezes in the
+/// middle of it.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL statement_timeout = '10s'; SET LOCAL lock_timeout = '250ms'; \
     SET LOCAL idle_in_transaction_session_timeout = '5s'";
-/// A purge reads whole tables, so it gets more time and the planner may choose any scan.
+/// The settings for an admin action that purges. A purge reads whole tables, so it gets more time than other actions,
+/// and the planner may choose any scan.
 const PURGING: &str = "SET LOCAL statement_timeout = '300s'; SET LOCAL plan_cache_mode = auto; \
     SET LOCAL enable_seqscan = on; SET LOCAL enable_bitmapscan = on";
 /// How long a step waits before it tries again after a lock timeout.
@@ -90,15 +92,16 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     ))
 }
 
-/// A step together with its connection and the data that it needs from other connections. That data is read before the
-/// transaction begins, because a step must not wait for a pooled connection while it holds locks.
+/// One transaction of an admin action (a *step*), with its connection and the data that it needs from other
+/// connections. That data is read before the transaction begins, because a step must not wait for a pooled connection
+/// while it holds locks.
 struct PreparedStep<'a> {
     store: &'a Inner,
     edits: Edits<'a>,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
-    /// Set only if the step is a purge: the seconds after an event's creation within which its completion may have gone
-    /// unrecorded. See `postgres::purge`.
+    /// Set only if the step is a purge. Workers record a completion time only for old events, so a purge assumes that
+    /// an event without one was completed within this many seconds of being stored. See `retention/purge`.
     slack: Option<f64>,
 }
 
@@ -122,16 +125,18 @@ impl<'a> PreparedStep<'a> {
             }
         }
         if !named.is_empty() || resumes {
-            // Another process may have added the scheduling tables and columns since this one started.
+            // Another process may have added the tables and columns for queues and rate limits since this one started.
+            // New deliveries and a resume must use them, so check again.
             store.detect_queues().await?;
         }
         if !named.is_empty() {
-            // Clear the cache of handler numbers. A long-running dashboard may have cached them before the tables were
-            // restored from a backup.
+            // Clear the cache of the numbers that stand for handlers in the tables. A long-running dashboard may have
+            // cached them before the tables were restored from a backup.
             store.invalidate_numbers();
         }
         let limit: Duration = slack.map_or(PAGE_TIMEOUT, |_| FULL_SCAN_TIMEOUT);
-        // A purge cannot reuse the spare connection, because it needs one with a longer timeout.
+        // Reuse the connection that the previous admin action has left open, if any. A purge (`slack` is set) cannot,
+        // because it needs a connection with a longer timeout.
         let spare: Option<SessionConnection> = slack.map_or_else(|| store.spare.take(), |_| None);
         let open = || SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.link));
         Ok(Self {
@@ -143,7 +148,8 @@ impl<'a> PreparedStep<'a> {
         })
     }
 
-    /// Runs the transaction once. Returns `None` if a row is locked, and the caller must then roll back.
+    /// Runs the admin action's transaction once, and returns the action's audit log entry. Returns `None` if another
+    /// transaction has locked an affected row, and the caller must then roll back.
     async fn attempt(&mut self) -> sqlx::Result<Option<Record>> {
         let (sql, step) = (&self.store.sql, self.edits.step);
         let plan = || Binds::default().bind("plan", step.plan.as_str());
@@ -169,10 +175,12 @@ impl<'a> PreparedStep<'a> {
         Ok(Some(after))
     }
 
-    /// Returns the number of affected rows and whether work is left for another step, or `None` if a row is locked.
+    /// Makes the changes of one transaction of an admin action. Returns the number of affected rows and whether work is
+    /// left for another transaction, or `None` if an affected row is locked.
     async fn apply(&mut self) -> sqlx::Result<Option<(usize, bool)>> {
         let (store, sql, connection) = (self.store, &self.store.sql, &mut self.connection);
-        // An unknown handler maps to 0, which no stored handler has as its number.
+        // The tables refer to handlers by numbers, which start at 1. An unknown handler maps to 0, and so matches no
+        // row.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
         let (mut affected, mut has_more): (usize, bool) = (0, false);
         for &(edit, now) in &self.edits.list {

@@ -1,7 +1,8 @@
 //! Durable subscriptions on PostgreSQL. [`relaybus::store::subscriptions`] describes the protocol.
 //!
-//! A publisher holds a `RowExclusiveLock` on the events table from before it reads the version until its transaction
-//! ends. So every transaction that has read an earlier version appears in `pg_locks`.
+//! A publisher holds a `RowExclusiveLock` on the events table from before it reads the subscriptions version until its
+//! transaction ends. After a change of the subscriptions, `pg_locks` therefore shows every open transaction that may
+//! still publish with the earlier ones.
 
 use relaybus::event::{EventId, EventType};
 use relaybus::store::operate::{Answer, Edits, Page, Record, Step, invalid_cursor};
@@ -34,7 +35,8 @@ impl SubscriptionStore for Inner {
             }
             let read = |row: &PgRow| row.try_get::<Option<i64>, _>(0);
             let found = self.read_all(&self.sql.subscriptions_version, read).await?;
-            // From version 18 on, the server returns null instead of an error if the privilege is missing.
+            // From PostgreSQL 18 on, reading the version's sequence without the privilege returns null instead of an
+            // error.
             found.first().copied().flatten().ok_or_else(|| {
                 Error::configuration(format!(
                     "the sequence {} has no readable value: grant `USAGE` on it to this role, or call `nextval` on it once if it was reset",

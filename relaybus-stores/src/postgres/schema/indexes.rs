@@ -1,7 +1,7 @@
 //! Reads from the catalog which indexes are missing, and what their builds wait for.
 //!
-//! The recorded revision proves nothing about an index: an operator can drop one, and a migration tool that repeats a
-//! failed build accepts the invalid index that the failure has left.
+//! The schema revision that is recorded in the tables proves nothing about an index: an operator can drop one, and a
+//! migration tool that repeats a failed build accepts the invalid index that the failure has left.
 
 use relaybus::Result;
 use relaybus::admin::words::printable;

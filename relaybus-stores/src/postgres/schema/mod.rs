@@ -26,7 +26,7 @@ const FIRST_REVISION: i64 = 1;
 /// Limits how long an upgrade step waits for a table lock, because publishers and workers queue behind it meanwhile.
 const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
 
-/// The steps from one revision to the next.
+/// The schema changes that lead from one schema revision to the next.
 pub(super) type Revision = Vec<Step>;
 
 /// One change to the schema.
@@ -34,7 +34,8 @@ pub(super) type Revision = Vec<Step>;
 pub(super) enum Step {
     /// A catalog change that locks at most one existing table, briefly. The code does not run without it.
     Alter(&'static str),
-    /// Like `Alter`, but only optional features need it: see [`Statements`](super::sql::Statements).
+    /// A brief catalog change that only optional features, such as subscriptions and parked keys, need. Until it is
+    /// applied, the store uses statements that work without it: see [`Statements`](super::sql::Statements).
     Addition(&'static str),
     /// The primary key of the deliveries. Only logical replication needs it: PostgreSQL rejects updates and deletes on
     /// a published table without one.
@@ -47,11 +48,12 @@ pub(super) enum Step {
         on: &'static str,
         /// `INDEX` or `UNIQUE INDEX`.
         kind: &'static str,
-        /// Fills the indexed column before the build, so a valid index proves that the backfill is complete.
+        /// An update of existing rows that fills the indexed column. It runs before the index is built, so a valid
+        /// index proves that it is complete.
         backfill: Option<Backfill>,
     },
-    /// Records in `meta` that this revision is applied. The first such record also raises the minimum reader to a value
-    /// at which release 0.1.0 can no longer start.
+    /// Records in the table `meta` that this schema revision is applied. The first such record also raises the stored
+    /// minimum revision of the code that may use the tables, so that release 0.1.0 can no longer start.
     Record(i64),
 }
 
@@ -65,8 +67,8 @@ pub(super) struct Backfill {
     in_batches: &'static str,
 }
 
-/// Sets `updated_at` on delayed deliveries without a key, so that admin lookups by event find them: see
-/// `operate/locate`.
+/// Sets `updated_at` on existing delayed deliveries without a key. Admin queries find an event's delayed deliveries
+/// through a partial index on the rows that have that column set: see `operate/locate`.
 const MOVED: Backfill = Backfill {
     in_one_transaction: "UPDATE {deliveries} d SET updated_at = e.created_at FROM {events} e \
         WHERE e.id = d.event_id AND d.updated_at IS NULL AND d.key IS NULL AND d.available_at <> e.created_at",
@@ -103,10 +105,11 @@ pub(super) fn initial_indexes(history: bool) -> impl Iterator<Item = Step> {
     })
 }
 
-/// Revisions 2 and later.
+/// The schema changes of each revision from 2 on. `sql/schema.sql` creates revision 1.
 pub(super) const REVISIONS: &[&[Step]] = &[
     &[
-        // The size of a large event in memory, in bytes, or null for a small event: see `sql/append.sql`.
+        // The size of the delivery's event in bytes, with which a claim limits how much it loads, or null for a small
+        // event: see `sql/append.sql`.
         Step::Alter("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS size integer"),
         // `life` is the key of the session's liveness lock, `clock` identifies the monotonic clock that measures its
         // lease, `ahead` is how far `lease_expires_at` is ahead of that clock in microseconds, and `lease` is the lease
@@ -115,8 +118,8 @@ pub(super) const REVISIONS: &[&[Step]] = &[
             "ALTER TABLE {sessions} ADD COLUMN IF NOT EXISTS life bigint, ADD COLUMN IF NOT EXISTS clock integer, \
              ADD COLUMN IF NOT EXISTS ahead bigint NOT NULL DEFAULT 0, ADD COLUMN IF NOT EXISTS lease integer",
         ),
-        // The rows serve as locks on ordering keys: see `append/key_locks`. The table is unlogged, because locks mean
-        // nothing after a server crash.
+        // A transaction that publishes with too many ordering keys for advisory locks locks rows of this table instead:
+        // see `append/key_locks`. The table is unlogged, because locks mean nothing after a server crash.
         Step::Alter(
             "CREATE UNLOGGED TABLE IF NOT EXISTS {busy_keys} (slot integer PRIMARY KEY, owner xid8 NOT NULL)",
         ),
@@ -133,11 +136,11 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
         Step::Addition(include_str!("../sql/publish_function.sql").trim_ascii_end()),
         Step::Addition(include_str!("../sql/complete_function.sql").trim_ascii_end()),
-        // This must be the last addition, because the store takes the existence of its sequence as proof that all
-        // additions are applied.
+        // This must be the last `Step::Addition`. It creates the sequence `subscriptions_version`, whose existence the
+        // store takes as proof that all such steps are applied.
         Step::Addition(include_str!("../sql/subscriptions_schema.sql").trim_ascii_end()),
-        // This must precede the backfill, because PostgreSQL rejects updates of a table that is published for logical
-        // replication and has no primary key.
+        // This must precede the next step, whose `backfill` updates deliveries. PostgreSQL rejects updates of a table
+        // that is published for logical replication and has no primary key.
         Step::PrimaryKey,
         // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.
         // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
@@ -166,8 +169,8 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         ),
     ],
     &[
-        // Replaces the BRIN index on `created_at`. Once new events reuse the pages of purged ones, every block range of
-        // that index matches a purge's cutoff.
+        // Lets a purge find old events. It replaces the BRIN index on `created_at`, which stops being selective once
+        // new events reuse the pages of purged ones.
         index("{events_age}", "{events} (created_at)"),
         index("{sessions_expiry}", "{sessions} (lease_expires_at)"),
         // Indexes the keyed deliveries that were retried, released, requeued or added later, and so may precede a
@@ -179,7 +182,8 @@ pub(super) const REVISIONS: &[&[Step]] = &[
     ],
 ];
 
-/// Drops the BRIN index that revision 5 has replaced. Only `finalize_upgrade` runs it.
+/// Drops the BRIN index on the events' `created_at`, which a B-tree replaces from schema revision 5 on. Older releases
+/// still use it, so only `finalize_upgrade` runs this.
 pub(super) const DROP_REPLACED: &str =
     "DROP INDEX CONCURRENTLY IF EXISTS {schema}.{events_created}";
 
@@ -194,7 +198,8 @@ pub(super) const SCHEDULING: [Step; 3] = [
         "{queued}",
         "{deliveries} (handler, queue, available_at, id) WHERE dead < true AND key IS NULL",
     ),
-    // This must be the last step, because the store takes the existence of its table as proof that the columns exist.
+    // This must be the last step. It creates the table `rate_limits`, whose existence the store takes as proof that the
+    // columns `queue` and `tenant` exist.
     Step::Alter(include_str!("../sql/rate_limits_schema.sql").trim_ascii_end()),
 ];
 
@@ -312,7 +317,8 @@ impl Step {
     }
 }
 
-/// The statements that build a unique index and make it the primary key.
+/// The statements that build a unique index on the deliveries' ids and make it their primary key. `manner` is
+/// `"CONCURRENTLY "` or empty.
 fn primary_key(manner: &str) -> [String; 3] {
     [
         drop_invalid_index(PRIMARY_INDEX),
@@ -364,7 +370,8 @@ pub(super) fn required(revisions: &[Revision]) -> i64 {
     last.map_or(FIRST_REVISION, |(number, _)| number)
 }
 
-/// All steps that upgrade tables of revision 1 while they are in use, followed by the `optional` ones.
+/// All steps that upgrade tables from the first schema revision while they are in use, followed by the `optional` steps
+/// that the store's options ask for.
 pub(super) fn upgrade_steps(
     names: &Names,
     revisions: &[Revision],

@@ -1,7 +1,8 @@
 //! Keeps a store on the tables of its own schema, and warns where that may not be the schema that the user means.
 //!
-//! The bodies of the SQL functions contain the schema's name. After the schema is renamed or copied, they would use missing
-//! tables or those of the original. `setup` replaces such functions, and until then the store does not call them.
+//! The bodies of the SQL functions contain the schema's name. After the schema is renamed or copied, they would use
+//! missing tables or those of the original. `setup` replaces such functions, and until then the store does not call
+//! them.
 
 use std::sync::atomic::Ordering;
 
@@ -25,8 +26,9 @@ const FUNCTIONS: [&str; 2] = [
 type Functions = (bool, bool);
 
 impl Inner {
-    /// Decides whether the store calls the function that completes deliveries. With `repairs`, this first replaces
-    /// functions that use another schema.
+    /// Decides whether the store may call its SQL function that completes deliveries. The bodies of the store's
+    /// functions contain the schema's name, so after the schema is renamed or copied they use the wrong tables, and
+    /// must not be called. With `repairs`, this first replaces such functions.
     pub(crate) async fn detect_functions(&self, repairs: bool) -> Result<()> {
         let (mut may_complete, mut are_outdated) = self.functions().await?;
         if repairs && are_outdated {

@@ -117,8 +117,8 @@ impl Inner {
         )))
     }
 
-    /// Checks whether the schema has the objects that optional features need (`Step::Addition`), and switches to the
-    /// matching set of statements.
+    /// Checks whether the schema has the objects that optional features such as subscriptions and parked keys need
+    /// (`Step::Addition`), and switches to the SQL statements that match the schema.
     pub(crate) async fn detect_additions(&self) -> Result<bool> {
         self.detect_additions_and(false).await
     }
@@ -133,8 +133,8 @@ impl Inner {
         Ok(has_additions)
     }
 
-    /// Checks whether the schema has the objects for scheduling. If so, the store assigns deliveries to their queues
-    /// even if it was built without `scheduling(true)`, which the CLI relies on.
+    /// Checks whether the schema has the objects for priorities, tenants and rate limits. If so, the store assigns
+    /// deliveries to their queues even if it was built without `scheduling(true)`, as the CLI's store may be.
     pub(crate) async fn detect_queues(&self) -> Result<bool> {
         if !self.sql.has_queues() && self.has_table("rate_limits").await? {
             self.sql.use_queues(&self.names, self.builder.history);
@@ -172,10 +172,11 @@ impl Inner {
         )))
     }
 
-    /// Reads the schema's revision and minimum reader, or returns `None` if the tables are not set up. Fails if this
-    /// code is too old for them.
+    /// Reads the schema's revision and the oldest revision of the code that may use it, or returns `None` if the tables
+    /// are not set up. Fails if this code is too old for them.
     async fn marker(&self) -> Result<Option<SchemaVersion>> {
-        // Checked first, so that a new installation leaves no error in the server's log.
+        // Check that the table exists before querying it, so that a new installation leaves no error in the server's
+        // log.
         if !self.has_table("meta").await? {
             return Ok(None);
         }
@@ -197,7 +198,7 @@ impl Inner {
         self.settings_for("read the version of the tables").await
     }
 
-    /// Like [`Self::settings`]. `what` names the operation in the error's message.
+    /// Reads all settings from the `meta` table. `what` names the caller's operation in the error's message.
     pub(crate) async fn settings_for(&self, what: &str) -> Result<Vec<(String, i64)>> {
         let rows = self
             .fetch(what, &self.sql.settings, Binds::default())

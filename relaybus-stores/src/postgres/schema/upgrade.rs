@@ -10,8 +10,9 @@
 //! - *Several processes start at once.* One takes the upgrade lock. The others poll for it: a blocked lock
 //!   statement would hold a snapshot, and a concurrent index build waits for older snapshots. They start
 //!   as soon as the tables are usable, without waiting for indexes.
-//! - *The upgrading process stops or dies.* Its lock ends with its connection, and a polling process or the next `setup`
-//!   continues. It drops an invalid index concurrently, because a plain `DROP INDEX` would stall writers behind a dump.
+//! - *The upgrading process stops or dies.* Its lock ends with its connection, and a polling process or the next
+//!   `setup` continues. It drops an invalid index concurrently, because a plain `DROP INDEX` would stall writers behind
+//!   a dump.
 //! - *An index is being built without the upgrade lock*, by a migration tool or by the backend of a dead process. That
 //!   index is invalid until it is finished, so the upgrade polls until the build has ended.
 //! - *The backfill updates a delivery that a worker has claimed.* The row moves, and the worker finds it
@@ -41,15 +42,16 @@ use crate::postgres::sql::BEGIN;
 use crate::revision::{REVISION, session_revisions};
 
 const UPGRADING: &str = "upgrade the tables";
-/// The first key of the advisory lock that an upgrade holds. It differs from the key of the lock for creating tables,
-/// because older releases wait for that lock in a blocking statement.
+/// The first of the two keys of the advisory lock that a schema upgrade holds. It differs from that of the lock for
+/// creating tables, because older releases wait for that lock in a blocking statement. Such a statement holds a
+/// snapshot, for which the upgrade's concurrent index builds would in turn wait.
 const UPGRADE_LOCK: i32 = 0x7262_7570;
-/// Used instead of [`UPGRADE_LOCK`] when only the objects for scheduling are added, because that must not wait for
-/// another process's index builds.
+/// The advisory lock that replaces [`UPGRADE_LOCK`] when `setup` only adds the objects for `scheduling(true)`. A
+/// starting service needs those, so it must not wait for another process's index builds under the other lock.
 const SCHEDULING_LOCK: i32 = 0x7262_7571;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
-/// How long one step is retried before `setup` fails.
+/// How long `setup` retries one step of a schema upgrade, for example after lock timeouts, before it fails.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The SQLSTATEs after which a step is retried: a lock timeout, a deadlock, a serialization failure, and the unique
 /// violation that occurs when another connection creates the same table first.
@@ -91,7 +93,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The steps that remain until the end of `stage`, with the indexes last.
+    /// Returns the schema changes that are still missing, up to and including those of the upgrade's `stage`. Index
+    /// builds come last.
     async fn pending(&self, stage: Stage) -> Result<Vec<Step>> {
         self.pending_from(self.existing_marker().await?.revision, stage)
             .await
@@ -126,7 +129,8 @@ impl Inner {
         Ok(pending)
     }
 
-    /// Applies the pending steps, or waits while another process applies them.
+    /// Applies the missing schema changes up to and including those of `stage`, or waits while another process applies
+    /// them.
     async fn upgrade_to(&self, stage: Stage) -> Result<()> {
         let work = async {
             let mut backoff = POLL_INTERVAL;
@@ -140,7 +144,8 @@ impl Inner {
                 };
                 if let Some(lock) = self.try_lock(class).await? {
                     let applied = self.apply_pending(stage).await;
-                    // A failed commit means a lost connection, which also releases the lock.
+                    // `lock` is a transaction that only holds the upgrade's advisory lock. A failed commit means a lost
+                    // connection, which releases that lock too.
                     let _ = lock.commit().await;
                     return applied;
                 }
@@ -183,7 +188,9 @@ impl Inner {
         let pool = self.internal_pool().await?;
         let mut tx = pool.begin_with(BEGIN).await.map_err(failed)?;
         let key = key_lock_id(key_hash(&self.names.table("")));
-        // A simple query leaves no portal open, whose snapshot an index build would wait for.
+        // This transaction stays idle for the whole upgrade to hold the lock, so disable its timeouts. Use the simple
+        // query protocol, because the extended one leaves a portal open, whose snapshot a concurrent index build would
+        // wait for.
         let text = format!(
             "set_config(name, '0', true) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'transaction_timeout'); \
              SELECT pg_try_advisory_xact_lock({class}, {key})"
@@ -235,7 +242,9 @@ impl Inner {
 
     async fn apply(&self, connection: &mut PgConnection, step: Step) -> sqlx::Result<()> {
         if let Some(name) = step.index() {
-            // A concurrent build releases its lock and ends its progress report before it commits the index as valid.
+            // Wait for any index build by another connection, because its index looks invalid and would be dropped
+            // below. A concurrent build releases its lock and ends its progress report before it commits the index as
+            // valid, so also wait for that commit.
             let is_committing = index_exists(
                 name,
                 "EXISTS (SELECT FROM pg_locks WHERE transactionid = pg_index.xmax)",
@@ -296,8 +305,10 @@ impl Inner {
         ))
     }
 
-    /// Records the revision of this code for a session that has just opened, and removes the records of
-    /// sessions that have ended. A missing record only delays a finalization, so a failure is logged.
+    /// Records which schema revision this release implements, for a session that has just opened, and removes the
+    /// records of sessions that have ended. `finalize_upgrade` uses the records to check that no worker of an older
+    /// release is running. A missing record only makes that check fail while the session lasts, so an error is only
+    /// logged.
     pub(crate) async fn record_session_revision(&self, session: &mut PostgresSession) {
         const RECORDING: &str = "record the session's schema revision";
         let binds = session.binds().bind("revision", REVISION);
@@ -325,8 +336,8 @@ impl Inner {
         require_indexes(&self.missing_index_names().await?)
     }
 
-    /// Finalizes the upgrade: raises the minimum reader so that older releases cannot start, and then drops the index
-    /// that only they need.
+    /// Finalizes the upgrade: raises the stored minimum revision of the code that may use the tables, so that older
+    /// releases cannot start, and then drops the index that only they need.
     pub(crate) async fn finalize(&self) -> Result<()> {
         let binds = Binds::default().bind("revision", REVISION);
         let statement = &self.sql.raise_minimum_reader;
@@ -352,7 +363,8 @@ fn is_retryable(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| RETRYABLE.contains(&code.as_str()))
 }
 
-/// Whether the primary key cannot be built, because a sequence that was behind has given two deliveries one id.
+/// Whether the error means that the deliveries' primary key cannot be built, because two of them have the same id. That
+/// happens if the sequence for ids was behind, as after a restore.
 fn has_duplicate_ids(error: &sqlx::Error) -> bool {
     error.as_database_error().is_some_and(|error| {
         error.is_unique_violation()

@@ -2,9 +2,9 @@
 //!
 //! Invariant: a wake-up is only a hint, and has a bounded size. If it is lost, polling still finds every delivery.
 //!
-//! A notification's payload is a tag that identifies the sending store, a space, and its [`WakeTargets`]: the handlers and
-//! lanes to wake. Any other payload wakes all dispatchers, such as that of an older release or of `relaybus_publish`.
-//! Older releases wake all their dispatchers for every payload except their own tag.
+//! A notification's payload is a tag that identifies the sending store, a space, and its [`WakeTargets`]: the handlers
+//! and lanes to wake. Any other payload wakes all dispatchers, such as that of an older release or of
+//! `relaybus_publish`. Older releases wake all their dispatchers for every payload except their own tag.
 //!
 //! A `NOTIFY` inside a publishing transaction serializes all publishers on one server-wide lock. So when the store
 //! commits a transaction itself, it notifies after the commit, on a dedicated connection, at most once per
@@ -51,13 +51,15 @@ use crate::postgres::background::lock;
 use crate::statements::Statement;
 use crate::waking::{Listeners, WakeTargets};
 
-/// The minimum interval between two notifications from the sending task.
+/// The minimum interval between two `NOTIFY`s from the background task that wakes other processes. The wake-ups in
+/// between are merged into one.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the listening connection may be silent before it is tested.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The wait between two tries to replace a lost listening connection. The first `QUICK_TRIES` use the shorter
-/// `QUICK_RECONNECT`, because the worker must learn quickly whether the server has restarted. After a restart, the lost
-/// liveness lock is no reason to cancel running handlers.
+/// The wait between two tries to replace the lost connection that listens for notifications and holds the liveness
+/// lock. The first `QUICK_TRIES` use the shorter `QUICK_RECONNECT`, because a worker that has lost that lock may soon
+/// have to cancel its handlers. It must learn quickly whether the server has restarted, in which case the lost lock
+/// causes no takeover and the handlers can continue.
 const RECONNECT: Duration = Duration::from_secs(1);
 const QUICK_RECONNECT: Duration = Duration::from_millis(50);
 const QUICK_TRIES: u32 = 20;
@@ -84,8 +86,8 @@ struct Remote {
     has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     sender: Mutex<Option<AbortOnDrop>>,
-    /// Whether the next transaction of the application may try to include a `NOTIFY`. One may do so per
-    /// [`NOTIFY_INTERVAL`].
+    /// Whether the next transaction of the application that publishes may try to include a `NOTIFY`. PostgreSQL
+    /// serializes the commits of notifying transactions, so only one per [`NOTIFY_INTERVAL`] may.
     notify_permit: Arc<AtomicBool>,
 }
 
@@ -93,8 +95,8 @@ struct Remote {
 #[derive(Default)]
 struct Pending {
     committed: WakeTargets,
-    /// Targets that were published in transactions of the application without a `NOTIFY`. Those transactions may still
-    /// be open, so these targets are repeated.
+    /// The handlers and lanes of events that were published in transactions of the application without a `NOTIFY`. The
+    /// store cannot see when those transactions commit, so it notifies for them repeatedly.
     uncommitted: WakeTargets,
 }
 
@@ -166,27 +168,29 @@ impl Wakeups {
         }
     }
 
-    /// The payload for a `NOTIFY` inside a transaction of the application, or `None` if none is needed. It has no tag,
-    /// so it wakes this process too.
+    /// The payload for a `NOTIFY` inside a transaction of the application, or `None` if none is needed. The store
+    /// cannot see that commit, so this process needs the notification too. The payload therefore omits the sender's
+    /// tag, by which a store recognizes and ignores its own notifications.
     pub(super) fn payload(&self, targets: &WakeTargets) -> Option<String> {
         (self.remote.is_some() && !targets.is_empty()).then(|| payload("", targets))
     }
 
-    /// Whether a transaction of the application may try to include a `NOTIFY` now. A result of `true` uses up the
-    /// permission for the current [`NOTIFY_INTERVAL`].
+    /// Whether a transaction of the application may try to include a `NOTIFY` now. PostgreSQL serializes the commits of
+    /// notifying transactions, so this returns `true` only once per [`NOTIFY_INTERVAL`].
     pub(super) fn take_notify_permit(&self) -> bool {
         self.remote.as_ref().is_some_and(|remote| {
             let may = remote.notify_permit.swap(false, Ordering::AcqRel);
             if may {
-                // Wake the sending task, which renews the permission after `NOTIFY_INTERVAL`.
+                // Wake the task that sends notifications, because it also sets `notify_permit` again after
+                // `NOTIFY_INTERVAL`.
                 self.wake_sender(remote);
             }
             may
         })
     }
 
-    /// Sends repeated notifications for these deliveries, because their transaction may commit later without a
-    /// `NOTIFY`.
+    /// Notifies repeatedly, for about a minute, for deliveries that were published in a transaction of the application.
+    /// That transaction includes no `NOTIFY` of its own, and the store cannot see when it commits.
     pub(super) fn repeat(&self, targets: &WakeTargets) {
         if let Some(remote) = &self.remote {
             remote.pending().uncommitted.add(targets);
@@ -281,7 +285,9 @@ impl Sending {
         }
     }
 
-    /// Sends the pending and repeated targets, with at most one notification per [`NOTIFY_INTERVAL`].
+    /// Sends at most one notification per [`NOTIFY_INTERVAL`]. Each names the handlers and lanes that have newly
+    /// committed deliveries, and repeats those of application transactions that may have committed since they
+    /// published.
     async fn run(self) {
         let mut connection: Option<PgConnection> = None;
         let mut repeats = Repeats::new(NOTIFY_INTERVAL);
@@ -340,8 +346,8 @@ pub(super) async fn start_listening(wakeups: &Arc<Wakeups>) {
     )));
 }
 
-/// A drop guard that the listening task owns. However that task ends, even through a runtime shutdown, the guard
-/// records that the liveness lock is lost.
+/// A drop guard for the task that listens for notifications, whose connection also holds the liveness lock. However
+/// that task ends, even through a runtime shutdown, the guard records that the lock is lost.
 struct ListenGuard(Weak<Wakeups>);
 
 impl Drop for ListenGuard {
@@ -383,7 +389,8 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
                     return;
                 };
                 let (tag, targets) = notification.payload().split_once(' ').unwrap_or_default();
-                // Ignore a notification with this store's own tag, because the commit has already woken this process.
+                // The tag identifies the store that sent the notification. Ignore this store's own, because it has
+                // already woken its dispatchers directly at the commit.
                 if ours
                     .remote
                     .as_ref()

@@ -4,28 +4,30 @@
 //! A wake-up's *targets* are the handlers and lanes that have new deliveries. *Recent* targets are tracked per publish
 //! and repeated often. *Old* targets are merged into a few sets, and repeated each time their age has doubled.
 //!
-//! Invariant: if a transaction commits within [`MAX_AGE`] of its publish, a notification for it follows within about the
-//! transaction's own duration. Polling finds the events of longer transactions.
+//! Invariant: if a transaction commits within [`MAX_AGE`] of its publish, a notification for it follows within about
+//! the transaction's own duration. Polling finds the events of longer transactions.
 
 use std::time::{Duration, Instant};
 
 use crate::waking::WakeTargets;
 
-/// The longest wait between two repetitions of recently published targets. Targets of twice this age become old, and
-/// are merged into one set.
+/// The longest wait between two repeated wake-ups for a recent publish, whose transaction may not have committed yet.
+/// Publishes of twice this age are merged into a set that is repeated less often.
 const MAX_RECENT_WAIT: Duration = Duration::from_millis(2_560);
-/// While notifications are frequent, a recent target is repeated after its age divided by this number.
+/// While publishes are frequent, the wake-up for a recent publish, whose transaction may still be open, is repeated
+/// whenever the publish's age divided by this number has passed.
 const REPEATS_PER_AGE: u32 = 8;
 const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// The wake-up targets (handlers and lanes) whose publishing transactions may still be open, and when to repeat them.
 pub(crate) struct Repeats {
     first_wait: Duration,
-    /// The wait for the next repetition of the recent targets. It doubles while nothing new is published.
+    /// The wait until the wake-ups in `recent` are repeated, or `None` if there are none. It doubles while nothing new
+    /// is published.
     wait: Option<Duration>,
     recent: Vec<Recent>,
-    /// The merged sets of older targets. Each set accepts further targets only for [`MAX_AGE`], so that targets expire
-    /// under steady traffic too.
+    /// The wake-ups for publishes that are more than a few seconds old, merged into a few sets. Each set accepts
+    /// further ones only for [`MAX_AGE`], so that they expire under steady traffic too.
     old: Vec<Old>,
 }
 
@@ -37,9 +39,10 @@ struct Recent {
 
 struct Old {
     targets: WakeTargets,
-    /// When the first of the targets was published.
+    /// When the oldest publish whose wake-up is merged into this set took place.
     began: Instant,
-    /// When the newest of the targets was published.
+    /// When the newest publish whose wake-up is merged into this set took place. The set is repeated each time that age
+    /// has doubled.
     since: Instant,
     due: Instant,
 }
@@ -54,14 +57,16 @@ impl Repeats {
         }
     }
 
-    /// How long to wait for the next repetition, if there is one.
+    /// How long to wait until a wake-up must be repeated for a transaction that may have committed by then, or `None`
+    /// if none is left to repeat.
     pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
         let until_due = |old: &Old| old.due.saturating_duration_since(now);
         self.wait.or(self.old.iter().map(until_due).min())
     }
 
-    /// Adds the `uncommitted` targets, and returns the targets to notify now. `is_new` is `true` if a publish caused
-    /// this call, and `false` if the time from [`Self::wait`] has elapsed.
+    /// Returns the handlers and lanes to wake now, because their publishing transactions may have committed.
+    /// `uncommitted` adds those of new publishes. `is_new` is `true` if a publish caused this call, and `false` if the
+    /// time from [`Self::wait`] has elapsed.
     pub(crate) fn take(
         &mut self,
         uncommitted: WakeTargets,
@@ -86,7 +91,8 @@ impl Repeats {
                 one.sent = now;
             }
         }
-        // Repeat old targets early if they would become due during the next wait.
+        // `old` holds the wake-ups for older publishes, which are repeated each time their age has doubled. Repeat them
+        // now if they would become due before the next call.
         let next: Instant = now + self.wait.unwrap_or_default();
         self.old.retain_mut(|old| {
             if old.due > next {
