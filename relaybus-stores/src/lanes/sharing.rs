@@ -44,8 +44,9 @@ const YIELD_DELAY: Duration = Duration::from_millis(1_500);
 /// The longest time between two checks of the lanes, whatever the poll interval, for a worker that has given its idle
 /// lanes away or expects to get lanes.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A worker tells the others that it has no slot to spare only after all its slots have been occupied for this long, or
-/// if they were also occupied when it last checked the lanes. One brief handler call therefore does not count.
+/// Occupied slots make a worker count as full only once all of them have been occupied for this long, or if they were
+/// also occupied when it last checked the lanes. One brief handler call therefore does not count. A worker can also
+/// report that it has no slot to spare for other reasons, such as a shutdown.
 const MIN_FULL: Duration = Duration::from_millis(250);
 /// A worker with no free slot waits for [`YIELD_DELAY`] before it gives its idle lanes away. The wait is multiplied by
 /// the ratio of such workers to those with a spare slot, up to this factor, so that not all give their lanes away at
@@ -293,8 +294,8 @@ struct PeerTotals {
     level: usize,
     /// The total number of lanes that the other workers which ask for lanes still need to reach an equal share.
     wanted: usize,
-    /// The total number of lanes that the workers with a spare slot can accept before they own more than twice an equal
-    /// share.
+    /// The total number of lanes that the workers with a spare slot can accept. Each may own up to twice an equal
+    /// share, plus one lane.
     room: usize,
     spare: usize,
     full: usize,

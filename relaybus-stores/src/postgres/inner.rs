@@ -39,7 +39,8 @@ pub(super) struct Inner {
     /// The connection pool for transactions, which is either supplied by the application or owned by the store.
     pub(super) pool: PgPool,
     pub(super) owns_pool: bool,
-    /// The task that shuts the store down when the application closes the pool that it has supplied. See
+    /// The task that waits for the application to close the pool that it has supplied, and then makes the dispatchers
+    /// end their sessions. Publishing without a transaction and admin queries still work afterwards. See
     /// [`Inner::watch_supplied_pool`].
     pub(super) pool_watch: OnceLock<AbortOnDrop>,
     pub(super) kept: Arc<ReusableConnections>,

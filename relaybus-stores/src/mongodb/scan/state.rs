@@ -78,7 +78,8 @@ impl Scanner {
     pub(crate) fn sweep(&mut self) {
         self.unkeyed_low_water_mark = i64::MIN;
         // Restart the scan by due time for deliveries with a key too, unless a paged scan over the heads of all keys is
-        // in progress (`head_cursor`), which finds overlooked deliveries anyway.
+        // in progress (`head_cursor`). That scan finds the overlooked deliveries of the keys that it has yet to visit,
+        // and the first sweep after its end finds the others.
         if self.head_cursor.is_none() {
             self.keyed_low_water_mark = i64::MIN;
         }

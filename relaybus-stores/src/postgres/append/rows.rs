@@ -209,8 +209,8 @@ impl<'e> Row<'e> {
 
 /// The parameter values for the statements that insert a batch: one array for each column.
 ///
-/// To keep the message small, an array is left empty if all rows have the same value or none. The statement then uses a
-/// scalar parameter, such as `type` for the array `types`, or null.
+/// To keep the message small, some arrays are left empty if every row has the column's usual value. The statement then
+/// uses that value, which is either a scalar parameter, such as `type` for the array `types`, or null.
 pub(crate) fn values_of<'e>(
     rows: &[Row<'e>],
     lock_class: i32,

@@ -52,7 +52,8 @@ pub(crate) struct LowWaterMark {
 pub(crate) struct LowWaterMarks {
     handlers: HashMap<i16, LowWaterMark>,
     sessions: Option<Timestamp>,
-    /// The audit log number of the oldest admin action that can still change deliveries, for example by requeuing them.
+    /// The audit log number from which surveys count the steps of admin actions. The first survey sets it at or below
+    /// the oldest action that can still change deliveries, for example by requeuing them. Later surveys keep it.
     first_action: Option<i64>,
     /// How many steps (transactions) the admin actions from `first_action` on have committed. A step can make
     /// deliveries pending before the marks, so when this count changes, the marks are recomputed from the beginning.

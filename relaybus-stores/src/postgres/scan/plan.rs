@@ -190,7 +190,8 @@ impl ScanPlan {
     }
 
     /// Of the ordering keys that the claim was given by name (`continued`), returns those that need not be named again,
-    /// because the claim took all it could from them. That is certain if their handler had a slot left over.
+    /// because the claim took all it could from them. That is certain if their handler had a slot left over, and the
+    /// claim reached neither its limit on runs nor its byte limit.
     ///
     /// It is also assumed if a key that only the scan found got a slot, because named keys rank before such keys. The
     /// exception is a named key that starts at its head and that the scan also found. If that key got no slot, the

@@ -36,9 +36,10 @@ WITH actions AS MATERIALIZED (
   -- actions: how many steps (transactions) recent admin actions have committed. A step can make deliveries pending
   -- before the low-water marks, so a change in this count means that the old marks must be ignored.
   SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
-    -- Count from the oldest unfinished action, but include at least the last 64 audit log numbers. An action is
-    -- invisible here until its first transaction commits, and later actions may commit before it. If more than 64 do,
-    -- the marks miss its changes until they are next recomputed from the beginning, within five minutes.
+    -- The first survey counts from the oldest unfinished action, but includes at least the last 64 audit log numbers.
+    -- Later surveys keep that start (`first_action`). An action is invisible here until its first transaction commits,
+    -- and later actions may commit before it. If more than 64 have done so by the first survey, the marks miss its
+    -- changes until they are next recomputed from the beginning, within five minutes.
     SELECT coalesce(:first_action::bigint,
       (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (
