@@ -1,9 +1,9 @@
 //! Recognizes the connections of the stores' own transactions when application code publishes through them.
 //!
 //! A handler gets the database client's plain connection type, which does not show who began its transaction. The store
-//! must know: after its own transaction has ended early, a nested `begin` opens a new top-level transaction, and an
-//! event published there would commit without the earlier writes. A connection is recognized by its address, which a
-//! box keeps stable.
+//! must know, because a handler can end the store's transaction early. A nested `begin` then opens a new top-level
+//! transaction, and an event published there would commit without the handler's earlier writes. A connection is
+//! recognized by its address, which a box keeps stable.
 
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};

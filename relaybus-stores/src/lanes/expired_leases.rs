@@ -1,14 +1,14 @@
 //! Detects the sessions whose leases have expired, using only monotonic clocks.
 //!
-//! A worker measures its lease on its own monotonic clock, and its session's row identifies that clock. An observer
-//! that shares the clock, as the processes of one machine do, compares the expiry with the current time directly. Any
-//! other observer considers the lease expired when the stored expiry has not changed for a whole lease duration,
-//! measured on the observer's own clock. A jump of any wall clock, including the server's, therefore neither ends nor
-//! extends a lease.
+//! A worker measures its lease on its own monotonic clock, and stores the expiry and an id of that clock in its
+//! session's row. Another worker on the same machine shares the clock, so it compares the expiry with the current time.
+//! A worker on another machine cannot do that. It considers the lease expired when the stored expiry has not changed
+//! for a whole lease duration, measured on its own clock. A jump of any wall clock, including the server's, therefore
+//! neither ends nor extends a lease.
 //!
-//! A process keeps its observations when its own sessions end. A process that has just started has none, so it waits
-//! for a whole lease duration. If a session renews its lease after it was observed as expired, the takeover detects the
-//! renewal when it locks the session's row.
+//! A process remembers since when each expiry has been unchanged, even after its own sessions end. A process that has
+//! just started does not know that, so it waits for a whole lease duration. If a session renews its lease after it was
+//! judged expired, the takeover sees the renewal when it locks the session's row, and leaves the session alone.
 
 use std::collections::HashMap;
 use std::time::Duration;

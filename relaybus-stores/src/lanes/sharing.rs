@@ -9,27 +9,28 @@
 //! # Rules
 //!
 //! 1. A worker's *share* is the number of lanes divided by the number of the handler's workers, rounded down, and at
-//!    least one. A worker with a free slot *wants* lanes while it owns fewer. The others give it the lanes that exceed
-//!    their shares.
+//!    least one. A worker with a free slot *wants* lanes while it owns less than its share. The others give it the
+//!    lanes that exceed their shares.
 //! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two
 //!    checks.
 //! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for
 //!    [`YIELD_DELAY`] and another worker has a slot to spare. It then gives away every lane without a delivery in
 //!    flight, and takes none.
-//! 4. A worker gives away the lanes whose deliveries need a newer or healthier worker, until the others have twice
-//!    their shares.
+//! 4. A worker gives away the lanes in which it has postponed a delivery that it cannot handle, because another worker,
+//!    such as one with newer code, may be able to. It stops when the others have twice their shares.
 //!
 //! # Why lanes do not bounce under a backlog
 //!
-//! - *All workers are full.* Each reports that, so none has a slot to spare, and none yields.
+//! - *All workers are full.* Each reports that all its slots are occupied, so none has a slot to spare, and none
+//!   yields.
 //! - *A slot is free for a moment between two calls.* A worker reports a spare slot only when two consecutive checks
 //!   find one.
-//! - *A worker that has yielded gets a free slot.* It wants its share, and does not count as spare until its next check
-//!   with that share. By then the backlog has filled its slots.
+//! - *A worker that has yielded gets a free slot.* It asks for its share of the lanes, but reports no spare slot until
+//!   a check after it has received them. By then the backlog has filled its slots.
 //! - *One worker has a spare slot, and many are full.* The full workers wait longer before they yield, so those with
 //!   the longest calls yield first.
-//! - *A worker of release 0.4.0 does not report its slots.* It counts as spare only while it holds no delivery. It
-//!   rounds its share up, and gets more than that only through rule 2.
+//! - *A worker of release 0.4.0 does not report its slots.* The others assume that it has a spare slot only while it
+//!   holds no delivery. It rounds its share up, and gets more than that only by taking free lanes (rule 2).
 
 use std::time::Duration;
 

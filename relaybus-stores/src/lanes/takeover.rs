@@ -1,12 +1,14 @@
-//! Determines which deliveries of a crashed worker may have started, so that a takeover counts an attempt only for
-//! those.
+//! Determines which deliveries of a crashed worker a takeover counts an attempt for.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Returns, for each delivery that a crashed worker had claimed, whether its handler may have started. That holds for
-/// every delivery without a key, and for the first delivery of each key. The later deliveries of a run start only after
-/// the first has finished.
+/// Returns, for each delivery that a crashed worker had claimed, whether a takeover treats it as started and so may
+/// count an attempt for it. That holds for every delivery without a key, and for the first delivery of each key.
+///
+/// A later delivery of a run may have started too, because the worker can crash before it has stored the completions of
+/// the earlier ones. No attempt is counted for it, but the takeover must still end its claim. It then runs alone, so a
+/// poison message is found if it crashes a worker again.
 ///
 /// `claimed` holds the ordering key and the sequence number of each claimed delivery that is not completed.
 pub(crate) fn may_have_started<K: Eq + Hash>(claimed: &[(Option<K>, i64)]) -> Vec<bool> {

@@ -34,7 +34,8 @@ pub(super) struct Names {
     pub(super) prefix: String,
 }
 
-/// Maps each placeholder in the SQL templates to the name of its table, sequence or function, without the prefix.
+/// Maps each placeholder in the SQL templates to the name of its table, sequence or function. The store's configured
+/// table prefix (`relaybus_` by default) is put in front of each name.
 const TABLES: [(&str, &str); 19] = [
     ("complete", "complete"),
     ("rate_limits", "rate_limits"),
@@ -57,8 +58,8 @@ const TABLES: [(&str, &str); 19] = [
     ("reports", "reports"),
 ];
 
-/// Maps each placeholder for an index to its name, without the prefix. These names are not schema-qualified, because
-/// `CREATE INDEX` always uses the table's schema.
+/// Maps each placeholder for an index to its name, which gets the store's configured table prefix in front. These names
+/// are not schema-qualified, because `CREATE INDEX` always uses the table's schema.
 const INDEXES: [(&str, &str); 17] = [
     ("returned", "deliveries_returned"),
     ("events_age", "events_age"),

@@ -17,9 +17,9 @@ impl Inner {
     /// Handles events that were published again: gives each stored event a delivery for every handler that never had
     /// one, unless its payload is erased. `known` holds the indexes of those events in `rows`.
     ///
-    /// An event's entry in `outcomes` stays `None`, so that the caller tries it again, if the event was deleted
-    /// meanwhile or another publish has added one of the same handlers to it. The latter happens only if the
-    /// transaction ended without its client's knowledge, and so released the row locks.
+    /// An event's entry in `outcomes` stays `None` if the caller must try it again. That happens if the event was
+    /// deleted meanwhile, or if another publish has added one of the same handlers to it. The lock on the event's row
+    /// normally excludes other publishes, but is lost if the transaction ends without its client's knowledge.
     pub(super) async fn add_handlers(
         &self,
         handle: &mut PgHandle<'_>,

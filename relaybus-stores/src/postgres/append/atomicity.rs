@@ -1,14 +1,16 @@
 //! Keeps an event from committing outside the transaction that holds its data.
 //!
-//! A client can believe in a transaction that has ended: it does not see a `COMMIT` or `ROLLBACK` sent as SQL, and sqlx
-//! rolls back the outer transaction when a nested `begin` is cancelled or fails. So the statement that stores events
-//! checks for itself (`in_transaction` in `sql/append.sql`), and fails before it writes an event.
+//! A database client can wrongly assume that its transaction is still open: it does not see a `COMMIT` or `ROLLBACK`
+//! sent as SQL, and sqlx rolls back the outer transaction when a nested `begin` is cancelled or fails. So the statement
+//! that stores events checks for itself (`in_transaction` in `sql/append.sql`), and fails before it writes an event.
 //!
-//! Through a pooler, that check comes too late. Some clients parse and run a statement in two round trips, and outside
-//! a transaction the second can reach a server session that holds another client's unnamed statement. A pooler that
-//! prepares statements also begins a transaction in the preceding message, which hides that the real transaction has
-//! ended. So a publish through a pooler first sends a probe in one round trip. If the probe finds an open transaction,
-//! the server session stays the same for the statements that follow.
+//! Behind a connection pooler such as PgBouncer, that check is not enough, for two reasons. Some clients parse a
+//! statement in one round trip and run it in a second. Outside a transaction, the pooler can send the second to another
+//! server connection, which would run another client's statement. Also, a pooler that prepares statements itself begins
+//! a transaction to do so, which hides that the real one has ended.
+//!
+//! So a publish through a pooler first checks for an open transaction in a single round trip. If there is one, the
+//! pooler keeps the same server connection for the statements that follow.
 
 use relaybus::store::NewEvent;
 use relaybus::{Error, Result};

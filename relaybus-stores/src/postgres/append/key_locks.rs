@@ -5,8 +5,9 @@
 //! [`MAX_KEY_LOCKS`] advisory locks. For each further key it writes a row in `busy_keys` instead: a written row
 //! stays locked until the transaction ends, and uses no entry in the lock table.
 //!
-//! A transaction with few keys must respect those rows, but only checks them while some transaction holds the many-keys
-//! marker, which is the advisory lock with the number -1. The two modes proceed in this order:
+//! A transaction with few keys must wait for those rows too, but checking them is slow. So a transaction that uses rows
+//! announces that by holding the *many-keys marker*, the advisory lock with the number -1, and the others check the
+//! rows only while the marker is held. The two kinds of transaction lock a key as follows:
 //!
 //! - *Few keys*: take the key's advisory lock, then check whether any transaction holds the many-keys marker. If
 //!   so, also lock the key's row.

@@ -1,16 +1,17 @@
 //! Appending: stores events and their deliveries in one statement.
 //!
 //! Invariants:
-//! - *Each key is ordered by commit.* An event's sequence number is assigned while the transaction holds the lock
-//!   on its key, and the transaction keeps that lock until it ends. An unordered event has a key but no sequence
-//!   number.
+//! - *Each key is ordered by commit.* An event's sequence number is assigned while the transaction holds the lock on
+//!   its key, and the transaction keeps that lock until it ends. An event that its publisher has exempted from ordering
+//!   (an *unordered* event) keeps its key, but gets no sequence number.
 //! - *Events are deduplicated by id*, through the primary key. An append that finds an existing event locks its row
 //!   and adds deliveries for handlers that never had one. A purge locks the same row, so the two are serialized.
-//! - *A batch is all or nothing.* Events that cannot be stored are rejected before the first statement. A conflict
-//!   with an event of a different type is only detected after an insert was skipped, so a batch that may have such
-//!   a conflict sets a savepoint and rolls back to it.
-//! - *No event misses a subscription.* The inserting statement stores nothing unless the publisher's version of the
-//!   subscriptions is current. It reads the version after it has locked the keys.
+//! - *A batch is all or nothing.* Events that cannot be stored are rejected before the first statement. One error is
+//!   only detected after the insert: an id may already belong to an event of a different type. A batch in which that
+//!   can happen sets a savepoint, so that it can undo its other events.
+//! - *No event misses a subscription.* The publisher chooses handlers from its cached copy of the subscriptions, and
+//!   sends that copy's version. The statement checks the version after it has locked the keys, and stores nothing if it
+//!   is outdated.
 //!
 //! Races:
 //! - *Two appends with the same id.* The second waits for the first transaction to end, and then either finds the
@@ -146,8 +147,9 @@ impl Inner {
     /// Returns each event's identifiers as the tables store them: its id, its alias (the id to use if its own belongs
     /// to a different event), and the small integers that stand for its handlers.
     ///
-    /// Without a `transaction`, acquire the connection for the insert before calling this. A new connection may lead to
-    /// a restored database, and so invalidates the cached handler numbers (see `handler_numbers`).
+    /// Without a `transaction`, acquire the connection for the insert before calling this. The database may have been
+    /// restored from a backup in which the handlers have other numbers, and opening a connection is what clears the
+    /// cached ones.
     pub(crate) async fn stored_ids_of(
         self: &Arc<Self>,
         events: &[&NewEvent],

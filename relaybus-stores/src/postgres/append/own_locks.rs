@@ -5,9 +5,9 @@
 //! transaction, it waits for its own caller forever. The server cannot detect this deadlock, because it sees only
 //! one of the two waits. The store therefore rejects such a publish before sending anything.
 //!
-//! Detection covers the transactions that the bus runs (`bus.transaction` and transactional handlers), and works by
-//! marking the future that is being polled. It does not cover transactions that the application opened itself, or
-//! tasks spawned inside a transaction.
+//! Detection covers the transactions that the bus runs (`bus.transaction` and transactional handlers). It recognizes a
+//! publish that runs while such a transaction's future is being polled. It does not cover transactions that the
+//! application opened itself, or tasks spawned inside a transaction.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -14,7 +14,8 @@
 //! - *A connection is only reused when it is idle.* It is taken out of its [`ConnectionPermit`] while a statement runs.
 //!   If the statement's future is dropped or its result is unknown, the connection is closed.
 //! - *Every waiting publisher gets an outcome.* It is notified that its events are stored, or it receives the permit,
-//!   or it finds that the sender has gone. In the last case its events may or may not be stored.
+//!   or it finds that the publisher that was sending its events has been dropped. In the last case its events may or
+//!   may not be stored.
 //! - *Key locks are only waited for briefly.* An application transaction may hold a key's lock indefinitely.
 //!   Waiting for it here would block events with other keys, and could make that transaction the victim of a
 //!   deadlock. The connections therefore have a `lock_timeout`. A publish that hits it retries alone on a pool

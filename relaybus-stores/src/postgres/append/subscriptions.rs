@@ -1,9 +1,9 @@
 //! Reads the subscriptions for a publisher that has a transaction open.
 //!
-//! Normally the publisher's own transaction reads them, the version first. That is not possible if its role may not see
-//! them all, or if it uses a single snapshot (`REPEATABLE READ` or `SERIALIZABLE`) and they have changed since. The
-//! store then reads them on a second connection (`second_connection`), and caches the result. If the publisher has
-//! stopped waiting by then, the next publisher finds them in the cache by their version.
+//! Normally the publisher reads them in its own transaction. That is not possible if its database role may not see them
+//! all. Nor is it if the transaction uses a single snapshot (`REPEATABLE READ` or `SERIALIZABLE`) that predates their
+//! last change. The store then reads them on a second connection (`second_connection`), and caches the result. If the
+//! publisher has stopped waiting by then, the next publisher finds them in the cache by their version.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -111,10 +111,10 @@ impl Inner {
         Ok(subscriptions)
     }
 
-    /// Switches the store to the SQL statements for a schema with subscriptions, after a publisher has found that the
-    /// tables have them. This is needed if the store was never set up or verified, or if the tables have been upgraded
-    /// since. The remaining detection, of a connection pooler and of the store's SQL functions, needs another
-    /// connection and so runs in the background.
+    /// Starts using the SQL statements that support durable subscriptions, because a publisher has found that the
+    /// database has their tables. The store does not know that yet if this process never set up or verified the schema,
+    /// or if the schema has been upgraded since. The store also has to detect a connection pooler and its own SQL
+    /// functions, which needs another connection and so runs in the background.
     fn note_additions(self: &Arc<Self>, has_queues: bool) {
         if self.sql.has_additions() {
             return;

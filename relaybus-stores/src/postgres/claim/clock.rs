@@ -1,4 +1,4 @@
-//! Handles clock jumps, so that a jump never delays a delivery that is due.
+//! Handles jumps of the database server's clock, so that a jump never delays a delivery that is due.
 //!
 //! Due times use the server's clock. An event without a delay is stamped with the time of the statement that stores
 //! it, so it is due when it commits, regardless of the publisher's clock. Each worker reads the server's time with
@@ -6,15 +6,15 @@
 //!
 //! - *The clock jumps forward.* Events stored after the jump appear to be in the future until the worker's next
 //!   sweep.
-//! - *The clock jumps back.* Deliveries stored before the jump are now due in the future. The worker notices that
-//!   its time went backwards or, when it opens its session, that an event was stored later than the current time.
-//!   It then moves due times earlier in its own lanes, for events without a delay, for deliveries that it has
-//!   already seen as due, and for retries. No other worker claims from those lanes, so no running delivery is
-//!   modified. The worker's own in-flight deliveries keep their due time, which is part of their lease, and become
-//!   due immediately if they are released.
-//! - *The session was taken over, or its statement arrives late.* The lanes in the statement may now belong to
-//!   another worker that is running their deliveries. The statement therefore locks the session's row and checks
-//!   its statement number.
+//! - *The clock jumps back.* Deliveries stored before the jump are now due in the future. The worker notices that its
+//!   time went backwards or, when it opens its session, that an event was stored later than the current time. It then
+//!   makes three kinds of delivery in its own lanes due again: those of events without a delay, those that were due
+//!   before the jump, and retries. No other worker claims from those lanes, so no running delivery is modified. The
+//!   worker's own in-flight deliveries keep their due time, because it is used to find their rows. They become due
+//!   immediately if they are released.
+//! - *The session was taken over, or its statement arrives late.* The lanes in the statement may now belong to another
+//!   worker that is running their deliveries. The statement therefore locks the session's row, and changes nothing if
+//!   that row is gone or a newer statement has written it.
 //! - *A transaction was open during the jump*, or *the worker later receives lanes* that their previous owner had
 //!   not adjusted. To cover these cases, each sweep repeats the check for a while.
 //!

@@ -1,6 +1,8 @@
-//! Chooses the ordering keys that a claim is given by name, so that it need not discover them by scanning deliveries in
-//! due order: keys whose run ends in this dispatch cycle, keys whose run ended earlier, and keys that are found by
-//! reading one head after another from the index on keys.
+//! Chooses the ordering keys that a claim looks up directly. A claim otherwise discovers keys by scanning deliveries in
+//! due order, which can miss a key or reach it late.
+//!
+//! These are the keys whose run has ended, in this dispatch cycle or earlier, because more of their deliveries may be
+//! waiting. If blocked keys fill the scan, further keys are read one by one from the index on keys.
 
 use std::collections::HashSet;
 
@@ -99,9 +101,9 @@ fn first_of_key(row: &PgRow) -> sqlx::Result<(i64, Time, i16)> {
 /// Returns the ordering keys whose run ends in this cycle, in lanes that the session still claims from. The next run of
 /// such a key normally starts after the last completed sequence number.
 ///
-/// A sweep gets no keys from here. It reads each key from its beginning, and so also finds requeued deliveries, which
-/// have lower sequence numbers. A sweep cannot do that for a key that is in flight, so such a key (`unswept`) restarts
-/// from its beginning when its run ends.
+/// The result is empty for a sweep, which reads each key from its first delivery in order to find requeued deliveries
+/// too. A sweep has to skip the keys that are in flight, and notes them in `unswept`. The next run of such a key is
+/// therefore searched from the key's first delivery.
 fn ended_keys(
     session: &PostgresSession,
     ended: &Completions,

@@ -10,12 +10,12 @@
 //! key.
 //!
 //! A run ends before the first parked dead letter of its key (`sql/parked.sql`). The statement reads that row and the
-//! deliveries in one snapshot. A session parks only a key that it holds, and claims that key again only after the
-//! settlement has returned, so no claim can miss the row.
+//! deliveries in one snapshot. A key is parked only by the session that is running it, and that session does not claim
+//! the key again until the write has returned. So no claim can miss the dead letter.
 //!
 //! `scanner` decides which deliveries are scanned and which are skipped. While an old snapshot keeps vacuum from
-//! removing the index entries of completed deliveries, scans start at low-water marks to skip those entries: see
-//! `survey` and `key_marks`.
+//! removing the index entries of completed deliveries, scans skip those entries by starting at remembered positions
+//! (*low-water marks*): see `survey` and `key_marks`.
 //!
 //! # Races and failures
 //!
@@ -24,12 +24,13 @@
 //!   them again and overwrites the recorded claim.
 //! - *A statement arrives late.* Its statement number is lower than the one in the session's row, so it records and
 //!   claims nothing.
-//! - *A late statement commits while the current one waits for it.* The session's row has moved since the current
-//!   statement began, so nothing is recorded or claimed, although completed deliveries are deleted. The row still
-//!   exists, so the session is not lost, and the cycle is repeated with the next statement number.
+//! - *A late statement commits while the current one waits for it.* The late statement has replaced the version of the
+//!   session's row that the current one saw. The current one then deletes completed deliveries, but records and claims
+//!   nothing. The row still exists, so the session is not lost, and the cycle is repeated with the next statement
+//!   number.
 //! - *The session was taken over.* Its row no longer exists, so nothing is recorded or claimed.
-//! - *A completion misses its row because the table was rewritten.* The row is located again through the index
-//!   before any later delivery with the same key is claimed.
+//! - *A completion misses its row*, because a command such as `VACUUM FULL` has changed the row's physical location.
+//!   The row is located again through the index before any later delivery with the same key is claimed.
 
 pub(super) mod clock;
 mod keys;

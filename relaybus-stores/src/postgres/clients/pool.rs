@@ -63,9 +63,9 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// Ends a transaction that has done nothing, and returns its connection to the pool. If that fails, the connection
     /// must not be used again.
     ///
-    /// The store commits with plain SQL and begins such a transaction in the same message, because the client still
-    /// considers one to be open. The default rolls it back, which the server's statistics count as a failure, so
-    /// implement this with a commit.
+    /// Such a transaction follows every commit: the store sends `COMMIT` as SQL, which the client does not notice, and
+    /// begins a new transaction for the client to end. The default implementation rolls it back. The server's
+    /// statistics count that as a failure, so override this method to commit instead.
     fn end_empty(transaction: Self::Transaction) -> impl Future<Output = ()> + Send {
         Self::roll_back(transaction)
     }

@@ -4,7 +4,8 @@
 //! own, and commit through `connection/commit`.
 //!
 //! Unlike sqlx 0.9, these clients do not report which statement of a message failed. An error that could have come
-//! after the `COMMIT` therefore leaves the outcome in doubt, and the bus inspects the deliveries.
+//! after the `COMMIT` therefore leaves the outcome in doubt, and the bus finds it out by querying whether the
+//! deliveries were completed.
 
 use std::any::{Any, TypeId};
 use std::borrow::{Borrow, BorrowMut};

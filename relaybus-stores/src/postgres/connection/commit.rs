@@ -1,13 +1,14 @@
-//! The state and the commit that the store's transactions share, whichever client has opened them.
+//! Commits the transactions that the store opens, with any database client, and checks that they have not ended early.
 //!
-//! The commit takes one round trip, together with the completion of a handler's deliveries. Another transaction follows
-//! it, because the client still considers one to be open. That transaction either serves the handler's next delivery
-//! (*chaining*), or stays empty and is committed when the connection is reused or returned.
+//! The commit takes one round trip, together with the completion of a handler's deliveries. The client library does not
+//! notice this SQL `COMMIT` and still expects an open transaction, so the same message begins a new one. That
+//! transaction either serves the handler's next delivery (*chaining*), or stays empty and is committed when the
+//! connection is reused or returned.
 //!
 //! Invariant: when several events share a transaction (*shared events*), the writes of one event commit only with its
-//! completion, even if another event's handler commits, rolls back or cancels a nested transaction. Handwritten SQL can
-//! still evade the checks: releasing another event's savepoint after a rollback to it, or `ROLLBACK AND CHAIN` with a
-//! `COMMIT` in a later event.
+//! completion, even if another event's handler commits, rolls back or cancels a nested transaction. A handler's own SQL
+//! can still evade the checks in two ways. It can roll back to another event's savepoint and then release it. Or it can
+//! run `ROLLBACK AND CHAIN`, followed by a `COMMIT` in a later event.
 //!
 //! The *marker* is a transaction-local setting that the store sets at `BEGIN`. A *guarded* server session is read-only
 //! outside the store's transaction.

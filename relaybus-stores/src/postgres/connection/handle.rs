@@ -140,9 +140,9 @@ pub trait PgClient: Send {
     /// Sends `statement` ahead of the next query without waiting for its result, and returns whether it did.
     ///
     /// Implement this if the client parses and runs a query in one round trip and also implements
-    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). The store cannot detect from inside such a query
-    /// that the transaction has ended, so it first sends a `statement` that sets a transaction-local marker. `prepared`
-    /// is whether the store will call `query` rather than `query_unprepared`.
+    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). Such a query cannot detect by itself that its
+    /// transaction has ended. So `statement` changes a setting that lasts only as long as the transaction, and the
+    /// query checks that setting. `prepared` is whether the store will call `query` rather than `query_unprepared`.
     fn send_ahead(&mut self, _statement: &str, _prepared: bool) -> bool {
         false
     }

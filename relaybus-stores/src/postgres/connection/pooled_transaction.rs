@@ -1,7 +1,9 @@
-//! A connection that the store has taken from a sqlx pool, and how it returns there.
+//! Holds the sqlx pool connection of a transaction that the store has opened, and cleans it up before it returns to the
+//! pool.
 //!
-//! On the store's own pool, without a pooler, the session is *guarded*: it is read-only except for the store's
-//! transaction. If that transaction ends early, the application's later writes fail instead of committing one by one.
+//! If the store created the pool and no connection pooler is in use, the connection is *guarded*: it is read-only
+//! outside the store's transaction. If that transaction ends early, the application's later writes fail instead of
+//! committing one by one.
 //!
 //! Invariant: the pool never hands out a connection that is still guarded or inside a transaction.
 //!
@@ -12,8 +14,9 @@
 //! | That task fails, or the message that begins fails halfway | The pool retires its connections |
 //! | The runtime ends, or the connection is lost | sqlx closes a connection that it could not test |
 //!
-//! sqlx starts to return the connection of a failed `begin` just before it reports the error. That return takes a round
-//! trip, so only a thread that is suspended in between retires it too late. `read_only` then closes it.
+//! One race remains. When `begin` fails, sqlx starts to return the connection before it reports the error. If this
+//! thread is then suspended for a whole round trip, the pool can hand out the connection while it is still read-only.
+//! The module `read_only` finds and closes such connections.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Keeps the connection of a committed transaction for a few milliseconds, in case another transaction follows.
 //!
 //! sqlx tests each connection that returns to its pool, which costs a round trip per transaction. A kept connection
-//! skips that. It holds the empty transaction that followed its commit, which has no locks and no snapshot. The next
-//! user ends that transaction in the message that begins its own.
+//! skips that. The store begins an empty transaction after each commit, so a kept connection has one open, without
+//! locks or a snapshot. Its next user ends that transaction and begins its own in one round trip.
 //!
 //! Only connections of the store's own pool are kept, and none behind a pooler. Nothing is kept while the pool is
 //! exhausted, so the application's own queries get their turn.

@@ -9,8 +9,8 @@
 //!   `ROLLBACK`, and another one may begin. So `BEGIN` sets a marker, a setting that is local to the transaction, and
 //!   the statements that store events, complete a delivery and commit all check it.
 //! - *The client's process or machine disappears.* By default the server would keep the transaction and its locks for
-//!   up to two hours, so the store sets [`Inner::liveness_settings`]: for the session on its own pool, and otherwise in
-//!   each transaction.
+//!   up to two hours, so the store shortens the server's timeouts ([`Inner::liveness_settings`]). It sets them for the
+//!   whole connection on its own pool, and otherwise only for the transaction.
 
 use std::any::{Any, TypeId};
 use std::fmt;

@@ -20,8 +20,8 @@
 //!   restored server is never used with numbers from before the restore.
 //!
 //! A publish inside a transaction reads the numbers through that transaction. Waiting for a second connection could
-//! deadlock behind a pooler, so only an unregistered name, or a role that may not read the table, needs one
-//! (`second_connection`).
+//! deadlock behind a connection pooler. The publish therefore uses one (`second_connection`) only to register a new
+//! name, or if its database role may not read the `handlers` table.
 //!
 //! # Races
 //!
@@ -72,8 +72,8 @@ impl Inner {
     /// Returns the numbers that stand for the handlers `names` in the tables, and registers the handlers that have none
     /// yet.
     ///
-    /// A caller that writes these numbers must acquire its connection before this call. A new connection may lead to a
-    /// restored database with other numbers, and so invalidates the cache.
+    /// A caller that writes these numbers must acquire its connection before this call. The database may have been
+    /// restored from a backup with other numbers, and opening a connection is what clears the cached ones.
     pub(crate) async fn handler_numbers<'n>(
         &self,
         names: impl Iterator<Item = &'n HandlerId> + Clone + Send,

@@ -28,10 +28,12 @@ impl Inner {
         }
     }
 
-    /// Writes three things to the session's row: the key of its current liveness lock, whether it asks other workers
-    /// for lanes (`wants`), and which of its handlers have no slot to spare. This advances the row's statement number,
-    /// so an earlier statement that arrives late has no effect. If another worker has halted the session, the session
-    /// adopts the row's statement number and tries again.
+    /// Publishes the session's status to other workers, by writing it to the session's row. The status is the key of
+    /// its liveness lock, whether it asks for more lanes (`wants`), and which of its handlers have no slot to spare.
+    ///
+    /// The write advances the row's statement number, so an earlier statement that arrives late has no effect. Another
+    /// worker also advances that number when it halts this session. The write then fails, and is repeated with a number
+    /// that follows the row's.
     pub(crate) async fn write_status(
         &self,
         session: &mut PostgresSession,

@@ -10,8 +10,8 @@
 //! - Acquiring changes only free lanes, and releasing changes only the session's own lanes. The session computes the
 //!   new bytes, and the statement writes them only if the locked row still has the bytes from which they were computed.
 //!   Otherwise it returns the row, and the session computes them again.
-//! - After a lost response, the session runs a numbered statement and then rereads which lanes it owns. Lanes that
-//!   it was releasing remain marked for release.
+//! - After a lost response, the session first advances its statement number, so that the unanswered statement can no
+//!   longer take effect. It then rereads which lanes it owns. Lanes that it was releasing remain marked for release.
 //! - The lock order is the session's own row, then handlers by number, then deliveries. A transaction that has
 //!   locked a handler's row never waits for a session's row.
 

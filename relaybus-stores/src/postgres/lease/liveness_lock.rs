@@ -1,5 +1,5 @@
-//! The liveness lock: an advisory lock on the listening connection, which lets other workers detect a dead process
-//! without waiting for its lease to expire.
+//! The liveness lock: an advisory lock that a process holds on the connection with which it listens for notifications.
+//! It lets other workers detect a dead process without waiting for its lease to expire.
 //!
 //! When a process dies, the server releases its lock within milliseconds. Once per poll interval, when a worker
 //! checks the lanes, it tries to take the locks of the other sessions. If a lock is free, the worker halts that
@@ -13,10 +13,11 @@
 //!   on its own clock: at takeover, the session either still has the same free key or is not taken over.
 //! - *A key is valid only for the server start during which it was locked.* Half of the key identifies that start.
 //!   A restart, a failover or a backend crash releases every lock, but causes no takeover.
-//! - *If a live process loses the connection*, the alarm of each of its sessions rings. Each session records in its
-//!   row that it has no liveness lock, and once the server confirms this, only its lease counts. Without a
-//!   confirmation, the session cancels its handlers after [`ALARM_TIME`](relaybus::store::ALARM_TIME), before any
-//!   takeover can happen. Reconnecting does not extend that deadline.
+//! - *If a live process loses the connection*, each of its sessions gets an *alarm*, a warning that it may be taken
+//!   over. Each session records in its row that it has no liveness lock, and once the server confirms this, only its
+//!   lease counts. Without a confirmation, the session cancels its handlers after
+//!   [`ALARM_TIME`](relaybus::store::ALARM_TIME), before any takeover can happen. Reconnecting does not extend that
+//!   deadline.
 //! - *After a server restart* the alarm is withdrawn, because the old keys are no longer valid.
 //! - *A halt advances the session's statement number*, so that a turn in progress cannot claim from lanes that now
 //!   belong to other workers. A session that finds its number outdated adopts the number in its row, rereads its
@@ -25,9 +26,9 @@
 //!   close the connection. Neither those timeouts nor a silent network release the lock while the process is alive.
 //!   An unreachable worker is detected by its lease instead.
 //!
-//! The model checker for the lease protocol explores these rules with lost connections and restarts at every point.
-//! One combination of two faults can run a delivery twice, as a pause longer than the lease can: the process is
-//! frozen while its connection is cut.
+//! The model checker for the lease protocol explores these rules with lost connections and restarts at every point. A
+//! delivery can still run twice if a process is frozen while its connection is cut, because it cannot cancel its
+//! handlers. The same happens when a process is frozen for longer than its lease.
 //!
 //! Behind a pooler in transaction mode there is no liveness lock, and only the lease counts. The same applies to a
 //! session that was dropped without being closed: its handlers may still be running, and its store still holds the

@@ -1,14 +1,15 @@
-//! Gives a session's row a new owner name and session number while an old snapshot keeps vacuum from removing dead
-//! rows.
+//! Keeps a session's claims fast while an old snapshot prevents vacuum, by giving the session's row a new owner name
+//! and session number.
 //!
-//! Every claim leaves a dead version of the row. Whenever the row moves to another page, the unique indexes on its
-//! owner and its session number check all versions with the same value. Changing both values bounds that cost.
+//! Every claim updates the row and leaves a dead version of it. When an update moves the row to another page, the
+//! unique indexes on the owner and the session number check every dead version with the same value. New values have no
+//! dead versions yet.
 //!
-//! **Invariant:** the session number changes in the session's row and in its lanes in one statement, which takes the
-//! usual locks and is fenced by its statement number.
+//! **Invariant:** one statement changes the session number both in the session's row and in the lanes that it owns.
+//! That statement has no effect if a newer statement of the session has already run.
 //!
-//! - *The response is lost, or the statement arrives late.* The session learns the outcome only from the `write_status`
-//!   that follows. That statement finds the row under either owner, and its statement number fences a late rename.
+//! - *The response is lost, or the statement arrives late.* The session's next status update (`write_status`) finds the
+//!   row under either name, and so learns the outcome. A rename that arrives after that update has no effect.
 //! - *A takeover runs at the same time.* It reads the number from the row that it has locked.
 //! - *Another session takes the same number.* The rename fails as a whole.
 

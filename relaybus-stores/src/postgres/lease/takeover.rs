@@ -10,9 +10,9 @@
 //! 2. Lock every handler row in which the session owns lanes.
 //! 3. Lock the deliveries that the session may have been running. If one is already locked, its handler's
 //!    transaction may still commit. In that case roll back, retry later, and continue with the next dead session.
-//! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for each delivery that
-//!    may have started: every delivery without a key, and the first of each key, unless `AfterCrash` exempts it. From
-//!    its second attempt on, such a delivery backs off as it would after a failure.
+//! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for every delivery
+//!    without a key, and the first of each key, unless the crash policy (`AfterCrash`) exempts it. From its second
+//!    attempt on, such a delivery backs off as it would after a failure.
 //! 5. Free the session's lanes and delete its row, which frees its session number.
 //!
 //! The worker that performs the takeover does not receive the deliveries; they are claimed as usual afterwards. If

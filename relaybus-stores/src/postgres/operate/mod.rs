@@ -9,18 +9,19 @@
 //!
 //! # Races
 //!
-//! - *The same step runs twice concurrently.* The second waits for the audit log row, finds a different step count,
-//!   and changes nothing.
+//! - *The same step runs twice concurrently.* The second waits for the audit log row, finds that the step is already
+//!   recorded there, and changes nothing.
 //! - *A claim.* A claim does not lock deliveries, so a step cannot see an uncommitted claim. That claim returns the
 //!   old value of `claims`, with which the worker can no longer complete or settle the delivery.
-//! - *A worker for the old handler starts during a hand-over.* The step locks the handler's lanes before it checks
-//!   for sessions. Either it sees the new session, or that session cannot acquire a lane until the step commits.
+//! - *A worker starts for a handler whose deliveries are being reassigned to another.* The step locks the handler's
+//!   lanes before it checks for sessions. Either it sees the new session, or that session cannot acquire a lane until
+//!   the step commits.
 //! - *A retry, a dead-lettering, a release, a takeover or another action.* These also increment `claims`. A step that
 //!   waited for such a row compares `claims` again and skips the row.
-//! - *A session resumes claiming a key after the last sequence number that it ran*, while a step requeues or reassigns
-//!   deliveries before and after that number. The step has incremented their `claims`, and a dispatch cycle claims such
-//!   a delivery only if it is the first of its key. The next sweep finds any delivery that lies before the position
-//!   where the session's scans continue.
+//! - *A step requeues or reassigns deliveries of a key that a session is working through.* The session continues after
+//!   the last sequence number that it ran, so it could skip the earlier of them. But the step has incremented their
+//!   `claims`, and such a delivery is claimed only if it is the first of its key. The next sweep finds the earlier
+//!   ones.
 //! - *A publish with the same key.* A step assigns no sequence numbers, so it does not need the key's lock.
 //! - *A publish of the same event.* Both lock the event's row to add a handler, so the second sees the first one's
 //!   change.

@@ -2,17 +2,17 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! - *A publish or an operator adds a delivery meanwhile.* Both lock the event's row, as the first statement here does.
-//!   The second statement sees a delivery that was added before the lock. After the lock, the event is erased and gets
-//!   none.
+//! - *A publish or an operator adds a delivery meanwhile.* Both lock the event's row. The erasure locks it too, and
+//!   only then checks for deliveries, so it sees any that was added earlier. An event that has been erased gets no new
+//!   delivery.
 //! - *A hand-over or a requeue runs meanwhile.* It changes the delivery's row in place, so every snapshot has the row.
 //! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
 //!   unfinished, neither erases the event, and the next purge does.
 //!
 //! To find the events that still need their payloads, the store scans the deliveries table if it is small. Otherwise it
-//! looks up each event's deliveries through indexes, as `operate/locate` does. A lookup misses a delivery that release
-//! 0.1.0 or a manual `UPDATE` has delayed. The store therefore checks for those once per pass over all events, and
-//! falls back to scanning if it finds one.
+//! looks up each event's deliveries through indexes, as `operate/locate` does. Such a lookup misses a delivery whose
+//! due time was changed by release 0.1.0 or by a manual `UPDATE`. So each time the store goes through all events, it
+//! checks once for such deliveries, and scans the table if it finds one.
 
 use std::sync::MutexGuard;
 

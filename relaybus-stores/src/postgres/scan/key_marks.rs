@@ -1,4 +1,5 @@
-//! Where the search for a key's first delivery starts while vacuum is held back. This is pure state without I/O.
+//! Remembers where to start searching for a key's first delivery, while an old snapshot keeps vacuum from removing
+//! completed deliveries. This is pure state without I/O.
 //!
 //! A key's low-water mark is the sequence number just before the run that this session last claimed. Starting there
 //! skips the dead index entries of the key's completed deliveries.
@@ -12,8 +13,8 @@
 //!
 //! - *A crash or a failover undoes completions.* Marks are valid only on the server that they came from, and the
 //!   session forgets them with its connection.
-//! - *Release 0.3.0 or earlier adds a delivery to a stored event*, which is then not in that index. The session
-//!   forgets the key's mark when its scan of due deliveries reaches that one.
+//! - *Release 0.3.0 or earlier adds a delivery to a stored event*, which is then not in that index. The session forgets
+//!   the key's mark when its scan in due order finds that delivery.
 
 use std::collections::HashMap;
 

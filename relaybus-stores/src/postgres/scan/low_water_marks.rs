@@ -1,16 +1,18 @@
-//! Low-water marks, at which scans start while vacuum is held back. This is pure state without I/O.
+//! Low-water marks: the times at which index scans start while vacuum cannot remove completed deliveries. This is pure
+//! state without I/O.
 //!
 //! An old snapshot keeps the index entries of completed deliveries alive, so a scan from the beginning visits every one
 //! of them. One statement, the *survey*, moves the marks forward over those entries once.
 //!
-//! **Invariant:** in the survey's snapshot, no pending delivery of a handler is due before its mark, and no session's
-//! lease ends before the sessions' mark. A mark ignores lanes, leases and pauses, so a release, a takeover or a resume
-//! cannot invalidate it. These things can, and the next survey accounts for each:
+//! **Invariant:** in the survey's snapshot, no pending delivery of a handler is due before its mark, and no lease ends
+//! before the separate mark for the sessions table. A mark ignores lanes, leases and pauses, so a release, a takeover
+//! or a resume cannot invalidate it. These things can, and the next survey accounts for each:
 //!
 //! - *An insert commits late, or with a due time in the past.* The survey reads new rows by id, which no clock affects.
-//!   It remembers the open transactions, and when one has ended, it reads every id that this one may have drawn.
-//! - *An admin action requeues or hands over deliveries.* Each step is counted in its own transaction. When the count
-//!   has changed, the survey is *full*: it starts at the beginning.
+//!   It remembers which transactions were open. When one has ended, it rereads every delivery id that this transaction
+//!   may have inserted.
+//! - *An admin action requeues or hands over deliveries.* Each of the action's transactions increments a count in the
+//!   audit log. When the count has changed, the survey is *full*: it starts at the beginning.
 //! - *The clock goes back*, and workers move due times with it. The survey is then full too.
 //! - *A failover undoes completions.* The first survey on the new server is full.
 //! - *Rows are edited by hand.* A survey is full every five minutes.

@@ -189,13 +189,14 @@ impl ScanPlan {
         self.only_unkeyed && self.continued.is_empty()
     }
 
-    /// Of the ordering keys that the claim was given by name (`continued`), returns those that need not be named again,
-    /// because the claim took all it could from them. That is certain if their handler had a slot left over, and the
-    /// claim reached neither its limit on runs nor its byte limit.
+    /// Returns the ordering keys that the next claim need not look up again. `continued` lists the keys that this claim
+    /// looked up directly, rather than finding them by its scan. Such a key is returned if the claim took all it could
+    /// from it. That is certain if its handler had a slot left over, and the claim reached neither its limit on runs
+    /// nor its byte limit.
     ///
-    /// It is also assumed if a key that only the scan found got a slot, because named keys rank before such keys. The
-    /// exception is a named key that starts at its head and that the scan also found. If that key got no slot, the
-    /// scan's cursor stays in place, so the next scan finds it again.
+    /// It is also assumed if a key from the scan got a slot, because keys in `continued` normally get theirs first. A
+    /// key that the scan found as well can lose that priority. It is not forgotten, because the next scan finds it
+    /// again.
     pub(crate) fn exhausted(&self, result: &ScanResult) -> Vec<(usize, i64)> {
         let is_cut = result.hit_byte_limit || result.runs() >= self.limit;
         let had_its_turn = |key: &&ContinuedKey| {

@@ -1,4 +1,5 @@
-//! Plans the scan of the next dispatch cycle (turn): which handlers, from which position, and how many rows.
+//! Plans how the next dispatch cycle (turn) scans for due deliveries: for which handlers, from which position in due
+//! order (the *cursor*), and how many rows.
 //!
 //! This is pure state without I/O. A turn gets its plan from [`Scanner::plan`], the server runs the scan, and
 //! [`Scanner::record`] records the result. If a turn fails, the same scan is planned again.
@@ -8,10 +9,11 @@
 //! 1. *Continue from the cursor.* If a scan returned as many rows as it requested, the next scan starts after its
 //!    last row. Otherwise the next scan starts slightly before the current time.
 //! 2. *Sweep regularly.* Deliveries that commit late or are released end up before the cursor. So a sweep starts at
-//!    least once per second, and scans each handler from beginning to end in separate turns. While claims are full,
-//!    every second turn is a normal one. If a turn of a sweep fails, the sweep ends and the interval before the
-//!    next sweep doubles. Completions and lease renewals must not be blocked by a scan that exceeds the statement
-//!    timeout. A sweep that a partial claim begins covers only its handlers, so it does not postpone the sweep of all.
+//!    least once per second, and scans each handler from beginning to end in separate turns. While claims are *full*,
+//!    which means that they get as many deliveries as they ask for, the sweep uses only every second turn. If a turn of
+//!    a sweep fails, the sweep ends and the interval before the next sweep doubles. Otherwise a scan that keeps timing
+//!    out would block the completions and lease renewals in the same statement. A sweep of only some handlers does not
+//!    postpone the next sweep of all.
 //! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
 //!    deliveries, from each. The next turn starts after the handlers that were served.
 //! 4. *Keep full claims cheap.* While claims are full, a few handlers are enough to fill the next one. If no
@@ -20,12 +22,12 @@
 //!    next scan reads twice as many rows. If even the largest scan finds none, deliveries queued behind blocked
 //!    keys are hiding the rest. The search then looks up the first delivery of each key, one key at a time, until
 //!    the next sweep tries a scan again.
-//! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor. While such keys fill the
-//!    claims, the scan for other keys is skipped.
-//! 7. *Start at the low-water marks*, while there are any. A blocked key would hold its handler's mark back, so a sweep
-//!    then also skips the keyed deliveries that earlier sweeps have passed. Rule 6 finds those when their key's run
-//!    ends. They are swept again after a late commit, an admin action or a change of lanes, and if a freed key is not
-//!    claimed between two sweeps.
+//! 6. *Claim freed keys directly.* A key is *freed* when its run ends. Such keys are claimed from their first delivery,
+//!    regardless of the cursor. While such keys fill the claims, the scan for other keys is skipped.
+//! 7. *Skip completed deliveries that vacuum cannot remove*, by starting at the positions from `low_water_marks`. A
+//!    blocked key keeps that position from advancing, so a sweep then also skips the keyed deliveries that earlier
+//!    sweeps have seen. Rule 6 finds those when their key's run ends. They are swept again after a late commit, an
+//!    admin action or a change of lanes, and if a freed key is not claimed between two sweeps.
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
 //! randomized tests in `starvation_tests` check this.

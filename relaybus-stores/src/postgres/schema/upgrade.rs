@@ -1,8 +1,8 @@
 //! Upgrading tables that are in use.
 //!
 //! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a starting
-//! process waits only for the steps that its code cannot run without. Which other steps are missing is read from
-//! PostgreSQL's system catalog.
+//! process waits only for the steps that its code cannot run without. The remaining steps, such as index builds, run in
+//! the background.
 //!
 //! Interleavings:
 //! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind
@@ -15,8 +15,8 @@
 //!   a dump.
 //! - *An index is being built without the upgrade lock*, by a migration tool or by the backend of a dead process. That
 //!   index is invalid until it is finished, so the upgrade polls until the build has ended.
-//! - *The backfill updates a delivery that a worker has claimed.* The row moves, and the worker finds it
-//!   again by its index entry, as after a table rewrite (see `settle`). The backfill skips locked rows.
+//! - *The upgrade fills a new column in a delivery that a worker has claimed.* That changes the row's physical
+//!   location, so the worker finds it again through the index (see `settle`). The upgrade skips locked rows.
 //!
 //! The upgrade lock is transaction-scoped and held by an idle transaction on a connection of its own,
 //! so it also works through a pooler in transaction mode.

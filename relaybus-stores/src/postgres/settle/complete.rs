@@ -2,10 +2,11 @@
 //!
 //! One message to the server calls the function in `sql/complete_function.sql` and then commits. A message with several
 //! statements cannot have parameters, so the arguments, which are only numbers and times, are written as literals. The
-//! function still caches its query plans, also behind a pooler. If the schema lacks the function, the store uses
+//! server still caches the plans of the queries inside the function. If the schema lacks the function, the store uses
 //! `complete_in` and a separate commit.
 //!
-//! It must not be a procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each distinct `CALL`.
+//! The function must not become a stored procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each
+//! distinct `CALL`.
 //!
 //! Invariant: the commit runs only if every delivery was deleted under its fencing token, in the transaction that the
 //! store began. The function raises an error otherwise, and the server then skips the rest of the message.

@@ -10,11 +10,10 @@
 //!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
 //! - If the handler has ended the transaction that the store began, nothing is completed. See
 //!   `connection/transaction`.
-//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The deliveries of a settled
-//!   run for which no attempt was counted are known not to have, so they may *rejoin* runs in any session. To record
-//!   that, the settlement copies their new `claims` to `error_id`, which is otherwise used only by dead letters. A
-//!   takeover or an admin action of any release increments `claims`, which ends the exception, and dead-lettering
-//!   overwrites `error_id`.
+//! - A delivery that was claimed before runs alone, because it may have crashed its worker. If the worker itself
+//!   releases it without counting an attempt, it caused no crash, so it may *rejoin* a run in any session. The release
+//!   marks it by setting `error_id`, which otherwise only dead letters use, to the new value of `claims`. The mark
+//!   holds only while the two are equal, so a takeover, an admin action or dead-lettering removes it.
 //!
 //! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
 //! moved a row, the row is located again through the index.

@@ -19,7 +19,7 @@
 -- `operate/locate.rs` can then only find it through the index on such rows.
 
 -- name: append_one
--- Stores one event that has no ordering key or is unordered.
+-- Stores one event that needs no ordering: it has no ordering key, or its publisher has exempted it from ordering.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key wake required version alias
 WITH e AS (
   -- e: inserts the event, if the transaction is still open and the publisher's subscriptions are current
@@ -66,9 +66,9 @@ FROM s, {^fresh}e, {/fresh}unnest(:handlers::smallint[]) AS h
 
 -- name: in_transaction
 -- True, or an error if the caller's transaction has ended, so that an event cannot commit without its data. `required`
--- is 0 for no check, 1 for any transaction, and 2 for one that the store has marked. Autocommit is detected by
--- timestamps: there, one protocol message both begins the transaction and creates the statement's portal, so the two
--- times are equal. The error comes from reading a setting that does not exist.
+-- is 0 for no check, 1 for any transaction, and 2 for one that the store has marked. In autocommit mode, the
+-- transaction and the statement start at exactly the same time, which is how a missing transaction is detected. Plain
+-- SQL cannot raise an error, so the expression then reads a setting that does not exist.
 CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', true) = 'open' THEN true
   WHEN :required::smallint = 1 AND NOT EXISTS (SELECT 1 FROM pg_cursors WHERE name = '' AND creation_time = transaction_timestamp()) THEN true
   ELSE current_setting('relaybus.transaction_has_ended') IS NULL END
@@ -201,8 +201,8 @@ coalesce(nullif(current_setting('relaybus.keys', true), ''), '0')::int
 -- name: no_many_keys_marker
 -- Whether the advisory lock -1 is free. A transaction holds it while it has so many ordering keys that it locks them
 -- with rows of `busy_keys`, which other publishers must then lock too. The check takes the lock and releases it in one
--- expression, so that nothing runs in between. Two concurrent checks can mistake each other for such a transaction.
--- That only makes the publisher use the slower statement that locks rows, and the second try makes it rare.
+-- expression, so that nothing runs in between. Two concurrent checks can mistake each other for such a transaction,
+-- which only makes the publisher use a slower statement. The check tries the lock twice to make that rare.
 CASE WHEN pg_try_advisory_lock(:lock_class::int, -1) THEN pg_advisory_unlock(:lock_class::int, -1)
   WHEN pg_try_advisory_lock(:lock_class::int, -1) THEN pg_advisory_unlock(:lock_class::int, -1) ELSE false END
 
@@ -234,9 +234,9 @@ SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, sou
 
 -- name: add_handlers
 -- Adds deliveries to stored events, for handlers that never had one, and returns the ids of those events. It skips an
--- event to which another transaction has added one of the handlers meanwhile. An added delivery may precede completed
--- deliveries of its key, where a low-water mark would hide it. Setting `updated_at` puts it into the index `returned`,
--- in which claims look for such deliveries: see `scan/key_marks`.
+-- event to which another transaction has added one of the handlers meanwhile. An added delivery can have a lower
+-- sequence number than its key's completed deliveries, and claims may start their search after those. So it gets
+-- `updated_at`, which puts it into an index (`returned`) that such claims also read.
 -- binds: ids handlers sequences key_numbers lanes due_times due now
 WITH n AS MATERIALIZED (
   -- n: the deliveries to add, one per row.

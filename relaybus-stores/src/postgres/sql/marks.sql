@@ -6,11 +6,13 @@
 (pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))
 
 -- name: horizon
--- Returns the next transaction id, and 1 if vacuum is held back so that scans should use low-water marks, otherwise 0.
--- The result is 1 if the xmin horizon is older than `earlier_xid` (the next id at the previous check), the deliveries
--- table has at least 2000 dead rows, and the index `returned`, which the marks need, is valid. A new session has no
--- earlier id, and uses the id of 1000 transactions ago. This connection's own `backend_xmin` covers every open writer,
--- including prepared transactions.
+-- Detects that a long transaction keeps vacuum from removing completed deliveries, so that scans should skip them by
+-- starting at low-water marks. Returns the next transaction id, and 1 in that case, otherwise 0.
+--
+-- The result is 1 if three conditions hold. The oldest transaction id that vacuum must respect precedes `earlier_xid`,
+-- the id that the previous check returned. The deliveries table has at least 2000 dead rows. And the index `returned`,
+-- which the marks need, is valid. A first check uses the id of 1000 transactions ago. This connection's own
+-- `backend_xmin` covers every open writer, including prepared transactions.
 ARRAY[{>next_xid}, CASE WHEN {>next_xid} - coalesce(nullif(:earlier_xid::bigint, 0), {>next_xid} - 1000) >= greatest(0,
     (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
      WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
@@ -36,10 +38,10 @@ WITH actions AS MATERIALIZED (
   -- actions: how many steps (transactions) recent admin actions have committed. A step can make deliveries pending
   -- before the low-water marks, so a change in this count means that the old marks must be ignored.
   SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
-    -- The first survey counts from the oldest unfinished action, but includes at least the last 64 audit log numbers.
-    -- Later surveys keep that start (`first_action`). An action is invisible here until its first transaction commits,
-    -- and later actions may commit before it. If more than 64 have done so by the first survey, the marks miss its
-    -- changes until they are next recomputed from the beginning, within five minutes.
+    -- Chooses the audit log entry from which steps are counted. Later calls keep it (`first_action`). It is the oldest
+    -- unfinished action, but at least 64 entries back, because an action that has not committed yet is invisible while
+    -- later ones are visible. If more than 64 have overtaken it, its changes are missed until the low-water marks are
+    -- next computed from scratch, within five minutes.
     SELECT coalesce(:first_action::bigint,
       (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (

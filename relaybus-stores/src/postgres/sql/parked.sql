@@ -16,10 +16,10 @@ p.parked AND p.dead::int = 1
 {#revised}, parked = NULL{/revised}
 
 -- name: first_parked
--- Selects the first dead letter that parks its key. Sorts are disabled on a session's connection, where this runs, so
--- the planner uses the index of parked dead letters, the only one with this order. While that index is still being
--- built, it reads an index of all dead letters. Writing `dead::int = 1`, as `is_parked` does, would prevent that
--- fallback, and each claim would scan the table.
+-- Selects the first dead letter that parks its key. This runs with sorts disabled, so the planner uses the index of
+-- parked dead letters, the only one with this order. While that index is being built, the planner falls back to an
+-- index of all dead letters. That needs the plain condition `p.dead`: with `dead::int = 1`, each claim would scan the
+-- table.
 p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 
 -- name: parked_at

@@ -164,10 +164,10 @@ LIMIT :keyed_limit::int
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
-  -- A delivery that was claimed before (not `clean`) runs alone, because it may have crashed its worker, unless that
-  -- worker released it and marked it as safe (`rejoins`). It may also have been requeued or reassigned together with
-  -- earlier deliveries that lie before `h.after`, where this search began, so its run must start at the key's true
-  -- head.
+  -- Restricts deliveries that were claimed before (not `clean`). Such a delivery runs alone, because it may have
+  -- crashed its worker, unless that worker marked it as safe (`rejoins`). Its run must also start at the key's first
+  -- pending delivery. This search began after the sequence number `h.after`, and an operator may have requeued earlier
+  -- deliveries together with this one.
   WHERE r.due AND (r.clean OR (r.pos = 1 OR r.rejoins) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))

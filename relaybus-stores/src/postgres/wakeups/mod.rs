@@ -10,11 +10,11 @@
 //! commits a transaction itself, it notifies after the commit, on a dedicated connection, at most once per
 //! [`NOTIFY_INTERVAL`].
 //!
-//! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` is part of the
-//! transaction, but a process lets only one transaction per [`NOTIFY_INTERVAL`] try to include it, and the server lets
-//! only a few do so at a time (`notify` in `sql/append.sql`). The other transactions can therefore share a WAL flush. A
-//! transaction without a `NOTIFY` may commit long after the store's next notification, so the store repeats that
-//! transaction's targets for a minute (`repeats`).
+//! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` has to be part
+//! of the transaction. To keep the server-wide lock from slowing all commits, only some of these transactions include
+//! one: at most one per process and [`NOTIFY_INTERVAL`], and only a few at a time on the server (`notify` in
+//! `sql/append.sql`). For the others, the store sends the notification itself. It does not know when they commit, so it
+//! repeats the notification for a minute (`repeats`).
 //!
 //! Each commit wakes a process only once. The store's own commits wake this process directly, so their
 //! notifications carry the store's tag, and the store ignores notifications with its own tag. Notifications that
