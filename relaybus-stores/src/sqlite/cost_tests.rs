@@ -1,5 +1,6 @@
-//! Checks the store's costs: statements, file reads, and pauses for other connections (`breaks`). Each test runs on one
-//! thread, and the statement counter is thread-local.
+//! Guards against performance regressions. The tests check how many statements and file reads the store needs, and how
+//! a busy worker pauses to let the application's own connections write. Statements are counted per thread, so each test
+//! runs on one thread.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

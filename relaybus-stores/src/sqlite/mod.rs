@@ -43,10 +43,10 @@
 //!
 //! # Implementation
 //!
-//! Only one transaction writes at a time, across all processes. An event's sequence number (`seq`) is assigned
-//! under the write lock, so it follows commit order. A delivery's row holds its own lease (`session` and `claims`).
-//! For each handler and key, only the first delivery is in the `ready` table, which claims read. Later deliveries
-//! with that key are in `waiting`.
+//! Only one transaction writes at a time, across all processes. An event's sequence number (`seq`) is assigned under
+//! the write lock, so it follows commit order. A delivery's row records its owner (`session`) and its fencing counter
+//! (`claims`). For each handler and key, only the first delivery is in the `ready` table, which claims read. Later
+//! deliveries with that key are in `waiting`.
 //!
 //! | Operation | Implementation |
 //! | --- | --- |

@@ -1,5 +1,5 @@
-//! Publishing: read the events that already exist under the batch's ids, assign positions, and insert the new
-//! documents.
+//! Stores a batch of published events. It reads the events that already exist under the batch's ids, gives each new
+//! event a *position* (the number that orders it), and inserts the new documents.
 //!
 //! A duplicate key error would abort the caller's transaction, so ids that may already exist are read first. The read
 //! and the insert use the same snapshot. If another transaction stores the id in between, the insert fails with a write
@@ -7,8 +7,8 @@
 //!
 //! A write conflict also aborts the transaction. If the store opened the transaction and the publish is its first
 //! command, no work is lost, so the store restarts the transaction and the caller only notices a delay. Otherwise the
-//! caller gets a serialization failure. So does a handler whose driver session is reused, because `write_or_restart`
-//! recognizes a first command only on a new driver session.
+//! caller gets a serialization failure. The same usually applies inside a transactional handler: handlers reuse their
+//! `ClientSession`, and on a reused one the store cannot tell whether a command is the transaction's first.
 
 pub(super) mod insert_batcher;
 mod plan;

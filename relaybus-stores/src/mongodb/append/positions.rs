@@ -1,8 +1,9 @@
 //! Assigns positions: the numbers that order stored events. Within one ordering key, they follow the commit order.
 //!
-//! A position is derived from the current time. The positions of a key are then raised above the key's counter, a
-//! document in the collection `keys` that the same transaction updates. Only one of two overlapping transactions can
-//! write that document, so the one that succeeds has seen every earlier commit for the key, even if clocks disagree.
+//! A position is derived from the current time. Clocks can disagree, so each key also has a document in the collection
+//! `keys` that holds its last position. The publishing transaction raises its new positions above that value, and
+//! updates the document. Only one of two overlapping transactions can write that document, so the one that succeeds has
+//! seen every earlier commit for the key.
 
 use std::collections::{BTreeMap, HashMap};
 

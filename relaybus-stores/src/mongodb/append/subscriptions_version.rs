@@ -1,9 +1,10 @@
 //! Caches the version of the durable subscriptions, which publishers check to detect an outdated list of handlers.
 //!
 //! The write of an event cannot check the version itself: an insert cannot read another document, and a transaction
-//! would read it from an old snapshot. A publisher therefore trusts a cached version for [`LIFETIME`] after it sent the
-//! read, and a process that changes the version waits that long. While a process is publishing, a background task
-//! refreshes the cache, so a publish does not have to wait for a read.
+//! would read it from an old snapshot. A publisher therefore reads the version separately, and trusts it for
+//! [`LIFETIME`] from the start of that read. A process that changes the version waits equally long, so that every
+//! cached copy has expired. While a process is publishing, a background task refreshes the cache, so a publish does not
+//! have to wait for a read.
 //!
 //! A publish checks the version before its write and again after it, because the write may have stalled. If the second
 //! check fails, the bus adds the missing deliveries before the publish returns.

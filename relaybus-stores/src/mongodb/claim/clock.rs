@@ -1,10 +1,12 @@
 //! Handles a clock that jumps backwards, so that deliveries that should be due do not wait for the clock to catch up.
 //!
 //! A delivery that was stored before the jump, or by a publisher that has not noticed the jump yet, has a due time in
-//! the future. Each sweep therefore queries the storage time of the newest event. While that time, or a time that the
-//! session itself has seen, is in the future, the session resets the due times of the undelayed deliveries in its own
-//! buckets to the present. A session that observes the jump itself also resets retries, and deliveries that were
-//! already due before the jump. Other deliveries that were published with a delay keep their due time.
+//! the future. Each sweep detects this by comparing the clock with the newest event's timestamp and with the session's
+//! own earlier clock readings. If either is in the future, the session makes its deliveries due now, unless they were
+//! delayed on purpose.
+//!
+//! A session that was running during the jump also resets retries, and delayed deliveries that were already due before
+//! the jump. Other delayed deliveries keep their due time.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Reads from the priority and tenant queues of scheduled handlers. The dispatcher chooses the queues and remembers how
 //! far it has read each.
 //!
-//! The queries are combined into the dispatch cycle's single scan command, so they cannot have index hints. They sort
-//! by the queue name `q`, which only the index `queued` can do without reading every match, so the query planner
-//! prefers that index.
+//! These queries must use the index `queued`, but cannot have index hints, because a dispatch cycle combines all its
+//! queries into one command. They therefore sort by the queue name `q`. Only that index provides this order, so
+//! MongoDB's query planner prefers it.
 
 use mongodb::bson::{Bson, RawDocument, doc};
 use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};

@@ -101,10 +101,12 @@ impl Inner {
     }
 }
 
-/// Returns how many of a key's deliveries form the run. A run ends before a delivery that is not due or has a different
-/// claim counter than the head. A delivery that was claimed before runs alone, so that no other delivery uses up an
-/// attempt if it crashes its worker again. The exception is a run whose deliveries were released without a crash: the
-/// release sets their `rejoins_at` to their new claim counter, which lets them form a run again.
+/// Returns how many of a key's deliveries form the run. A run ends before a delivery that is not due or has been
+/// claimed a different number of times than the head.
+///
+/// A delivery that was claimed before runs alone, so that no other delivery uses up an attempt if it crashes its worker
+/// again. Deliveries that were released without a crash may form a run again. They are recognized by `rejoins_at`,
+/// which then equals their number of claims.
 fn run_length(rows: &[Row], limits: &ClaimLimits<'_>) -> usize {
     let fresh = rows.iter().take_while(|row| {
         let may_join = row.claims == row.rejoins_at && row.attempts == 0;

@@ -1,7 +1,10 @@
 //! The first read of a dispatch cycle. It finds due deliveries without a key and keys that have due deliveries. In a
 //! sweep, it also reads the other sessions and the pauses. These queries are combined into one command, so an idle
-//! worker's poll needs only one read. Keys are found among the oldest due deliveries (the *window*) or, if that is
-//! full, by reading the head of every key (the *walk*): see `scan::state`.
+//! worker's poll needs only one read.
+//!
+//! Keys are normally found by reading a limited number of the oldest due deliveries (the *window*). If that query
+//! reaches its limit, it may have missed keys, so the session also reads the head of every key, page by page (the
+//! *walk*).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -326,10 +329,10 @@ fn advance_keyed(
         let Some(handler) = session.handlers.get_mut(*id) else {
             continue;
         };
-        // `is_full` means that the query for the oldest due deliveries reached its limit, at the due time `end`. That
-        // starts a paged scan over the heads of all keys (`head_cursor`), which can last as long as the backlog and
-        // does not revisit keys that it has passed. To find those keys' deliveries in the meantime, the next query by
-        // due time continues after `end` instead of jumping to the present.
+        // Choose the due time at which the next query for due deliveries starts, which is normally just before now. If
+        // this query reached its row limit (`is_full`), the session also starts paging through the heads of all keys
+        // (`head_cursor`). That can take long, and misses new deliveries of keys that it has passed. To find those
+        // meanwhile, the next query continues after `end`, the last due time that this query read.
         let recent = limits.now.saturating_sub(SCAN_OVERLAP);
         let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
         handler.scanner.keyed_low_water_mark =

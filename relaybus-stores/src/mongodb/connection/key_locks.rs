@@ -7,9 +7,9 @@
 //! A transaction waits for a lock only before it has sent a command, and it acquires its locks in the order of the
 //! keys' hashes. Transactions therefore cannot deadlock on these locks.
 //!
-//! A transaction that has already sent a command cannot wait, because its snapshot would be outdated afterwards. If the
-//! bus can retry it, it fails as soon as it finds a lock taken, and the retry waits for that lock before its first
-//! command.
+//! A transaction that has already sent a command cannot wait, because its snapshot would be outdated afterwards. If it
+//! finds a lock taken and the bus can retry the transaction, it fails immediately. The retry then waits for that lock
+//! before its first command.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

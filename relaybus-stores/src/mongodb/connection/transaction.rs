@@ -6,9 +6,10 @@
 //! - *The response to the commit is lost.* The store resends the commit, and the server responds with the outcome of
 //!   the first one. Only the server's confirmation that nothing was committed counts as a rollback. After any other
 //!   failure the outcome is unknown, and the transaction's code is not run again.
-//! - *The abort reaches the server before the transaction's first command*, whose caller was cancelled, so that command
-//!   opens the transaction afterwards. Whenever this is possible, the store runs an empty transaction on the same
-//!   driver session. The server then aborts or rejects every earlier transaction of that session.
+//! - *An abort overtakes the transaction's first command.* This can happen if the caller is cancelled while that
+//!   command is on its way. The command would then open a transaction that nothing ends. Whenever there is that risk,
+//!   the store runs an empty transaction on the same driver session. The server then aborts or rejects every earlier
+//!   transaction of that session.
 
 use std::any::{Any, TypeId};
 use std::collections::{BTreeSet, HashMap};

@@ -1,8 +1,8 @@
-//! Reads the number of a session's latest transaction, which the driver reveals only in the session's `Debug` output.
+//! Reads the number of a `ClientSession`'s latest transaction, which MongoDB's driver reveals only in its `Debug`
+//! output.
 //!
-//! The number distinguishes a transaction that the store began from one that application code began after ending it. If
-//! a driver version changes that output, the number is `None`, and the store contract's test of transactions that ended
-//! early fails.
+//! The store uses the number to detect that application code has ended the store's transaction and begun another. If a
+//! driver version changes that output, the number is `None`, which a test in the store contract suite catches.
 
 use std::fmt::{self, Write};
 

@@ -1,15 +1,17 @@
 //! Sends heartbeats, and detects the sessions that have stopped sending them.
 //!
 //! While other sessions exist, each sweep renews the lease, which increments the sequence number `t` in the session's
-//! document. That write is the heartbeat. The document also states the session's *silence limit*. A peer that sees the
-//! same `t` for that long takes the session over *early*, that is, before its lease has expired.
+//! document. That write is the heartbeat. The document also states the session's *silence limit*: how long it may go
+//! without a heartbeat. A peer that sees the same `t` for that long takes the session over *early*, that is, before its
+//! lease has expired.
 //!
 //! **A server outage causes no early takeover.** A session takes over silent peers only while its own heartbeats
 //! succeed on time. After one of its own sweeps has failed or was late, it waits long enough for the other sessions'
 //! commands to time out and be retried.
 //!
-//! **A worker that blocks its threads is taken over early only once.** Its next session is on *probation*: its document
-//! states no silence limit, so peers wait for its lease to expire, until it has swept on time for [`PROBATION`].
+//! **A worker that blocks its threads is taken over early only once.** Its next session is on *probation*: it states no
+//! silence limit, so peers must wait for its lease to expire. Probation ends when its sweeps have been on time for
+//! [`PROBATION`].
 
 use std::collections::HashMap;
 use std::time::Duration;

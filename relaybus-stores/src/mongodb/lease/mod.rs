@@ -1,12 +1,13 @@
 //! Sessions. Each has one document, which holds its lease, the buckets that it owns and the deliveries that it has
 //! claimed.
 //!
-//! A session claims only from buckets that it knows its document to contain. No other process updates that document; a
-//! takeover deletes it.
+//! A session claims from a bucket only after the server has confirmed that its document lists that bucket. No other
+//! process updates that document; a takeover deletes it.
 //!
 //! - *The server executes a delayed write after a newer one.* Each write carries a sequence number, and changes the
 //!   document only if that is higher than the stored number.
-//! - *Two sessions acquire the same bucket.* The unique index rejects the second session's whole write.
+//! - *Two sessions acquire the same bucket.* A unique index on the listed buckets rejects the second session's whole
+//!   write.
 //! - *The response is lost when a session acquires or releases buckets.* In both cases the session treats them as not
 //!   its own, and its next write replaces the whole list of buckets. A session therefore never keeps a bucket without
 //!   knowing it.

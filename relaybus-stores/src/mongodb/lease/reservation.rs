@@ -3,26 +3,28 @@
 //!
 //! An early takeover ends every claim, but *reserves* the deliveries of non-transactional handlers: it writes the old
 //! session's name into them, and delays them until the lease would have expired. If the worker resumes, it discovers
-//! its reservations when a write matches nothing or its session document is missing. It then claims nothing more, and
-//! renews its lease by postponing the due time of those deliveries. When it has no reservations left, the session is
-//! lost and the dispatcher opens a new one.
+//! its reservations when one of its writes matches no document or its session document is missing. It then claims
+//! nothing more, and renews its lease by postponing the due time of those deliveries. When it has no reservations left,
+//! the session is lost and the dispatcher opens a new one.
 //!
-//! **A reserved delivery is not due, so no other worker can claim it. Every write under a reservation checks that on
-//! the server, and an attempt is counted before the delivery starts.** The possible interleavings are:
+//! **Invariant: a reserved delivery is not due, so no other worker can claim it.** Each write by the stalled worker
+//! applies only if the delivery is still not due by the server's clock. The attempt is counted before the delivery
+//! starts, because no second takeover would count it after a crash. The possible interleavings are:
 //!
-//! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. No
-//!   second takeover is needed, so workers of release 0.3.0 treat them correctly too.
+//! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. Other
+//!   workers need not know about reservations, so this also works with relaybus 0.3.0, which has none.
 //! - *A write arrives after the delivery became due.* Another worker may have claimed it, so the write does not match.
-//! - *A completion races with the takeover.* Either it comes first, or it matches nothing and is repeated under the
-//!   reservation.
+//! - *A completion races with the takeover.* If the takeover comes first, the completion matches no document, and the
+//!   worker repeats it as a write to a reserved delivery.
 //! - *The worker completes the head of a run and starts the next delivery.* The whole run is reserved, so the lane's
 //!   new owner cannot start that delivery too. The dispatch cycle that writes the completion counts the next attempt.
 //! - *An attempt fails, or the delivery is released.* That outcome replaces the attempt that was counted in advance.
 //! - *Extending a reservation matches nothing,* for example because an operator made the delivery due, *or is
 //!   acknowledged after the lease expired.* The session is lost, which cancels its handlers.
 //! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost immediately.
-//! - *The session enforces a global limit.* A standby worker may already use the whole limit, so the session ignores
-//!   its reservations and is lost immediately. They still prevent the standby from running the same keys concurrently.
+//! - *The session's handler has a concurrency limit across all workers.* The worker that replaces it may already use
+//!   the whole limit, so the session ignores its reservations and is lost immediately. The reservations still prevent
+//!   that worker from running the same keys concurrently.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -89,10 +91,12 @@ impl Inner {
             .await
     }
 
-    /// Finishes a dispatch cycle for a session that was taken over after a stall, but may still finish the deliveries
-    /// that the takeover *reserved* for it. It claims nothing, and postpones their due times so that no other worker
-    /// claims them. It also counts an attempt for the first delivery of each run, because no second takeover would
-    /// count one after a crash.
+    /// Replaces the lease renewal for a session that was taken over during a stall. The takeover *reserved* some
+    /// deliveries for that session to finish, by moving their due times into the future. This call postpones them
+    /// further, so that no other worker claims them, and claims nothing new.
+    ///
+    /// It also counts an attempt in advance for the first delivery of each run. If this worker crashed now, no session
+    /// would be left to take over, so the attempt would never be counted.
     pub(crate) async fn extend_reservations(
         &self,
         session: &mut MongoSession,

@@ -4,7 +4,7 @@
 //! A session is taken over when its lease has expired, or earlier if it misses its heartbeats: see `heartbeat`.
 //!
 //! - *The session renews its lease concurrently.* The delete matches only if the document still has the expiry that was
-//!   read and, in an early takeover, the same sequence number.
+//!   read and, in a takeover for missed heartbeats, no newer heartbeat.
 //! - *A worker that missed its heartbeats is alive, and still runs its handlers.* The deliveries of non-transactional
 //!   handlers stay reserved for it until its lease would have expired: see `reservation`. Those of transactional
 //!   handlers need not wait, because a transaction under the old claim cannot commit.

@@ -1,14 +1,15 @@
 //! The hand-over action, which reassigns the deliveries of one handler to another.
 //!
-//! A delivery inside its event's document is updated in place. A separate delivery document has the handler in its
-//! `_id`, so it is copied and then deleted. The event counts its hand-overs in `g`. Without that counter, two
-//! hand-overs could restore the original list of handlers, and a purge that had missed the delivery in between would
-//! delete the event.
+//! The first delivery of an event is normally stored in the event's document, and is updated in place. Any other has
+//! its own document with the handler in its `_id`, so it is copied and then deleted.
 //!
-//! A claim does not write the delivery, so it would not conflict with the hand-over's transaction. The transaction
-//! therefore locks all buckets of the old handler, by inserting and deleting a session document that owns them under
-//! the unique index. If a session has acquired one of them since the snapshot, the transaction conflicts and is
-//! retried. A session that tries later waits for the commit.
+//! Each hand-over increments the event's counter `g`, so that a concurrent purge notices the change and keeps the
+//! event. The list of handlers would not be enough, because a second hand-over can change it back.
+//!
+//! No worker may claim the deliveries meanwhile, but a claim does not write them, so it would cause no write conflict.
+//! The transaction therefore takes all buckets of the old handler itself: it inserts and deletes a dummy session
+//! document that owns them, and a unique index allows only one owner per bucket. If a session has acquired one of them
+//! since the snapshot, the transaction conflicts and is retried. A session that tries later waits for the commit.
 
 use std::collections::HashSet;
 

@@ -17,11 +17,12 @@
 //!   commit and then matches nothing, or is part of a transaction, which is retried.
 //! - *A purge or a publish of the same id runs while the step adds a handler to an event.* All three write the event's
 //!   document, and a purge deletes it only if its numbers of handlers and hand-overs are unchanged.
-//! - *A publish uses the same key.* A step assigns no positions: each delivery keeps the position of its event.
-//! - *The same step runs twice concurrently.* Both update the same audit log entry, or both insert it under the unique
-//!   index on `plan`. The loser is retried and finds the step already applied. Two different actions that choose the
-//!   same entry number also conflict.
-//! - *The commit is in doubt.* The step returns an error, and the caller may send the same step again.
+//! - *A publish uses the same key.* The key's order is unaffected, because a step never renumbers an event or its
+//!   deliveries.
+//! - *The same step runs twice concurrently.* Both update the same audit log entry, or both insert it, which a unique
+//!   index allows only once. The loser is retried and finds the step already applied. Two different actions that choose
+//!   the same entry number also conflict.
+//! - *The outcome of the commit is unknown.* The step returns an error, and the caller may send the same step again.
 
 mod changes;
 mod cursor;

@@ -1,9 +1,9 @@
 //! Runs one *step* of an admin action, which is one transaction. The audit log is the collection `actions`, in which an
 //! entry's `_id` is its number.
 //!
-//! A step reads its audit log entry first and writes it after its changes. A session's document changes in every
-//! dispatch cycle, so a step that ends a session must write that document soon after taking its snapshot, or it would
-//! always conflict.
+//! A step reads its audit log entry first, but writes it last, so that its changes follow the start of the transaction
+//! quickly. That matters for a step that ends a session: the worker rewrites the session's document in every dispatch
+//! cycle, so a slower step would always get a write conflict.
 
 use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};

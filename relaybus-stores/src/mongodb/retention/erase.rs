@@ -2,10 +2,11 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! The deliveries are read first. As in a purge, the update then matches an event only if its number of handlers and
-//! its number of hand-overs (reassigned deliveries) are unchanged. Any operation that adds or reassigns a delivery
-//! changes one of the two. A concurrent requeue changes neither, but it matters only if events with dead letters may be
-//! erased, and then the result is the same as if the requeue had come just after the erasure.
+//! An event can gain a delivery after its deliveries were read. Adding or reassigning a delivery changes the event's
+//! number of handlers or its counter of reassignments, so the update skips an event if either has changed.
+//!
+//! A concurrent requeue changes neither. If the caller erases events with dead letters too, the requeued delivery can
+//! therefore lose its payload, as if the requeue had come just after the erasure.
 
 use std::collections::{BTreeMap, HashSet};
 

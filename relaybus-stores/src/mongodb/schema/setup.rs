@@ -1,10 +1,12 @@
 //! Creates the collections and their indexes, and verifies that they exist.
 //!
 //! The outbox indexes are partial, so a completed delivery is in none of the indexes that claims use. A claim combines
-//! its queries in one command, where they cannot have index hints. Each query's filter therefore implies the partial
-//! filter of exactly one index, which leaves the query planner no choice. The indexes that only admin queries use
-//! contain only failed deliveries, except for the optional `history`. The position `n` is part of the index keys so
-//! that a page can begin in the middle of many entries with the same time.
+//! its queries in one command, where they cannot have index hints. Each query is therefore written so that exactly one
+//! partial index applies to it, which leaves the query planner no choice.
+//!
+//! The indexes that only admin queries use contain only failed deliveries, except for the optional index of completed
+//! ones (`history`). Index keys include the event's position `n` as a tie-breaker, so that a page can begin in the
+//! middle of many entries with the same time.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,12 +4,15 @@
 //!
 //! A claim sees all deliveries that one transaction has stored, or none, whichever shards hold them.
 //!
-//! | Risk | Prevention |
-//! | --- | --- |
-//! | Shards respond before and after a commit, which leaves a gap in a key's run | Runs are read in one snapshot |
-//! | A delivery is visible before its event, and would be dead-lettered | Events are read in a later snapshot |
-//! | A chunk moves during a completion | See `settle` |
-//! | An update changes the shard key, which MongoDB rejects | `start` rejects such a shard key |
+//! Risks on a sharded cluster, and how each is prevented:
+//! - *One shard responds before a commit and another after it*, which would leave a gap in a key's run. Runs are
+//!   therefore read in one snapshot.
+//! - *A delivery is visible before its event*, and would be dead-lettered. Events are therefore read in a later
+//!   snapshot than their deliveries.
+//! - *Documents move between shards while several deliveries are completed*, so the write could miss one. Such
+//!   completions are therefore written in a transaction.
+//! - *An update changes a field of the shard key*, which MongoDB rejects. The bus therefore fails to start with such a
+//!   shard key.
 
 use mongodb::bson::{Document, doc};
 use relaybus::__private::Escaped;

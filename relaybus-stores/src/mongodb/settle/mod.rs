@@ -8,13 +8,15 @@
 //! - *A command is interrupted*, or a failover keeps only some of its writes. Several completions of one key are
 //!   therefore written in a transaction: if only a later one survived, the earlier delivery would run again, out of
 //!   order.
-//! - *A chunk moves between shards.* Outside a transaction, a statement for several ids can then miss a document or
-//!   count it twice. On a sharded cluster, several completions are therefore always written in a transaction.
+//! - *MongoDB moves documents between shards.* Outside a transaction, a statement for several ids can then miss a
+//!   document or count it twice. On a sharded cluster, several completions are therefore always written in a
+//!   transaction.
 //! - *The outcome of a handler's commit is unknown.* A read would return the state from before a transaction that is
 //!   still open. `inspect` therefore writes the delivery, which waits until that transaction has ended.
 //! - *Another session claims a run that was released.* A delivery that was claimed before normally runs alone, but
-//!   these did not crash their worker, so the field `rj` lets them form a run again. A takeover or an admin action,
-//!   from any relaybus release, increments the claim counter, after which `rj` no longer matches it.
+//!   these did not crash their worker, so they may form a run again. The release records that by copying the claim
+//!   counter into the field `rj`. A later takeover or admin action increments the counter, so the two differ and the
+//!   delivery runs alone again.
 
 pub(super) mod rate_limits;
 

@@ -1,9 +1,9 @@
 //! Wakes dispatchers when deliveries become available. Each store opens one change stream, which reports inserted
 //! deliveries that are due immediately.
 //!
-//! Each change names the handler and the bucket, so only the session that owns the bucket claims (see `waking`). It
-//! also carries the due time. A claim resumes its scan where the previous claim stopped, so without that time it would
-//! miss, until the next sweep, a delivery that a long transaction committed with an earlier due time.
+//! Each change names the handler and the bucket, so only the session that owns the bucket claims. It also carries the
+//! due time, so that the session can move its scan back to that time. A scan normally resumes where the previous one
+//! stopped, and would miss a delivery that was committed late until the next sweep.
 //!
 //! While no stream is open, this store's own commits wake its dispatchers, and polling finds the other deliveries. A
 //! reopened stream wakes them once, to cover the changes that it missed. On a sharded cluster, this store's own commits

@@ -4,13 +4,14 @@
 //! inserted into a view whose trigger writes the event and its deliveries (`schema.sql`). That is a single statement,
 //! so a dropped future cannot leave an event without deliveries in a transaction that the caller commits anyway.
 //!
-//! Order: SQLite assigns `seq` under the write lock, so `seq` follows commit order. The events of a batch are written
-//! in the given order. Events with newly generated ids are written in groups, and events whose id may already exist are
-//! written one at a time.
+//! Order: SQLite assigns each event's sequence number (`seq`) under the write lock, so the numbers follow commit order.
+//! The events of a batch are written in the given order. Events with newly generated ids are written in groups, and
+//! events whose id may already exist are written one at a time.
 //!
-//! An event that cannot be stored at all, such as an oversized one, is rejected before the first statement. If an id
-//! belongs to an event of another type, its insert does nothing, and the batch's earlier events are rolled back to a
-//! savepoint. The transaction holds the write lock, so the result of looking up an id stays valid until the insert.
+//! An event that cannot be stored at all, such as an oversized one, is rejected before the first statement. If an
+//! event's id is already stored with another event type, its insert does nothing, and the batch's earlier events are
+//! rolled back to a savepoint. The transaction holds the write lock, so the result of looking up an id stays valid
+//! until the insert.
 
 use std::sync::Arc;
 

@@ -1,23 +1,24 @@
 //! A session's dispatch cycle: complete finished deliveries, renew the lease, take over dead sessions and claim due
 //! deliveries.
 //!
-//! A cycle with completions or a renewal normally needs one call: a transaction on the write connection that renews,
-//! completes, reads the due deliveries with their payloads, and marks them as claimed. Any other cycle first checks
-//! with a plain read whether anything is due, so an idle worker does not take the write lock.
+//! A cycle with completions or a renewal normally needs one round trip to SQLite. That is a single transaction, which
+//! renews, completes, reads the due deliveries with their payloads, and marks them as claimed. Any other cycle first
+//! checks with a plain read whether anything is due, so an idle worker does not take the write lock.
 //!
 //! Invariant: the returned deliveries are read and marked as claimed in one transaction, and SQLite has only one
 //! writer. No other session can therefore claim them in between.
 //!
 //! Races, and how each is handled:
 //! - *The result is lost*, because the future is dropped. Rows are then claimed, but no handler runs them. The session
-//!   sets `in_flight_uncertain` before it sends the call, so its next cycle first releases every row of the session for
-//!   which this process has not returned a lease.
+//!   therefore sets the flag `in_flight_uncertain` before each claim. If its next cycle finds the flag still set, it
+//!   first releases the claimed deliveries that the dispatcher never received.
 //! - *A completion matches no delivery*, because the session was taken over or an earlier result was lost. The whole
 //!   transaction is rolled back, and the completions are repeated one at a time to find the result of each.
 //! - *A delivery is inserted between a head and its followers after the claim.* The run continues with the followers
-//!   that it has, because each completion promotes the next one by its `seq`. The new delivery runs afterwards.
-//! - *Another worker has fenced the session.* The cycle claims nothing. Its completions still apply to the rows that
-//!   the session still owns.
+//!   that it has, because each completion promotes the next one by its sequence number, which the claim recorded. The
+//!   new delivery runs afterwards.
+//! - *Another worker has begun a takeover, and marked the session as ended.* The cycle claims nothing. Its completions
+//!   still apply to the rows that the session still owns.
 
 mod queues;
 pub(super) mod result;

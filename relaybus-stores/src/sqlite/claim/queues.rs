@@ -1,4 +1,5 @@
-//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues.
+//! Claims deliveries for *scheduled* handlers: those whose deliveries are divided into queues by priority and tenant.
+//! The dispatcher chooses the queues.
 //!
 //! A claim from queues is an ordinary dispatch cycle whose candidates come from the table `queued`. That table also
 //! contains the heads of keys, so it covers all claimable deliveries of a scheduled handler, and other claims leave
@@ -54,10 +55,10 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
     binds.push("paused", paused);
     for index in 0..padded {
         let read = claim.reads.get(index);
-        // `read.after` is the dispatcher's hint that the scan may start at that due time. Only the high-priority queue
-        // uses it: all tenants share that queue, and the hint avoids rereading the rows of rate-limited ones. Other
-        // queues gain nothing, because SQLite keeps no index entries of deleted rows. The default queue, which holds
-        // the heads of keys, must ignore it, because a key's next head can be due earlier than the previous one.
+        // `read.after` is a due time at which the dispatcher suggests resuming the scan. Only the high-priority queue
+        // resumes there: all tenants share it, so a scan from the start would reread the deliveries of rate-limited
+        // tenants. The other queues are read from the start, which costs nothing extra. The default queue must be read
+        // that way: it holds the heads of keys, and a key's next head can be due before `read.after`.
         let cursor = read
             .filter(|read| read.queue.priority() == Priority::High)
             .and_then(|read| read.after);

@@ -185,7 +185,7 @@ impl Inner {
 /// claimed before, or is too large.
 ///
 /// A head that was claimed before runs alone, so that another crash counts an attempt only for the delivery that was
-/// running. `budget` is the claim's remaining byte budget, and the follower that exhausts it is the last one included.
+/// running. `budget` is how many more bytes the claim may load. The follower that uses it up is the last one included.
 fn run_of(
     head: ClaimedRow,
     followers: Vec<ClaimedRow>,

@@ -1,5 +1,6 @@
-//! Builds the statements of a dispatch cycle (`turn.sql`) and their binds. The binds come in this order: the
-//! completions with their padding, the scalar parameters, and the handlers.
+//! Builds the statements of a dispatch cycle (`turn.sql`) and their bind values. The completed deliveries are bound
+//! first, padded with nulls to the fixed row count of the prepared statement. The single values follow, and then the
+//! handlers.
 
 use std::sync::Arc;
 

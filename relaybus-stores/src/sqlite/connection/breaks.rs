@@ -1,14 +1,16 @@
-//! Makes a busy worker pause regularly, so that connections which bypass the fair lock (`fair_lock`), such as the
-//! application's own pool, can get SQLite's write lock. Such a pause is called a *break*.
+//! Makes a busy worker pause regularly, so that connections which no store has opened, such as the application's own
+//! pool, can get SQLite's write lock. Such a pause is called a *break*.
 //!
 //! SQLite's busy handler makes those connections poll for the write lock every 100 ms, and fail after five seconds. A
 //! worker with a backlog passes the lock from one transaction to the next within microseconds, so every poll could
-//! miss. The worker therefore accumulates break time, a fifth of the time for which it holds the lock, and takes the
-//! break once it exceeds the polling interval. Several connections that compete for one break can still miss it, so the
-//! share rises to a half after a break in which another connection wrote.
+//! miss.
 //!
-//! Half of the time in which the lock was free anyway is deducted, so a worker that leaves the lock free for 30% of the
-//! time takes no breaks. Neither does a worker whose file has no such connections.
+//! For each second that it holds the lock, the worker therefore owes a break of 200 ms. It takes the break once it owes
+//! more than 100 ms, so that a poll falls into it. If another connection wrote during a break, more may be waiting, so
+//! the worker then owes 500 ms per second instead.
+//!
+//! Each second in which the lock is free anyway reduces the break by 500 ms, so a worker that leaves the lock free for
+//! 30% of the time takes no breaks. A worker also takes none if only stores have the file open.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -9,15 +9,15 @@
 //! waits for the *gate* file, and it unlocks the queue once it has the gate. A process that leaves the gate then finds
 //! the queue locked by the next writer, and cannot overtake it.
 //!
-//! Within a process, writers wait in one FIFO queue for as long as SQLite's busy timeout. A writer that gave up earlier
-//! could only poll SQLite's lock, and would lose against the queued writers, which take it immediately. At most one
-//! handler transaction is in that queue. Other writers, such as the application or a lease renewal, therefore wait for
-//! at most one handler, however many are running.
+//! Within a process, writers take turns in arrival order. Each waits for as long as SQLite's busy timeout, because a
+//! writer that left the line earlier would keep losing SQLite's lock to those still in it. At most one handler
+//! transaction is in that line. Other writers, such as the application or a lease renewal, therefore wait for at most
+//! one handler, however many are running.
 //!
-//! A worker also pauses so that connections which do not use the gate can write: see `breaks`. If other processes are
-//! waiting at the gate, the worker holds the gate during its break. Their handlers then keep retrying the gate for up
-//! to [`IN_PROCESS_TIMEOUT`], so that none of them writes during the break. Between retries, they let the other writers
-//! of their process go first.
+//! A busy worker also pauses regularly, so that connections which do not use the gate, such as the application's own
+//! pool, can write. If other processes are waiting, the worker holds the gate during the pause, so that their handlers
+//! do not use it up. Those handlers retry the gate for up to [`IN_PROCESS_TIMEOUT`], and between retries let the other
+//! writers of their process go first.
 //!
 //! Invariant: the gate provides fairness only, and correctness never depends on it. A writer that does not get the gate
 //! within [`GATE_TIMEOUT`], or its turn in the process within [`IN_PROCESS_TIMEOUT`], continues without it and relies
@@ -27,7 +27,7 @@
 //! has timed out. The thread then passes the gate to the writer that is waiting by then, or unlocks it immediately.
 //! While the thread waits, the process makes no other attempt to lock the files: both attempts would use the same
 //! descriptor, so the kernel would grant both. On Windows, a second lock through one handle waits for the first
-//! forever, so the process releases the queue before its thread locks it.
+//! forever, so the process unlocks the queue file before the helper thread locks it.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};

@@ -1,20 +1,23 @@
-//! Installs SQLite's commit hook, rollback hook and progress handler on the connections of the store's transactions. If
-//! a transaction ends early, the hooks prevent a partial commit, without the cost of an extra statement.
+//! Prevents a partial commit when one of the store's transactions ends early, for example because a handler runs
+//! `ROLLBACK` and then continues to write. The checks run in SQLite's callbacks (the commit hook, rollback hook and
+//! progress handler), so they cost no extra statement.
 //!
-//! Invariant: such a connection commits only when the store asks for it, and only the transaction that the store began.
-//! SQLite turns every other commit into a rollback. That includes the application's `COMMIT`, and the implicit commit
-//! of a statement that runs after the transaction has ended.
+//! Invariant: a connection with these callbacks commits only when the store asks for it, and only the transaction that
+//! the store began. SQLite turns every other commit into a rollback. That includes the application's `COMMIT`, and the
+//! implicit commit of a statement that runs after the transaction has ended.
 //!
 //! Each transaction gets a sequential number while it holds the write lock, so only the transaction with the latest
-//! number can still be open. Before the store commits, it sets a *permit* for that number, which the commit hook
-//! consumes.
+//! number can still be open. Before the store commits, it permits one commit for that number, and the commit hook
+//! rejects any other.
 //!
-//! | Interleaving | Rule |
-//! | --- | --- |
-//! | Application code rolls back and begins again | The connection remembers the number, and never commits under it. |
-//! | A rollback hook runs after the next transaction has begun on another connection | It records that number on its own connection, where it has no effect. It also raises a false suspicion, so callers confirm one with a statement. |
-//! | Application code has replaced the commit hook | The permit stays unused, and the store reports a commit unless it saw a rollback. |
-//! | A transaction is dropped inside a long statement | The statement is interrupted, which frees the write lock. |
+//! Special cases:
+//! - *Application code rolls back and begins again.* The connection remembers the number of the transaction that was
+//!   rolled back, and rejects a commit for that number.
+//! - *A rollback hook runs late, after the next transaction has begun on another connection.* That transaction can
+//!   still commit, but is wrongly flagged as rolled back. Callers therefore confirm the flag with a statement.
+//! - *Application code has replaced the commit hook.* The store reports a successful commit unless it saw a rollback.
+//! - *A transaction is dropped during a long statement.* The progress handler interrupts the statement, which frees the
+//!   write lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};

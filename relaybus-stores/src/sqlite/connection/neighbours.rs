@@ -1,8 +1,10 @@
-//! Detects other connections to the database file, without locking that file. It relies on Linux, which lists locks,
-//! open files and threads in `/proc`.
+//! Detects connections to the database file that no store has opened, such as the application's pool. A busy worker
+//! must pause regularly to let those connections write. The search takes no lock on the file: it reads the locks, open
+//! files and threads that Linux lists in `/proc`.
 //!
-//! `/proc` omits the processes of other containers. A store that publishes through one of the application's connections
-//! therefore also holds a shared lock on a marker file, which every process can test.
+//! `/proc` omits the processes of other containers. So when a store publishes through one of the application's
+//! connections, it announces that connection by holding a shared lock on a separate file. Every process can test that
+//! lock.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a transaction commits entirely or not at all, and dropping it rolls it back. It starts with
 //! `BEGIN IMMEDIATE`, so it never fails when it upgrades from reading to writing. Like every write of the store, it
-//! first waits at the fair lock (`fair_lock`).
+//! first waits its turn among the file's writers (see `fair_lock`).
 //!
 //! Failures, and how each is handled:
 //! - *The transaction ends early*, through a cancelled nested transaction, a `COMMIT` or `ROLLBACK` in application
@@ -10,7 +10,8 @@
 //!   nothing more: see `hooks`.
 //! - *Application code changes the connection*, with a `PRAGMA` or a temporary table. The connection is closed
 //!   afterwards: see `pool`.
-//! - *The future of a completion is dropped midway.* The transaction can then only be rolled back.
+//! - *The future that completes a delivery in the transaction is dropped midway.* The transaction can then only be
+//!   rolled back.
 
 use std::any::{Any, TypeId};
 use std::fmt;

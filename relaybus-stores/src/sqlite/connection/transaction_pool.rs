@@ -3,10 +3,12 @@
 //! Reusing one connection keeps its page cache warm. A pool rotates through its connections, and SQLite empties a
 //! connection's page cache whenever another connection has written.
 //!
-//! Invariant: a connection is kept only after a successful `COMMIT`, which ends all savepoints, and only if the same
-//! call found its settings unchanged. Every other connection returns to the pool, which checks it too. The store begins
-//! and commits with its own statements on a kept connection, so sqlx believes that one transaction stays open. Nested
-//! transactions therefore still become savepoints, and dropping the connection still rolls back.
+//! Invariant: a connection is kept only after a successful `COMMIT`, which ends all savepoints, and only if application
+//! code has left its settings unchanged. Every other connection returns to the pool, which checks it too.
+//!
+//! sqlx sees one transaction that stays open for as long as the connection is kept, because the store sends `BEGIN` and
+//! `COMMIT` as plain statements. sqlx therefore still turns nested transactions into savepoints, and still rolls back
+//! when the connection is dropped.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

@@ -84,10 +84,12 @@ impl Counters {
         *total
     }
 
-    /// Returns the total duration and the failures of the writes that probably waited for the write lock, as of the
-    /// last dispatch cycle of any session. A session delays takeovers when these totals grow, because other workers
-    /// could not renew their leases either. A new session starts from this older value instead of the current one, so
-    /// that waits during `setup` and while it opened delay its takeovers too.
+    /// Returns the baseline from which a new session measures this store's waits for the write lock: their total
+    /// duration, and how many ended in a failure. A session delays takeovers when these totals grow, because other
+    /// workers probably could not renew their leases either.
+    ///
+    /// The baseline dates from the last dispatch cycle of any session, so that waits during startup count as growth
+    /// too.
     pub(crate) fn noted(&self) -> SlowWrites {
         self.blocked()[1]
     }

@@ -2,24 +2,26 @@
 //!
 //! # Due times
 //!
-//! An event without a delay must be due immediately, whatever its timestamp says. Each sweep checks the newest event. A
-//! timestamp in the future shows that the clock jumped back, or that the publisher's clock was ahead. The sweep then
-//! resets the due times of all such deliveries to now, in one transaction. A session's first sweep checks every
-//! delivery that is due in the future, because the clock may have jumped while no worker was running. A session that
-//! observes the jump also resets retries, and deliveries that were due before the jump. A delayed delivery that was not
-//! due yet keeps its due time.
+//! After the clock jumps back, deliveries that should run now have due times in the future. A sweep suspects a jump if
+//! the newest event's timestamp is in the future, which also happens if the publisher's clock was ahead. It then makes
+//! the deliveries of all events without a delay due now, in one transaction. A session's first sweep always looks for
+//! such deliveries, because the clock may have jumped while no worker was running.
 //!
-//! Claimed deliveries and the followers of a claimed head keep their due times, because the due time is part of the
-//! lease that identifies their rows. A released delivery becomes due immediately. After a jump, the session repeats the
-//! check for a while. That finds those followers, and the events of transactions that were open during the jump.
+//! A session that was running during the jump also resets retries, and deliveries that were due before the jump. A
+//! delayed delivery that was not due yet keeps its due time.
+//!
+//! Claimed deliveries and the followers of a claimed head keep their due times, because their worker finds their rows
+//! by due time when it records the results. A released delivery becomes due immediately. After a jump, the session
+//! repeats the check for a while. That finds those followers, and the events of transactions that were open during the
+//! jump.
 //!
 //! # Leases
 //!
 //! Leases are measured by a monotonic clock that all processes of a machine share. That clock restarts at boot, and
 //! differs on another machine to which the file is copied. The file therefore records which clock its sessions use, and
 //! the first session that opens with a different clock expires the existing ones. Sessions whose liveness lock is held
-//! (`lease/liveness_lock`) are spared, because containers on one machine may report different names for the same clock.
-//! Outside Linux, the clocks of two processes can differ, which `lease/overdue` allows for.
+//! are spared, because containers on one machine may identify the same clock differently. Outside Linux, each process
+//! can have its own clock: see `lease/overdue`.
 
 use std::time::{Duration, Instant};
 
@@ -70,8 +72,8 @@ impl Inner {
     /// Detects a backward jump of the wall clock, and makes the deliveries that it delayed due now.
     ///
     /// `newest` is the timestamp and the sequence number of the newest event. `began` is when the dispatch cycle
-    /// started. Events that were stored since then, for example while the cycle waited for a lock, are later than
-    /// `request.now` without any jump, so the comparison allows for that time.
+    /// started. An event that was stored during the cycle is newer than `request.now`, but is no sign of a jump, so the
+    /// time since `began` is added before comparing.
     pub(crate) async fn handle_clock_jump(
         &self,
         clock: &mut ClockWatch,

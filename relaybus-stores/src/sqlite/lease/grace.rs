@@ -1,8 +1,11 @@
 //! Decides when an expired lease is no evidence of a crash, because its worker had no chance to renew it.
 //!
-//! A long wait for the write lock or a schema change starts a grace period, in which this session does not take over
-//! live processes. Both causes can recur indefinitely. A worker whose lease stays expired for a whole lease duration is
-//! therefore taken over anyway, unless this store's own writes were locked out during that time.
+//! No worker can renew while a long transaction holds the write lock. A restored backup, which shows as a schema
+//! change, brings back old expiry times. After either, a session starts a *grace period*, in which it does not take
+//! over live processes.
+//!
+//! Grace periods could follow each other forever. A worker whose lease stays expired for a whole lease duration is
+//! therefore taken over anyway, unless this store could not get the write lock during that time either.
 
 use std::time::Duration;
 
@@ -31,13 +34,14 @@ impl Grace {
     }
 
     /// Starts a grace period, in which this session delays the takeover of live workers, if the write lock may have
-    /// kept them from renewing their leases. `total` sums this store's slow writes, which probably waited for that
-    /// lock. The period starts if, since the last call, such a write failed or their time added up to a sixth of a
-    /// lease. Returns whether the store was locked out: a slow write failed, or the time reached two thirds of a lease.
+    /// kept them from renewing their leases. `total` is the running total of this store's own waits for that lock. The
+    /// period starts if, since the last call, a waiting write failed or the waits added up to a sixth of a lease.
     ///
-    /// Workers renew after a third of a lease, so a transaction must hold the write lock for two thirds of a lease to
-    /// make one expire. Every session tries to renew during the first half of that time, and so notices the
-    /// transaction.
+    /// Returns `true` if this store could hardly have renewed a lease itself: a waiting write failed, or the waits
+    /// added up to two thirds of a lease.
+    ///
+    /// The threshold of a sixth is low enough: to make a lease expire, a transaction must hold the lock for two thirds
+    /// of a lease. Workers renew after every third, so each session waits for at least half of that time.
     pub(super) fn note(&mut self, total: SlowWrites, now: Timestamp) -> bool {
         let before: SlowWrites = std::mem::replace(&mut self.blocked, total);
         let waited: Duration = total.time.saturating_sub(before.time);

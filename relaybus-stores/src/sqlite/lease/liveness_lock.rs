@@ -3,16 +3,16 @@
 //!
 //! The kernel releases the lock when the process exits, for whatever reason. A frozen or slow process keeps its lock. A
 //! session whose file can be locked is therefore certainly dead, and is taken over even if its lease is still valid.
-//! Holding the lock does not extend a lease: an expired session is taken over anyway, apart from the delays in `grace`
-//! and `overdue`.
+//! Holding the lock does not extend a lease: an expired session is taken over anyway, although a live worker may first
+//! get extra time to renew (see `grace` and `overdue`).
 //!
 //! Order: the file is locked before the session's row is inserted, and is deleted when the session is closed or taken
 //! over. A session never locks its file a second time, so a session that was once found dead stays dead.
 //!
-//! Only the lease counts if the file was deleted or cannot be opened or locked, or if the session's name has no random
-//! suffix. A check never creates a file. A session that was dropped without being closed keeps its lock as long as its
-//! store exists, because its handlers may still be running. A child process that was forked without `exec` also keeps
-//! the lock. Both cases delay a takeover, but never cause a wrong one.
+//! Other workers fall back to waiting for the lease to expire if the session has no lock file, or if they cannot open
+//! it or test its lock. Testing a lock never creates the file. A session that was dropped without being closed keeps
+//! its lock as long as its store exists, because its handlers may still be running. A child process that was forked
+//! without `exec` also keeps the lock. Both cases delay a takeover, but never cause a wrong one.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;

@@ -2,9 +2,9 @@
 //!
 //! # Ownership of a delivery
 //!
-//! A claimed row of `ready` has its owner's id in `session`. The owner's row in `sessions` shows whether the session is
-//! still alive, which means `expires_at >= 0`. The fencing token of a delivery is its `session` together with `claims`,
-//! and every write by the owner compares both.
+//! The table `ready` holds the deliveries that are claimed or can be claimed. A claimed row has its owner's id in
+//! `session`. The owner's row in `sessions` shows whether the session is still alive, which means `expires_at >= 0`.
+//! The fencing token of a delivery is its `session` together with `claims`, and every write by the owner compares both.
 //!
 //! # Parts of the lease protocol that SQLite's single writer makes unnecessary
 //!
@@ -12,9 +12,8 @@
 //!   abandoned statement cannot execute after a later one.
 //! - *Lanes.* Sessions do not divide the deliveries among themselves. A session marks each row that it claims.
 //! - *Lock ordering and snapshot rules.* There is only one lock, and nothing else writes while a session holds it.
-//! - *Scan cursors.* A claim scans from the start, so it cannot overlook a delivery. Only the high-priority queue
-//!   resumes at the dispatcher's cursor (`claim/queues.rs`). The scan filters out claimed
-//!   rows, and followers are in another table.
+//! - *Scan cursors.* A claim scans from the start, so it cannot overlook a delivery. The exception is the high-priority
+//!   queue: see `claim/queues.rs`.
 //! - *Rules for a handler's open transaction during a takeover.* That transaction holds the write lock, so the
 //!   takeover's writes run entirely before or after it.
 //!
@@ -25,12 +24,13 @@
 //! # Takeover
 //!
 //! 1. A small transaction fences the expired session by setting `expires_at = -1`. The session can then neither claim
-//!    nor renew, and a completion does not give it the next delivery of the key.
+//!    nor renew, and completing a delivery no longer makes it the owner of the key's next delivery.
 //! 2. The session's rows are read without the write lock, because this scans all of `ready`. The fenced session cannot
 //!    gain rows meanwhile.
 //! 3. One transaction releases the rows and deletes the session's row. It matches each row by primary key, `claims` and
-//!    session, and raises `claims`. A claimed row of `ready` may have started, so an attempt is counted unless
-//!    `AfterCrash::counts` exempts it. From the second attempt on, the retry is delayed as after a failure.
+//!    session, and raises `claims`. The handler may have started on any of these rows, so each normally counts an
+//!    attempt (`AfterCrash::counts` has the exceptions). From the second attempt on, the retry is delayed as after a
+//!    failure.
 //!
 //! Races:
 //! - *The session resumes between the steps.* Its completions still apply until step 3 releases their rows, but it
@@ -50,9 +50,9 @@
 //! # Restores
 //!
 //! Restoring a backup can bring back rows that are marked with a live session, which has since finished them. A restore
-//! also raises SQLite's schema version, so the session's next sweep releases the rows for which it holds no lease. If
-//! the session is still running such a delivery under another fencing token, the row stays until the write of its
-//! result matches nothing. The sweep after that releases it.
+//! also raises SQLite's schema version, so the session's next sweep notices it, and releases the rows that the session
+//! is not running. If the session is running such a delivery under a newer fencing token, recording the result matches
+//! no row. The sweep after that releases the row.
 //!
 //! # Dead processes
 //!

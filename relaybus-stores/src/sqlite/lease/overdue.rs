@@ -1,15 +1,17 @@
-//! Distinguishes a frozen worker from one whose clock lags, on systems where each process has its own clock origin.
+//! Prevents the takeover of a healthy worker whose lease only appears to have expired. Outside Linux, each process can
+//! have its own monotonic clock, so an expiry that one process wrote may always be in the past for another.
 //!
-//! A lagging worker's lease always looks expired, but its expiry changes with every renewal. A live worker in another
-//! process is therefore taken over only after its expiry has stayed the same for a whole lease duration. On every
-//! system, the same rule limits how long a grace period can delay a takeover: see `grace`.
+//! A healthy worker still changes its expiry with every renewal. A live worker in another process is therefore taken
+//! over only after its expiry has stayed the same for a whole lease duration. On every system, this rule also limits
+//! the extra time that workers get to renew after a long wait for the write lock (see `grace`).
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use relaybus::clock::Timestamp;
 
-/// The sessions of living processes whose leases look expired to one worker.
+/// Tracks other sessions whose process is alive but whose lease has expired by this worker's clock. The two clocks may
+/// differ, so only an expiry that stops changing shows that such a session is frozen and can be taken over.
 #[derive(Debug)]
 pub(crate) struct Overdue {
     lease: Duration,

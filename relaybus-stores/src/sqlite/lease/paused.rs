@@ -1,7 +1,7 @@
 //! Loads a session's copy of the paused handlers and keys, at its first dispatch cycle and at each sweep.
 //!
-//! Claims use this copy instead of the table `pauses`. Pausing therefore costs nothing while nothing is paused, and a
-//! claim never returns a delivery that the store has reported to the dispatcher as paused.
+//! Claims use this copy instead of the table `pauses`. A claim therefore does no extra work while nothing is paused,
+//! and a claim never returns a delivery that the store has reported to the dispatcher as paused.
 
 use relaybus::store::PauseSet;
 use relaybus::store::operate::PauseTarget;

@@ -90,10 +90,11 @@ impl Inner {
         Ok(())
     }
 
-    /// Handles a change of SQLite's schema version, which may mean that a backup with old leases and claims was
-    /// restored. It delays takeovers, so that live workers can renew, and releases the rows that are claimed by this
-    /// session but are not in flight. It also releases such rows if recording an attempt's result matched no row,
-    /// because a restore can cause that too. See "Restores" in `lease/mod.rs`.
+    /// Recovers from a restored backup, which brings back old lease expiries and old claims. A restore changes SQLite's
+    /// schema version. After such a change, this delays takeovers so that live workers can renew. It also releases the
+    /// deliveries that the file marks as claimed by this session, but that the session is not running.
+    ///
+    /// The release also runs after an attempt's result matched no row, which is another sign of a restore.
     async fn handle_schema_change(
         &self,
         session: &mut SqliteSession,

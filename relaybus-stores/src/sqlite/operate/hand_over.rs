@@ -1,7 +1,8 @@
 //! Reassigns the deliveries of one handler to another, inside one transaction of an admin action.
 //!
-//! The row limit goes to heads first, and followers get only what remains, so each key moves starting with its earliest
-//! delivery. Dead letters move last, except that a parked one moves together with its marker row (see `parked`).
+//! One transaction moves a limited number of deliveries. Heads move before followers, so each key moves starting with
+//! its earliest delivery. Dead letters move last. The exception is a dead letter that parks its key, which moves at its
+//! place in the key's order.
 
 use relaybus::registry::HandlerId;
 use sqlx::Row;

@@ -1,9 +1,9 @@
 //! Admin queries that find an event's deliveries, and a delivery's position among those of its key.
 //!
 //! No index maps an event to all its deliveries, because every publish would have to update it. A delivery with a key
-//! is found by that key. A delivery without one is found at its event's due time, or else through the index
-//! `ready_moved`. Any statement that changes such a delivery's due time must therefore raise its `claims` or set
-//! `moved`.
+//! is found by that key. A delivery without one normally still has its event's due time, and is found by that. The rest
+//! are in the partial index `ready_moved`, which covers rows with `claims > 0` or `moved = 1`. Any statement that
+//! changes the due time of a delivery without a key must therefore raise its `claims` or set `moved`.
 
 use relaybus::store::DeliveryId;
 use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, Located};

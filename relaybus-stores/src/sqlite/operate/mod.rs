@@ -5,22 +5,27 @@
 //! # Invariant
 //!
 //! An admin action runs in *steps*. A step and its audit log entry are one transaction, which holds the only write
-//! lock. Afterwards, every delivery is in exactly one of `ready`, `waiting` and `dead`, every key with followers has a
-//! head, and the rows that a session has claimed are unchanged. A parked dead letter also has a marker: see `parked`.
+//! lock. Afterwards, every delivery is in exactly one of the tables `ready`, `waiting` (followers) and `dead`. Every
+//! key with followers has a head, and the rows that a session has claimed are unchanged. A parked dead letter also has
+//! a placeholder row that blocks its key: see `parked`.
 //!
 //! # Races
 //!
 //! No other writer runs during a step, but the following can happen after the action has read its deliveries:
-//! - *A claim.* A step changes no row that has a session.
-//! - *A claim of a run*, which marks only its head. A step does not dead-letter a follower that may be in a run, and
-//!   hands nothing over while a session runs the handler. It does make a follower due. If a claim with a later clock
-//!   has taken that follower, the step has raised its `claims`, so it becomes an unclaimed head.
-//! - *A retry, release, dead letter or takeover.* Each raises `claims`, which the step compares. Ending a session only
-//!   begins a takeover, which any worker's next sweep or a hand-over finishes.
-//! - *A publish with the same key.* Every delivery becomes pending through the view `place`, which orders it by its
-//!   event's number. When a head is removed, its follower is promoted in the same transaction.
+//! - *A claim.* A step changes no row that a session has claimed.
+//! - *A claim of a run*, which records the owner only in the head's row. A step therefore does not dead-letter a
+//!   follower that may be in a run, and reassigns no deliveries while a session runs their handler. A step may make a
+//!   follower due. That raises the follower's `claims`, so a run that already includes it loses it, and it must be
+//!   claimed again.
+//! - *A retry, release, dead letter or takeover.* Each raises the delivery's `claims`, so the step notices the change.
+//!   A step that ends a session only marks it as ended. The next sweep or a reassignment of its handler's deliveries
+//!   finishes the takeover.
+//! - *A publish with the same key.* A step inserts pending deliveries through the view `place`, whose trigger sorts
+//!   them into the key's order by sequence number. When a head is removed, its follower is promoted in the same
+//!   transaction.
 //! - *A purge.* It reads in one statement which events have deliveries, so it sees a delivery that moves between
-//!   tables. Adding a delivery changes the event's `handlers`, which the purge's delete compares.
+//!   tables. Adding a delivery changes the event's list of handlers, and the purge skips an event whose list has
+//!   changed.
 //! - *The same step runs twice concurrently.* The second finds a different step count in the audit log entry.
 //! - *The future is dropped.* The transaction has either rolled back or committed as a whole.
 

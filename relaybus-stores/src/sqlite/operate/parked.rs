@@ -6,13 +6,14 @@
 //! the delivery's former row in `ready`, with `due_at = i64::MAX` and `claims = -1`. Both rows are written, moved and
 //! deleted in one transaction.
 //!
-//! The unchanged triggers treat a marker as a head that is never due. Later deliveries queue behind it in `waiting`,
-//! and a claim does not read it. An earlier delivery moves it to `waiting` until that delivery has finished. Clock
-//! corrections match only `claims = 0` or `claims > 0`, so they skip it, also in release 0.2.0. Counts and listings
-//! scan past markers, so they read one more row for each parked key.
+//! The schema's triggers need no special case: they treat a marker as a head that is never due. Later deliveries queue
+//! behind it in `waiting`, and a claim does not read it. If an earlier delivery of the key arrives, the marker waits
+//! behind it like any follower. The repair of due times after a clock jump skips rows with negative `claims`, also in
+//! release 0.2.0. Counts and listings scan past markers, so they read one more row for each parked key.
 //!
-//! Release 0.2.0 deletes a dead letter without its marker. Such a marker is shown as a pending delivery that is never
-//! due, so that an operator can find it and use `run-now` or `give-up`.
+//! A process that still runs relaybus 0.2.0 leaves the marker behind when it deletes a dead letter. Such a marker is
+//! shown as a pending delivery that is never due, so that an operator can find it and use the admin action `run-now` or
+//! `give-up`.
 
 use relaybus::store::operate::{Delivery, Page};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};

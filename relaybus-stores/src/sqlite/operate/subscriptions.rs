@@ -1,6 +1,7 @@
 //! Durable subscriptions on SQLite. [`relaybus::store::subscriptions`] describes the protocol.
 //!
-//! An append reads the version while it holds the only write lock, and keeps that lock until its transaction ends.
+//! The subscriptions have a version, by which a publisher detects that its cached list of handlers is outdated. A
+//! publisher reads that version while it holds the only write lock, and keeps that lock until its transaction ends.
 //! Advancing the version needs the same lock, so afterwards no open transaction has read an earlier version.
 
 use relaybus::event::{EventId, EventType};

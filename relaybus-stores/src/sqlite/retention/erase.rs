@@ -2,10 +2,11 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! As in a purge, the events are selected without the write lock, and each update checks that the event's `handlers`
-//! are unchanged since that read. Adding or reassigning a delivery changes that list, so the update then skips the
-//! event. A requeue does not change it. That matters only if events with dead letters are erased too, and the result is
-//! then the same as if the requeue had come just after the erasure.
+//! The events are selected without the write lock, so an event can gain a delivery before its update. Adding or
+//! reassigning a delivery changes the event's list of handlers, and the update skips an event whose list has changed.
+//!
+//! A concurrent requeue does not change that list. If the caller erases events with dead letters too, the requeued
+//! delivery can therefore lose its payload, as if the requeue had come just after the erasure.
 
 use relaybus::Result;
 use relaybus::event::EventId;

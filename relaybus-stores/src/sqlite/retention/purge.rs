@@ -6,15 +6,16 @@
 //!
 //! Candidates are selected without the write lock, one range of sequence numbers at a time. Each delete then matches
 //! the event by its `seq` and by the `handlers` that were read. Adding a delivery to an old event changes `handlers`,
-//! so the delete skips that event. A requeue only moves a dead letter, which had already excluded its event.
+//! so the delete skips that event. A concurrent requeue is harmless, because an event with a dead letter is not a
+//! candidate.
 //!
-//! The time of a completion is recorded only if it is more than [`SLACK`] after the event was stored. Without that
-//! record, retention counts from the event's creation plus `SLACK`. An event is therefore never deleted too early, and
-//! at most `SLACK` too late.
+//! To save a write, the time of a completion is recorded only if it is more than [`SLACK`] after the event was stored.
+//! Without that record, retention counts from the event's creation plus `SLACK`. An event is therefore never deleted
+//! too early, and at most `SLACK` too late.
 //!
-//! Events are numbered in the order of their times, unless the clock was set back. After a whole range of recent
-//! events, the regular purge therefore only samples the rest. A few old events between two samples wait until their
-//! neighbours expire. An operator's purge reads every event.
+//! Events are numbered in the order of their times, unless the clock was set back. Once a whole range is too recent to
+//! delete, the automatic purge therefore checks only a sample of the later events. A few old events between two samples
+//! wait until their neighbours expire. An operator's purge reads every event.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,9 +1,10 @@
 //! Upgrading tables of an earlier revision.
 //!
-//! The transaction of `setup` adds the missing columns and leaves a `backfill` row in `meta`. The existing rows are
-//! then filled in batches, each in its own write transaction, so publishers get the write lock in between. The
-//! `backfill` row is deleted last: after a crash, the next `setup` fills what is left. Until then, operators' lookups
-//! and error groups are incomplete, and no event is purged or erased. Claims do not read these columns.
+//! The transaction of `setup` adds the missing columns and records that they still need values, as a row named
+//! `backfill` in the table `meta`. The existing rows are then filled in batches, each in its own write transaction, so
+//! publishers get the write lock in between. The `backfill` row is deleted last: after a crash, the next `setup` fills
+//! what is left. Until then, operators' lookups and error groups are incomplete, and no event is purged or erased.
+//! Claims do not read these columns.
 
 use relaybus::Result;
 use relaybus::registry::HandlerId;

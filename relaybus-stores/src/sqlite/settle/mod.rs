@@ -3,9 +3,9 @@
 //! Invariant: each write matches the delivery by its full primary key, its session and `claims`, and changes nothing if
 //! they differ. Ending a claim without completing the delivery raises `claims`, which invalidates the fencing token.
 //!
-//! If a write matches no row, a separate read determines whether to report `Gone` or `Lost`. The delivery can change
-//! between the write and that read. This is harmless, because both results tell the dispatcher that its claim has
-//! ended.
+//! If a write matches no row, a separate read determines which of the results `Settled::Gone` and `Settled::Lost` to
+//! report. The delivery can change between the write and that read. This is harmless, because both results tell the
+//! dispatcher that its claim has ended.
 //!
 //! Order: an earlier delivery of a key can arrive while the key's head is claimed, for example through a requeue. When
 //! that claim ends, the earlier delivery becomes the head.

@@ -30,8 +30,12 @@ coalesce(:version = ({>subscriptions_version}), 1)
 
 -- name: receive
 -- Stores one event whose id may already exist, such as one from a broker. Writes nothing if the stored event has
--- another type or its payload is erased. `alias` is a fallback id, for when another source has taken the id. If it is
--- given, nothing is written if either id is stored, because the caller must first check whether that is the same event.
+-- another type or its payload is erased.
+--
+-- `alias` is set if an event from another source has the same id, and is the substitute id for this event. Nothing is
+-- then written if either id exists, because the caller must first check whether the stored event is this one.
+--
+-- The script has three statements:
 -- 1. The `DELETE` matches no row. It only takes the write lock before anything is read.
 -- 2. The `SELECT` returns the stored event, if any, and how many of the new handlers it lacks.
 -- 3. The `INSERT` stores the event, or adds the missing deliveries to the stored event.

@@ -3,16 +3,20 @@
 -- - It was already due at `was_due`, the time of the previous sweep.
 -- - Its event was stored without a delay.
 -- - `retries` is set, and the delivery has been claimed before.
--- - It was never claimed, and was stored and due before the jump. `jump_seq` is the newest event at the jump, and
---   `jump_time` the time before it. This rule finds followers that an earlier repair had to skip because their head was
---   claimed.
+-- - It was never claimed, and was stored and due before the jump. `jump_seq` is the newest event's sequence number at
+--   the jump, and `jump_time` is the clock's last reading before it. This rule finds followers that an earlier repair
+--   had to skip because their head was claimed.
 
 -- name: late
 -- Looks for deliveries whose due time is in the future only because the wall clock jumped back, without taking the
--- write lock. Such a delivery was due at the previous sweep (`was_due`), is a retry (if `retries` is set), was stored
--- and due before the jump (`jump_seq`, `jump_time`), or was published without a delay. The first column says whether
--- one can be made due now, which excludes claimed deliveries and their followers. The second says whether any follower
--- meets one of the last two conditions, even behind a claimed head, so that the session keeps checking.
+-- write lock. Such a delivery meets one of these conditions:
+-- 1. It was due at the previous sweep, whose time is `was_due`.
+-- 2. It is a retry, and the caller has set `retries`.
+-- 3. It was stored (`seq <= jump_seq`) and due (`due_at <= jump_time`) before the jump, and was never claimed.
+-- 4. It was published without a delay.
+--
+-- The first column says whether any can be made due now, which excludes claimed deliveries and their followers. The
+-- second says whether any follower meets condition 3 or 4, in which case the session checks again later.
 SELECT EXISTS (SELECT 1 FROM {ready} r WHERE r.due_at > :now AND r.session IS NULL
     AND (r.due_at <= :was_due OR (:retries AND r.claims > 0) OR (r.claims = 0 AND r.seq <= :jump_seq AND r.due_at <= :jump_time)
       OR r.due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = r.seq)))

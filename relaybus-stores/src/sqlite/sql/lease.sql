@@ -17,10 +17,14 @@ SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name =
 -- Registers a session, and returns its id and SQLite's schema version.
 --
 -- `clock` identifies the monotonic clock that measures leases, which changes with a reboot (see `lease/clock.rs`). If
--- the file records another clock, the stored expiries are meaningless, so the sessions in `ended`, whose processes hold
--- no liveness lock, are expired first. A row in `meta` records the schema revision of the session's code, so that
--- workers of an older release can be detected. The id is at least the current time in milliseconds, because restoring a
--- backup resets the id sequence while sessions with higher ids may still be running.
+-- the file records another clock, the stored expiries are meaningless. The script then expires the sessions that hold
+-- no liveness lock, which the caller lists in `ended`.
+--
+-- A row in `meta` records which schema revision this worker supports, so that workers of an older release can be
+-- detected.
+--
+-- The session's id is at least the current time in milliseconds. A plain counter would go back when a backup is
+-- restored, and could repeat the id of a running session.
 BEGIN IMMEDIATE;
 UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock)
   AND owner IN (SELECT value FROM json_each(:ended));

@@ -3,8 +3,8 @@
 -- name: is_unfinished
 -- Whether the event `e` has a pending or processing delivery, or parks a key. No index lists an event's deliveries, so
 -- they are looked up by the event's due time, by its key, and in the index of deliveries whose due time may have
--- changed (`claims > 0` or `moved`). That index is incomplete until a schema upgrade has set `moved` on old rows, so
--- every event counts as unfinished while `meta` has the upgrade's row `backfill`.
+-- changed (`claims > 0` or `moved`). That last index is incomplete during a schema upgrade, which the row `backfill` in
+-- `meta` indicates. To be safe, every event then counts as unfinished.
 (EXISTS (SELECT 1 FROM {meta} WHERE name = 'backfill')
   OR EXISTS (SELECT 1 FROM {ready} d INDEXED BY {ready_moved} WHERE d.seq = e.seq AND (d.claims > 0 OR d.moved = 1) AND d.key IS NULL)
   OR EXISTS (SELECT 1 FROM json_each(e.handlers) h
@@ -16,10 +16,13 @@
 EXISTS (SELECT 1 FROM {dead} d WHERE d.seq = e.seq)
 
 -- name: purge_candidates
--- Scans the next `limit` events for a purge. Returns each event's `seq`, its `handlers` if it may be deleted (otherwise
--- null), and whether it was stored at or after the retention cutoff `before`. The later delete compares `handlers`, to
--- skip an event that has gained a delivery. That column follows the payload in the row, which makes it expensive to
--- read, so it is read last. `CASE` guarantees the order of evaluation, which `AND` does not.
+-- Finds the events that a purge may delete, among the next `limit`. Returns for each event:
+-- - its sequence number;
+-- - its list of handlers if it may be deleted, otherwise null. The delete skips the event if this list has changed;
+-- - whether it was stored at or after the retention cutoff `before`.
+--
+-- Reading `handlers` is expensive, because SQLite stores it behind the payload. `CASE` ensures that the cheap
+-- conditions are tested first, which `AND` would not.
 SELECT e.seq, CASE WHEN coalesce(c.completed_at, e.created_at) >= :before THEN NULL WHEN {>has_dead_letter} THEN NULL
     WHEN (c.seq IS NOT NULL OR e.created_at + :slack < :before OR e.handlers = '[]') AND NOT {>is_unfinished} THEN e.handlers END,
   e.created_at >= :before

@@ -4,8 +4,8 @@
 -- Preserve these properties of the query plans:
 -- - A page is limited in a subquery before it is joined and sorted.
 -- - Distinct handlers and error groups (`error_id`, called "kinds" here) are found by a skip scan: a recursive query
---   seeks to the next value, one column at a time. With `(handler, error_id) > (?, ?)`, SQLite would read every row in
---   between.
+--   seeks to the next value, one column at a time. Comparing both columns at once, as in
+--   `(handler, error_id) > (?, ?)`, would make SQLite read every row of each group.
 -- - Partial indexes are forced with `INDEXED BY`, because the primary key starts with the same columns and looks
 --   equally good to the planner.
 
@@ -121,8 +121,8 @@ FROM kinds k WHERE error_id IS NOT NULL LIMIT :limit + 0;
 -- name: queues
 -- Counts each handler's deliveries by state. Every handler with followers also has a head in `ready`, so `ready` and
 -- `dead` together yield all handlers. The followers' table, `waiting`, has no index by due time, because every publish
--- would have to update it. The query therefore reads a handler's first `most` followers once, and splits them into due
--- and not yet due.
+-- would have to update it. The query therefore reads a handler's followers in one pass, up to the limit `most`, and
+-- splits them into due and not yet due.
 WITH RECURSIVE {>handlers_with_dead_letters},
 busy (handler) AS (SELECT (SELECT min(handler) FROM {ready})
   UNION ALL SELECT (SELECT min(handler) FROM {ready} WHERE handler > b.handler) FROM busy b WHERE b.handler IS NOT NULL),

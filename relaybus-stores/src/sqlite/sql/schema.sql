@@ -14,9 +14,10 @@ CREATE TABLE IF NOT EXISTS {events} (
   handlers TEXT NOT NULL, unordered INTEGER, due_at INTEGER) STRICT;
 
 -- The deliveries that can be claimed, or are claimed (`session` is set): all deliveries without a key, and the head of
--- each handler and key. `failures` is the failure history, as a JSON list of strings. `moved` is 1 if a delivery that
--- was never claimed may have a different due time than its event, so that looking it up by the event's due time could
--- miss it.
+-- each handler and key. `failures` is the failure history, as a JSON list of strings.
+--
+-- `moved` helps to find an event's deliveries, which are normally looked up by the event's due time. It is 1 if a
+-- delivery's due time may have changed although the delivery was never claimed.
 CREATE TABLE IF NOT EXISTS {ready} (
   handler TEXT NOT NULL, due_at INTEGER NOT NULL, seq INTEGER NOT NULL, claims INTEGER NOT NULL DEFAULT 0,
   attempts INTEGER NOT NULL DEFAULT 0, session INTEGER, key TEXT, last_error TEXT, failures TEXT, moved INTEGER,

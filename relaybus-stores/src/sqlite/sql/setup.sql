@@ -22,10 +22,10 @@ BEGIN IMMEDIATE;
 COMMIT;
 
 -- name: upgrade
--- Upgrades the tables from schema version 2, or from version 1 if the optional section `first` is included. The script
--- in `schema.sql` runs afterwards, and recreates the dropped views and their triggers. Processes of those versions may
--- keep publishing, because their inserts name their columns. Their workers must be stopped: they ignore pauses and
--- error groups, and those of version 1 measure leases with a different clock.
+-- Upgrades the tables from schema version 1 or 2. The template section `first` is included only for version 1. The
+-- script in `schema.sql` runs afterwards, and recreates the dropped views and their triggers. Processes of those
+-- versions may keep publishing, because their inserts name their columns. Their workers must be stopped: they ignore
+-- pauses and error groups, and those of version 1 measure leases with a different clock.
 DROP VIEW {new_events};
 DROP VIEW {known_events};
 DROP VIEW {place};

@@ -7,8 +7,9 @@
 -- single row, with one packed value for the heads and one for the followers.
 --
 -- Preserve these properties of the query plans:
--- - The candidates are one primary key range per handler, merged without a sort. If a handler's own limit is below the
---   claim's, each range is limited first, and the few remaining rows are sorted.
+-- - The due deliveries (the *candidates*) are read as one primary key range per handler, and merged without a sort. If
+--   a handler may take fewer deliveries than the whole claim, each range is limited first, and the few remaining rows
+--   are sorted.
 -- - The candidates are read once to return them and again to claim them. They cannot change in between, because the
 --   transaction holds the write lock.
 -- - Claims go through a trigger to keep their plan stable. With a direct join to the candidates, statistics from an
@@ -41,8 +42,10 @@ SELECT handler, key FROM {pauses};
 -- name: turn
 -- One dispatch cycle. Its optional sections renew the lease (`renewal`), complete deliveries (`completes`) and claim
 -- due ones (`claim`). Returns one row: whether the session is alive, the claimed heads concatenated in one value, and
--- their followers in another. The final insert, into the view `marks`, assigns the heads to the session. The
--- completions are bound first, so that they can use plain `?` parameters: SQLite finds a numbered one by linear search.
+-- their followers in another. The final insert, into the view `marks`, assigns the heads to the session.
+--
+-- The completions' many bind values come first, so that they can use plain `?` parameters. Numbered parameters would be
+-- slower, because SQLite finds each by linear search.
 -- binds: done session now renew limit followers head_bytes follower_bytes handlers handler skipped paused reads
 BEGIN IMMEDIATE;
 -- Renew the lease, then complete the finished deliveries. The trigger of the view `completions` deletes each one, and

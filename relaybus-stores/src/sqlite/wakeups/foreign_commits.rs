@@ -2,9 +2,11 @@
 //!
 //! File system notifications report every commit on the file. That includes this store's commits, for which it has
 //! already woken its dispatchers, and commits that only touch the application's own tables. A wake-up costs a claim, so
-//! it should follow only *foreign* commits that stored events or released deliveries. Two numbers reveal those: the
-//! highest event sequence number minus the number of events that this store has stored, and the counter `handed_back`
-//! in `meta`.
+//! it should follow only *foreign* commits: those of other writers that stored events or released deliveries. The store
+//! detects them by watching two numbers:
+//! - The number of foreign events, which is the highest event sequence number minus the events that this store has
+//!   stored.
+//! - The counter `handed_back` in the table `meta`, which a writer increments when it releases deliveries.
 //!
 //! Invariant: this store counts its own events before it commits them. During a commit, the computed number of foreign
 //! events can therefore be too low for a moment, but never too high. While no commit is in progress, the numbers are
@@ -17,8 +19,8 @@
 //!   treats it as a foreign commit.
 //! - *The application publishes in a transaction that it began itself.* The store does not see that commit, so its
 //!   events count as foreign.
-//! - *Events are rolled back to a savepoint.* They still count as this store's, until a check with no commit in
-//!   progress resets the baseline.
+//! - *Events are rolled back to a savepoint.* They still count as this store's, so the number of foreign events is too
+//!   low. The next check with no commit in progress corrects it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

@@ -6,8 +6,8 @@
 //! Every commit of any process writes to the write-ahead log (`-wal`), so file system notifications report all commits,
 //! including the application's. SQLite deletes and recreates the log, so the store watches the directory instead of the
 //! file. A notification only triggers a check of whether another writer has made deliveries due (`foreign_commits`),
-//! and that check decides whether to wake. It runs immediately after the first notification, then at most once per
-//! [`DEBOUNCE`], and again after each quiet period in [`RECHECK_DELAYS`].
+//! and that check decides whether to wake. It runs immediately after the first notification, and then at most once per
+//! [`DEBOUNCE`]. When the notifications stop, it is repeated after each delay in [`RECHECK_DELAYS`].
 //!
 //! macOS and Windows may report a write only when the file is closed or flushed, and the log stays
 //! open. There, the store also checks every [`FALLBACK_POLL_INTERVAL`].

@@ -14,10 +14,9 @@ use crate::mongodb::encoding::documents::{
 };
 use crate::mongodb::options::MongoOptions;
 
-/// The factor for computing the position (the number that orders stored events) of an event that is migrated from the
-/// TypeScript implementation: its sequence number within its key, times this factor, plus a running number that breaks
-/// ties between keys. New events get much higher positions, derived from the clock, so they sort after all migrated
-/// ones, and the old per-key counters need not be migrated.
+/// Keeps the order of events that are migrated from the TypeScript implementation, which numbered them within each key.
+/// This store orders events by a *position*, which is computed as `old number * SPREAD + a tie-breaker`. New events get
+/// much higher positions, derived from the clock, so they sort after all migrated ones.
 const SPREAD: i64 = 1 << 22;
 
 /// Converts one event that the TypeScript implementation of relaybus stored, and returns its id and the documents to
