@@ -1,10 +1,10 @@
 //! Detects the sessions whose leases have expired, using only monotonic clocks.
 //!
 //! A worker measures its lease on its own monotonic clock, and stores the expiry and an id of that clock in its
-//! session's row. Another worker on the same machine shares the clock, so it compares the expiry with the current time.
-//! A worker on another machine cannot do that. It considers the lease expired when the stored expiry has not changed
-//! for a whole lease duration, measured on its own clock. A jump of any wall clock, including the server's, therefore
-//! neither ends nor extends a lease.
+//! session's row. A worker that shares the clock, as the processes of one Linux machine normally do, compares the
+//! expiry with the current time. Any other worker cannot do that. It considers the lease expired when the stored expiry
+//! has not changed for a whole lease duration, measured on its own clock. A jump of any wall clock, including the
+//! server's, therefore neither ends nor extends a lease.
 //!
 //! A process remembers since when each expiry has been unchanged, even after its own sessions end. A process that has
 //! just started does not know that, so it waits for a whole lease duration. If a session renews its lease after it was

@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | how many lanes a worker should own, and which ones it takes or releases | `sharing` |
 //! | which sessions have expired leases | `expired_leases` |
-//! | which deliveries of a crashed worker may have started an attempt | `takeover` |
+//! | which deliveries of a crashed worker a takeover may count an attempt for | `takeover` |
 
 pub(crate) mod expired_leases;
 mod lane_set;

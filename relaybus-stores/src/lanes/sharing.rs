@@ -25,8 +25,8 @@
 //!   yields.
 //! - *A slot is free for a moment between two calls.* A worker reports a spare slot only when two consecutive checks
 //!   find one.
-//! - *A worker that has yielded gets a free slot.* It asks for its share of the lanes, but reports no spare slot until
-//!   a check after it has received them. By then the backlog has filled its slots.
+//! - *A worker that has yielded gets a free slot.* It asks for its share of the lanes, but the others do not count its
+//!   slot as spare until its next check with that share. By then the backlog has filled its slots.
 //! - *One worker has a spare slot, and many are full.* The full workers wait longer before they yield, so those with
 //!   the longest calls yield first.
 //! - *A worker of release 0.4.0 does not report its slots.* The others assume that it has a spare slot only while it

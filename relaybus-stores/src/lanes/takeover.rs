@@ -31,7 +31,7 @@ mod tests {
     use super::may_have_started;
 
     #[test]
-    fn followers_of_a_run_never_started() {
+    fn only_unkeyed_deliveries_and_the_first_of_each_key_count_as_started() {
         let claimed = [
             (Some("a"), 8),
             (None, 1),

@@ -2,8 +2,8 @@
 //!
 //! A delivery that was stored before the jump, or by a publisher that has not noticed the jump yet, has a due time in
 //! the future. Each sweep detects this by comparing the clock with the newest event's timestamp and with the session's
-//! own earlier clock readings. If either is in the future, the session makes its deliveries due now, unless they were
-//! delayed on purpose.
+//! own earlier clock readings. If either is in the future, the session makes the unclaimed deliveries in its own
+//! buckets due now, unless they were delayed on purpose.
 //!
 //! A session that was running during the jump also resets retries, and delayed deliveries that were already due before
 //! the jump. Other delayed deliveries keep their due time.

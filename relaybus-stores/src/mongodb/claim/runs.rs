@@ -105,8 +105,8 @@ impl Inner {
 /// claimed a different number of times than the head.
 ///
 /// A delivery that was claimed before runs alone, so that no other delivery uses up an attempt if it crashes its worker
-/// again. Deliveries that were released without a crash may form a run again. They are recognized by `rejoins_at`,
-/// which then equals their number of claims.
+/// again. Deliveries that were released from a run without a crash may form a run again, if no attempt was counted for
+/// them. They are recognized by `rejoins_at`, which then equals their number of claims.
 fn run_length(rows: &[Row], limits: &ClaimLimits<'_>) -> usize {
     let fresh = rows.iter().take_while(|row| {
         let may_join = row.claims == row.rejoins_at && row.attempts == 0;

@@ -331,8 +331,8 @@ fn advance_keyed(
         };
         // Choose the due time at which the next query for due deliveries starts, which is normally just before now. If
         // this query reached its row limit (`is_full`), the session also starts paging through the heads of all keys
-        // (`head_cursor`). That can take long, and misses new deliveries of keys that it has passed. To find those
-        // meanwhile, the next query continues after `end`, the last due time that this query read.
+        // (`head_cursor`). That can take long, and misses new deliveries of keys that it has passed. To find those, a
+        // full query during that paging makes the next query continue after `end`, the last due time that was read.
         let recent = limits.now.saturating_sub(SCAN_OVERLAP);
         let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
         handler.scanner.keyed_low_water_mark =

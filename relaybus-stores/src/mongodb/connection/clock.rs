@@ -3,7 +3,8 @@
 //! The store computes timestamps itself, because an insert cannot refer to the server's time. It takes the last time
 //! that the server reported, and adds the time that has passed on the local monotonic clock. A report is imprecise,
 //! because it has only milliseconds and takes time to arrive. It therefore changes the estimate only if the two differ
-//! by more than that imprecision. The local wall clock is never used.
+//! by more than that imprecision, and only as far as is needed to agree with the report. The local wall clock is never
+//! used.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

@@ -12,9 +12,10 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
 use crate::mongodb::inner::Inner;
 
-/// How many error groups (dead letters with the same kind of error) are counted in one query. Most groups are small, so
-/// a query for each would spend more time on planning than on counting. The combined query reads a limited number of
-/// index entries, and a group that it could not count completely gets its own query.
+/// How many error groups (dead letters with the same kind of error) are counted in one query. Planning a query costs
+/// the server as much as reading a hundred index entries, and if there are many groups, most are small. Counts stop at
+/// a maximum, and the combined query reads at most twice that maximum times its number of groups. A group that it could
+/// not count completely gets its own query.
 const GROUPS_PER_QUERY: usize = 25;
 
 impl Inner {

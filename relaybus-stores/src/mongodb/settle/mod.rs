@@ -14,9 +14,9 @@
 //! - *The outcome of a handler's commit is unknown.* A read would return the state from before a transaction that is
 //!   still open. `inspect` therefore writes the delivery, which waits until that transaction has ended.
 //! - *Another session claims a run that was released.* A delivery that was claimed before normally runs alone, but
-//!   these did not crash their worker, so they may form a run again. The release records that by copying the claim
-//!   counter into the field `rj`. A later takeover or admin action increments the counter, so the two differ and the
-//!   delivery runs alone again.
+//!   these did not crash their worker, so they may form a run again. The release records that by copying the new claim
+//!   counter into the field `rj`. A later takeover or admin action, by any relaybus release, increments the counter, so
+//!   the two differ and the delivery runs alone again.
 
 pub(super) mod rate_limits;
 

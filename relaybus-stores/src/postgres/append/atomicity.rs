@@ -6,8 +6,8 @@
 //!
 //! Behind a connection pooler such as PgBouncer, that check is not enough, for two reasons. Some clients parse a
 //! statement in one round trip and run it in a second. Outside a transaction, the pooler can send the second to another
-//! server connection, which would run another client's statement. Also, a pooler that prepares statements itself begins
-//! a transaction to do so, which hides that the real one has ended.
+//! server connection, which may then run another client's unnamed statement. Also, a pooler that prepares statements
+//! itself begins a transaction to do so, which hides that the real one has ended.
 //!
 //! So a publish through a pooler first checks for an open transaction in a single round trip. If there is one, the
 //! pooler keeps the same server connection for the statements that follow.

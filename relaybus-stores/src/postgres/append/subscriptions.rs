@@ -1,9 +1,10 @@
 //! Reads the subscriptions for a publisher that has a transaction open.
 //!
-//! Normally the publisher reads them in its own transaction. That is not possible if its database role may not see them
-//! all. Nor is it if the transaction uses a single snapshot (`REPEATABLE READ` or `SERIALIZABLE`) that predates their
-//! last change. The store then reads them on a second connection (`second_connection`), and caches the result. If the
-//! publisher has stopped waiting by then, the next publisher finds them in the cache by their version.
+//! Normally the publisher reads them in its own transaction, after it has read their version. That is not possible if
+//! its database role may not see them all. Nor is it if the transaction uses a single snapshot (`REPEATABLE READ` or
+//! `SERIALIZABLE`) that predates their last change. The store then reads them on a second connection
+//! (`second_connection`), and caches the result. If the publisher has stopped waiting by then, the next publisher finds
+//! them in the cache by their version.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,11 +1,12 @@
 //! Claims deliveries from the priority and tenant queues of the handlers that use scheduling. The dispatcher chooses
 //! the queues and keeps their cursors.
 //!
-//! Such a claim differs from any other only in how it chooses its rows.
+//! Such a claim completes deliveries, records the claim and is fenced like any other. It differs only in how it chooses
+//! its rows.
 //!
 //! While the queue index is missing or invalid, all deliveries of a handler count as those of the default queue, and
-//! are claimed in due order. Rate limits still apply to them. Whenever a search finds a delivery, it also checks
-//! whether the index has become usable.
+//! are claimed in due order. The dispatcher treats them like deliveries from a publisher without queue support, so rate
+//! limits still apply. Whenever a search finds a delivery, it also checks whether the index has become usable.
 
 use relaybus::__private::Escaped;
 use relaybus::store::queues::{

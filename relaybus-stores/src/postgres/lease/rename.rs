@@ -6,7 +6,8 @@
 //! dead versions yet.
 //!
 //! **Invariant:** one statement changes the session number both in the session's row and in the lanes that it owns.
-//! That statement has no effect if a newer statement of the session has already run.
+//! That statement follows the usual lock order (the session's row, then handlers by number), and has no effect if a
+//! newer statement of the session has already run.
 //!
 //! - *The response is lost, or the statement arrives late.* The session's next status update (`write_status`) finds the
 //!   row under either name, and so learns the outcome. A rename that arrives after that update has no effect.

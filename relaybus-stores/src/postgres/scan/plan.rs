@@ -195,8 +195,8 @@ impl ScanPlan {
     /// nor its byte limit.
     ///
     /// It is also assumed if a key from the scan got a slot, because keys in `continued` normally get theirs first. A
-    /// key that the scan found as well can lose that priority. It is not forgotten, because the next scan finds it
-    /// again.
+    /// key loses that priority if it is read from its head and the scan found it as well. If that key got no slot, the
+    /// scan's cursor stays in place, so the next scan finds it again.
     pub(crate) fn exhausted(&self, result: &ScanResult) -> Vec<(usize, i64)> {
         let is_cut = result.hit_byte_limit || result.runs() >= self.limit;
         let had_its_turn = |key: &&ContinuedKey| {

@@ -9,15 +9,15 @@
 //! 1. *Continue from the cursor.* If a scan returned as many rows as it requested, the next scan starts after its
 //!    last row. Otherwise the next scan starts slightly before the current time.
 //! 2. *Sweep regularly.* Deliveries that commit late or are released end up before the cursor. So a sweep starts at
-//!    least once per second, and scans each handler from beginning to end in separate turns. While claims are *full*,
-//!    which means that they get as many deliveries as they ask for, the sweep uses only every second turn. If a turn of
-//!    a sweep fails, the sweep ends and the interval before the next sweep doubles. Otherwise a scan that keeps timing
-//!    out would block the completions and lease renewals in the same statement. A sweep of only some handlers does not
-//!    postpone the next sweep of all.
+//!    least once per second, and scans each handler from beginning to end in separate turns. While turns may be leaving
+//!    due deliveries unclaimed, the sweep uses only every second turn. If a turn of a sweep fails, the sweep ends and
+//!    the interval before the next sweep doubles. Otherwise a scan that keeps timing out would block the completions
+//!    and lease renewals in the same statement. A sweep of only some handlers does not postpone the next sweep of all.
 //! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
 //!    deliveries, from each. The next turn starts after the handlers that were served.
-//! 4. *Keep full claims cheap.* While claims are full, a few handlers are enough to fill the next one. If no
-//!    deliveries with a key were found, only every eighth claim checks for them.
+//! 4. *Keep full claims cheap.* A claim is *full* if it gets as many runs as its limit allows. While claims are full, a
+//!    few handlers are enough to fill the next one. If no deliveries with a key were found, only every eighth claim
+//!    checks for them.
 //! 5. *Skip blocked keys.* Scanning deliveries with a key discovers keys. If a scan finds no claimable key, the
 //!    next scan reads twice as many rows. If even the largest scan finds none, deliveries queued behind blocked
 //!    keys are hiding the rest. The search then looks up the first delivery of each key, one key at a time, until

@@ -1,9 +1,9 @@
 //! Keeps row-level security from making rows look missing.
 //!
 //! A hidden delivery would never run, and retention would delete its event. The store therefore works under row-level
-//! security only if policies give its role access to the tables. While no table uses row-level security, the store's
-//! connections set `row_security = off`, so that enabling it later causes an error instead of empty results. While a
-//! table uses it, each sweep checks the policies again.
+//! security only if policies give its role access to the tables. While no table uses row-level security, the
+//! connections of dispatchers and admin actions set `row_security = off`, so that enabling it later causes an error
+//! instead of empty results. While a table uses it, each sweep checks the policies again.
 
 use relaybus::{Error, Result};
 use sqlx::Row;

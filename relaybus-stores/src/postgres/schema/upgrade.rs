@@ -1,8 +1,9 @@
 //! Upgrading tables that are in use.
 //!
 //! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a starting
-//! process waits only for the steps that its code cannot run without. The remaining steps, such as index builds, run in
-//! the background.
+//! process waits only for the steps that its code cannot run without. That process runs the remaining steps, such as
+//! index builds, in the background, whereas `complete_setup` waits for them too. The store reads from PostgreSQL's
+//! system catalog which of those steps are missing.
 //!
 //! Interleavings:
 //! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind

@@ -2,8 +2,8 @@
 //!
 //! One message to the server calls the function in `sql/complete_function.sql` and then commits. A message with several
 //! statements cannot have parameters, so the arguments, which are only numbers and times, are written as literals. The
-//! server still caches the plans of the queries inside the function. If the schema lacks the function, the store uses
-//! `complete_in` and a separate commit.
+//! server still caches the plans of the queries inside the function, even behind a connection pooler. If the schema
+//! lacks the function, the store uses `complete_in` and a separate commit.
 //!
 //! The function must not become a stored procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each
 //! distinct `CALL`.

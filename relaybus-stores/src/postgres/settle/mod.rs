@@ -10,10 +10,11 @@
 //!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
 //! - If the handler has ended the transaction that the store began, nothing is completed. See
 //!   `connection/transaction`.
-//! - A delivery that was claimed before runs alone, because it may have crashed its worker. If the worker itself
-//!   releases it without counting an attempt, it caused no crash, so it may *rejoin* a run in any session. The release
-//!   marks it by setting `error_id`, which otherwise only dead letters use, to the new value of `claims`. The mark
-//!   holds only while the two are equal, so a takeover, an admin action or dead-lettering removes it.
+//! - A delivery that was claimed before runs alone, because it may have crashed its worker. When a worker settles a run
+//!   of several deliveries, those that stay pending with no attempt counted caused no crash, so they may *rejoin* a run
+//!   in any session. The settlement marks each by setting `error_id`, which otherwise only dead letters use, to the new
+//!   value of `claims`. The mark holds only while the two are equal, so dead-lettering removes it, and so does a
+//!   takeover or an admin action by any relaybus release.
 //!
 //! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
 //! moved a row, the row is located again through the index.

@@ -66,9 +66,10 @@ FROM s, {^fresh}e, {/fresh}unnest(:handlers::smallint[]) AS h
 
 -- name: in_transaction
 -- True, or an error if the caller's transaction has ended, so that an event cannot commit without its data. `required`
--- is 0 for no check, 1 for any transaction, and 2 for one that the store has marked. In autocommit mode, the
--- transaction and the statement start at exactly the same time, which is how a missing transaction is detected. Plain
--- SQL cannot raise an error, so the expression then reads a setting that does not exist.
+-- is 0 for no check, 1 for any transaction, and 2 for one that the store has marked. In autocommit mode, one protocol
+-- message both begins the transaction and creates the statement's portal (listed in `pg_cursors`), so equal timestamps
+-- reveal a missing transaction. Plain SQL cannot raise an error, so the expression then reads a setting that does not
+-- exist.
 CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', true) = 'open' THEN true
   WHEN :required::smallint = 1 AND NOT EXISTS (SELECT 1 FROM pg_cursors WHERE name = '' AND creation_time = transaction_timestamp()) THEN true
   ELSE current_setting('relaybus.transaction_has_ended') IS NULL END

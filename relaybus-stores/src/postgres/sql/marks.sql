@@ -6,8 +6,8 @@
 (pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))
 
 -- name: horizon
--- Detects that a long transaction keeps vacuum from removing completed deliveries, so that scans should skip them by
--- starting at low-water marks. Returns the next transaction id, and 1 in that case, otherwise 0.
+-- Detects that an old snapshot or a replication slot keeps vacuum from removing completed deliveries, so that scans
+-- should skip them by starting at low-water marks. Returns the next transaction id, and 1 in that case, otherwise 0.
 --
 -- The result is 1 if three conditions hold. The oldest transaction id that vacuum must respect precedes `earlier_xid`,
 -- the id that the previous check returned. The deliveries table has at least 2000 dead rows. And the index `returned`,

@@ -51,8 +51,9 @@ SELECT id FROM done
 -- and the delivery's id if the row was deleted.
 --
 -- It also sets a TCP timeout of 15 seconds, so that the delivery's row does not stay locked for TCP's default of a
--- quarter of an hour if the worker's machine goes down. A live machine acknowledges this small response well within
--- that time. The timeout is set only on Linux, because servers on other systems would log that they do not support it.
+-- quarter of an hour if the worker's machine goes down. This small response is all that the worker has left to read, so
+-- a missing acknowledgement means that its machine is down. The timeout is set only on Linux, because servers on other
+-- systems would log that they do not support it.
 -- binds: late_before now handler due_at id claims
 {>complete}
 SELECT (current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open')::int::bigint, (SELECT id FROM done),

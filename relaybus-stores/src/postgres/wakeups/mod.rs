@@ -13,8 +13,8 @@
 //! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` has to be part
 //! of the transaction. To keep the server-wide lock from slowing all commits, only some of these transactions include
 //! one: at most one per process and [`NOTIFY_INTERVAL`], and only a few at a time on the server (`notify` in
-//! `sql/append.sql`). For the others, the store sends the notification itself. It does not know when they commit, so it
-//! repeats the notification for a minute (`repeats`).
+//! `sql/append.sql`). The others can therefore share a WAL flush, and the store sends their notification itself. It
+//! does not know when they commit, so it repeats the notification for a minute (`repeats`).
 //!
 //! Each commit wakes a process only once. The store's own commits wake this process directly, so their
 //! notifications carry the store's tag, and the store ignores notifications with its own tag. Notifications that

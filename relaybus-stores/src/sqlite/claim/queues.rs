@@ -57,8 +57,9 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
         let read = claim.reads.get(index);
         // `read.after` is a due time at which the dispatcher suggests resuming the scan. Only the high-priority queue
         // resumes there: all tenants share it, so a scan from the start would reread the deliveries of rate-limited
-        // tenants. The other queues are read from the start, which costs nothing extra. The default queue must be read
-        // that way: it holds the heads of keys, and a key's next head can be due before `read.after`.
+        // tenants. The other queues are read from the start, which costs nothing extra, because SQLite keeps no index
+        // entries of deleted rows. The default queue must be read that way: it holds the heads of keys, and a key's
+        // next head can be due before `read.after`.
         let cursor = read
             .filter(|read| read.queue.priority() == Priority::High)
             .and_then(|read| read.after);

@@ -6,11 +6,11 @@
 //! miss.
 //!
 //! For each second that it holds the lock, the worker therefore owes a break of 200 ms. It takes the break once it owes
-//! more than 100 ms, so that a poll falls into it. If another connection wrote during a break, more may be waiting, so
-//! the worker then owes 500 ms per second instead.
+//! 110 ms, so that a poll falls into it. If another connection wrote during a break, more may be waiting, so the worker
+//! then owes 500 ms per second instead.
 //!
 //! Each second in which the lock is free anyway reduces the break by 500 ms, so a worker that leaves the lock free for
-//! 30% of the time takes no breaks. A worker also takes none if only stores have the file open.
+//! 30% of the time takes no breaks. On Linux, a worker also takes none if only stores have the file open.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -7,8 +7,9 @@
 //! the deliveries of all events without a delay due now, in one transaction. A session's first sweep always looks for
 //! such deliveries, because the clock may have jumped while no worker was running.
 //!
-//! A session that was running during the jump also resets retries, and deliveries that were due before the jump. A
-//! delayed delivery that was not due yet keeps its due time.
+//! A sweep that detects a jump, from the newest event or from the session's previous clock reading, also resets
+//! retries. A session that was running during the jump also resets deliveries that were due before it. A delayed
+//! delivery that was not due yet keeps its due time.
 //!
 //! Claimed deliveries and the followers of a claimed head keep their due times, because their worker finds their rows
 //! by due time when it records the results. A released delivery becomes due immediately. After a jump, the session

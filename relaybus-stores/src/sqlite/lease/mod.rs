@@ -12,8 +12,9 @@
 //!   abandoned statement cannot execute after a later one.
 //! - *Lanes.* Sessions do not divide the deliveries among themselves. A session marks each row that it claims.
 //! - *Lock ordering and snapshot rules.* There is only one lock, and nothing else writes while a session holds it.
-//! - *Scan cursors.* A claim scans from the start, so it cannot overlook a delivery. The exception is the high-priority
-//!   queue: see `claim/queues.rs`.
+//! - *Scan cursors.* A claim scans from the start, so it cannot overlook a delivery. The scan filters out claimed rows,
+//!   and followers are in another table. Only the high-priority queue resumes at the dispatcher's cursor: see
+//!   `claim/queues.rs`.
 //! - *Rules for a handler's open transaction during a takeover.* That transaction holds the write lock, so the
 //!   takeover's writes run entirely before or after it.
 //!

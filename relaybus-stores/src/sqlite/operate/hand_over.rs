@@ -1,8 +1,9 @@
 //! Reassigns the deliveries of one handler to another, inside one transaction of an admin action.
 //!
-//! One transaction moves a limited number of deliveries. Heads move before followers, so each key moves starting with
-//! its earliest delivery. Dead letters move last. The exception is a dead letter that parks its key, which moves at its
-//! place in the key's order.
+//! One transaction moves a limited number of deliveries. Heads count toward that limit first, and followers get only
+//! what remains, so each key moves starting with its earliest delivery. Dead letters move last. The exception is a dead
+//! letter that parks its key, which moves together with the marker row that keeps its place in the key's order (see
+//! `parked`).
 
 use relaybus::registry::HandlerId;
 use sqlx::Row;
