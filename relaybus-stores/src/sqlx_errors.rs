@@ -4,8 +4,9 @@ use std::error::Error;
 
 use sqlx::error::DatabaseError;
 
-/// The database's error, if `cause` is sqlx's error or the source of one. A wrapper such as `anyhow::Error` hides the
-/// type of the error inside it, but not its source.
+/// Returns the database's error if `cause` is a `sqlx::Error`, or is the boxed database error that `sqlx::Error`
+/// returns as its `source()`. The second case is needed because a wrapper such as `anyhow::Error` can hide the type of
+/// the `sqlx::Error` inside it, while the chain of sources still leads to the database's error.
 pub(crate) fn database_error<'e>(
     cause: &'e (dyn Error + 'static),
 ) -> Option<&'e dyn DatabaseError> {

@@ -118,7 +118,8 @@ async fn a_purge_does_not_read_the_payloads_that_it_keeps() {
 }
 
 /// Whether a worker that has held the write lock for 600 ms takes a *break*: a pause that lets connections which no
-/// store has opened, such as the application's pool, write. The test first searches the system for such connections.
+/// store has opened, such as the application's pool, write. A worker pauses only if the search for such connections has
+/// found one, so this function first waits for that search.
 #[cfg(target_os = "linux")]
 async fn takes_break(store: &SqliteStore) -> bool {
     use futures_util::FutureExt;

@@ -85,8 +85,9 @@ pub(super) fn fault_in(error: &(dyn sqlx::error::DatabaseError + 'static)) -> Op
     error.try_downcast_ref::<sqlx::sqlite::SqliteError>()?;
     match error.code()?.parse::<u32>().ok()? {
         BUSY_SNAPSHOT => Some(StoreFault::Conflict),
-        // `BUSY` after the full timeout can mean that the handler was waiting for its own transaction. It is therefore
-        // not a `Conflict`, which would be retried immediately.
+        // `BUSY` after the full timeout can mean that the handler wrote through a second connection while its own
+        // transaction held the write lock. That would fail again, so `BUSY` is not a `Conflict`, which would be retried
+        // immediately.
         code if matches!(code & 0xFF, BUSY | LOCKED | FULL | IOERR) => Some(StoreFault::Broken),
         _ => None,
     }

@@ -49,9 +49,11 @@ impl Listeners {
         Some(listener)
     }
 
-    /// Wakes the sessions that own lanes in `targets`. Also calls the plain wake-up callbacks (`watchers`), which know
-    /// no lanes, except those of buses that have a session registered here. A wake-up for all handlers and lanes only
-    /// calls all the callbacks.
+    /// Wakes the sessions that own lanes in `targets`, and calls the plain wake-up callbacks (`watchers`), which know
+    /// no lanes. A bus's callback is skipped if the bus has a session registered here, because that bus is woken by
+    /// lane.
+    ///
+    /// If `targets` is everything, lanes do not matter, so this calls every callback and wakes no session directly.
     pub(crate) fn wake(&self, targets: &WakeTargets) {
         if targets.is_everything() {
             return self.watchers.wake();
@@ -62,7 +64,7 @@ impl Listeners {
     }
 
     /// Wakes the sessions that own lanes in `targets`, without calling the plain wake-up callbacks (`watchers`).
-    /// Returns all registered sessions, woken or not.
+    /// Returns all registered sessions, woken or not, so that [`Self::wake`] can skip the callbacks of their buses.
     pub(crate) fn wake_sessions(&self, targets: &WakeTargets) -> Vec<Arc<Listener>> {
         let sessions: Vec<_> = lock(&self.sessions)
             .iter()
@@ -80,8 +82,8 @@ impl Listeners {
 }
 
 impl Listener {
-    /// Registers the lanes that the session claims from, and wakes it for each handler that has gained a lane. Every
-    /// call must pass the handlers in the same order.
+    /// Registers the lanes that the session claims from, and wakes the session for each handler that has gained a lane.
+    /// Every call must pass the handlers in the same order, because their previous lanes are looked up by position.
     pub(crate) fn register_lanes<'a>(
         &self,
         owned: impl Iterator<Item = (&'a HandlerId, &'a LaneSet)>,

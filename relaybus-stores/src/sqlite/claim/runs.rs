@@ -49,9 +49,9 @@ impl Claim {
 }
 
 impl Inner {
-    /// Records in memory that the deliveries of `runs` are returned to the dispatcher. Call this only after the whole
-    /// dispatch cycle has succeeded. After a failed cycle, the next one releases every claimed row that is not recorded
-    /// here, because no handler will run it.
+    /// Records in memory that the dispatcher has received the deliveries of `runs`. Call this only after the whole
+    /// dispatch cycle has succeeded. A failed cycle can leave claimed rows that no handler will run, and the next cycle
+    /// releases every claimed row that is missing from this record.
     pub(super) fn track_leases(&self, runs: &[Run]) {
         if runs.is_empty() {
             return;

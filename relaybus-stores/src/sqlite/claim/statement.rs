@@ -1,6 +1,6 @@
 //! Builds the statements of a dispatch cycle (`turn.sql`) and their bind values. The completed deliveries are bound
-//! first, padded with nulls to the fixed row count of the prepared statement. The single values follow, and then the
-//! handlers.
+//! first, padded with nulls to the fixed row count of the prepared statement. Next come the values that occur only
+//! once, such as the session's id and the time, and last the values of each handler.
 
 use std::sync::Arc;
 
@@ -22,12 +22,12 @@ use crate::sqlite::retention::purge::late_completion_threshold;
 const FIXED_BINDS: usize = 7;
 /// The number of bind parameters per completion.
 const COMPLETION_BINDS: usize = 7;
-/// The maximum total size of the heads' payloads and headers in a claim's result, in bytes. Each head that the claim
-/// may take gets an equal share, and a larger event is fetched with a separate query.
+/// The maximum total size of the heads' payloads and headers in a claim's result, in bytes. It is divided equally among
+/// the heads that the claim may take. An event that exceeds its head's share is fetched with a separate query.
 const CLAIM_BYTES: usize = 32 * 1024 * 1024;
-/// The minimum number of bytes that a claim's result may use for payloads. An event that exceeds its share of those
-/// bytes needs a separate query, so without this minimum a claim with a low byte limit would need one even for small
-/// events.
+/// A claim's byte limit counts as at least this much when it is divided into a share for each event. An event that
+/// exceeds its share is fetched with a separate query. Without this minimum, a low byte limit would cause such a query
+/// even for small events.
 const MIN_INLINE_BYTES: usize = 1024 * 1024;
 /// The maximum size of one head's payload and headers in a claim's result, in bytes. Larger ones are read separately.
 const HEAD_BYTES: usize = 256 * 1024;
@@ -78,9 +78,10 @@ impl<'a> ClaimPlan<'a> {
         plan
     }
 
-    /// Lowers the number and the length of the runs of a claim that could read more than [`MAX_DELIVERIES`] deliveries,
-    /// and so hold the write lock for too long. The previous claim, `last`, is the estimate: if it found few keys, the
-    /// runs stay long, and with many keys or large events they get shorter.
+    /// Shrinks a claim that could read more than [`MAX_DELIVERIES`] deliveries, because it would hold the write lock
+    /// for too long. The number of runs is limited first, based on how many the previous claim, `last`, found. Each run
+    /// then gets an equal share of the allowed deliveries and bytes, so many runs or large events make the runs
+    /// shorter.
     fn narrow(&mut self, last: &LastClaim) {
         self.limit = self.limit.min(2 * last.runs + EXTRA_RUNS);
         let run_bytes = RUN_BYTES.min(self.at_most(FOLLOWERS_BYTES) / self.limit);
@@ -115,8 +116,8 @@ impl<'a> ClaimPlan<'a> {
         self.handlers.iter().any(|slots| slots.limit < self.limit)
     }
 
-    /// Binds the claim's parameters. Statements are prepared for a few fixed sizes only, so this one has room for
-    /// `padded` handlers or queues, and the unused places get a null name, which matches nothing.
+    /// Binds the claim's parameters. Statements are prepared for a few fixed sizes only, so the statement has `padded`
+    /// places for handlers or queues. Each unused place gets a null name, which matches nothing.
     fn bind(&self, binds: &mut Binds, padded: usize) {
         binds.push("limit", integer(self.limit));
         if self.followers {
@@ -238,7 +239,8 @@ fn paused_keys(session: &SqliteSession, handlers: &[&HandlerSlots]) -> Vec<KeyLi
 }
 
 /// Binds the id of the handler at `index`, or null if the statement has more places than there are handlers. If any
-/// handler has paused keys, it also binds this handler's, which the statement skips.
+/// handler has paused keys, the statement also expects each handler's list of paused keys, in order to skip their
+/// deliveries. This function then binds that list too.
 fn bind_handler(binds: &mut Binds, handlers: &[&HandlerSlots], paused: &[KeyList], index: usize) {
     let slots = handlers.get(index);
     binds.push("handlers.id", slots.map(|slots| slots.handler.as_str()));
@@ -279,8 +281,9 @@ pub(crate) fn bind_completions(
         };
         binds.push("done.next", next);
         // Retention counts from an event's last completion. To save a write, that time is recorded only for events
-        // stored before `latest`, a minute ago (`purge::SLACK`). A non-null `done.late` tells the SQL trigger to
-        // compare the event's age and record the time, so it is also set if the age is unknown here.
+        // stored before `latest`, a minute ago (`purge::SLACK`). If `done.late` is not null, the SQL trigger checks the
+        // event's age and records the time if necessary. Null skips that check, so bind null only if the in-memory
+        // record shows that the event is too recent.
         let is_late = known.is_none_or(|known| known.stored_at.as_micros() < latest);
         binds.push("done.late", is_late.then_some(latest));
     }

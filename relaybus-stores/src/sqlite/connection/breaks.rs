@@ -20,9 +20,9 @@ use crate::background::{elapsed_since, instant, sleep};
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
-/// A worker pauses between transactions so that the application's own connections can write, but only if a background
-/// search has found such connections. After a transaction this long, one of them might time out during the next, so the
-/// worker waits for a new search instead of using the previous result.
+/// After a transaction this long, the worker waits for a new search for the application's own connections before it
+/// decides whether to pause for them. Normally it uses the previous search's result, which misses a connection that was
+/// opened since. That connection could time out if the worker ran another long transaction without a pause.
 const LONG_HOLD: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug)]
@@ -61,8 +61,9 @@ impl Breaks {
         self.neighbours.has_others()
     }
 
-    /// Records that a writer of this process wants the write lock. Other connections could write while the lock was
-    /// free, so half of that time is deducted from `owed`, the time for which the worker must pause for them.
+    /// Records that a writer of this process wants the write lock, which ends a period in which the lock was free.
+    /// Other connections could write during that period, so half of its length is deducted from `owed`, the time for
+    /// which the worker must pause for them.
     pub(crate) fn wanted(&self) {
         let mut account = self.account();
         let since: Instant = std::mem::replace(&mut account.free_since, instant());

@@ -60,8 +60,8 @@ pub(crate) fn first_row(outcomes: &[Outcome]) -> Option<&SqliteRow> {
 /// sqlx's connection thread sends each row and each statement's completion as a separate message, about one per
 /// microsecond. If every message woke the reading task, the two threads would spend most of their time on wake-ups.
 const MAX_POLLS: u32 = 24;
-/// The number of rows and statement results after which [`run`] starts to yield and poll for the next one, instead of
-/// waiting to be woken. Each poll costs a system call, which is not worthwhile for a short response.
+/// [`run`] polls for results (see [`MAX_POLLS`]) only after it has received this many rows and statement results. Each
+/// poll costs a system call, and a shorter response causes too few wake-ups to make up for that.
 const LONG_RESPONSE: usize = 8;
 
 #[cfg(test)]

@@ -15,19 +15,19 @@
 //! one handler, however many are running.
 //!
 //! A busy worker also pauses regularly, so that connections which do not use the gate, such as the application's own
-//! pool, can write. If other processes are waiting, the worker holds the gate during the pause, so that their handlers
-//! do not use it up. Those handlers retry the gate for up to [`IN_PROCESS_TIMEOUT`], and between retries let the other
-//! writers of their process go first.
+//! pool, can write. If other processes are waiting, the worker holds the gate during the pause. Otherwise their
+//! handlers would take the write lock during the pause. Those handlers retry the gate for up to [`IN_PROCESS_TIMEOUT`],
+//! and between retries let the other writers of their process go first.
 //!
 //! Invariant: the gate provides fairness only, and correctness never depends on it. A writer that does not get the gate
 //! within [`GATE_TIMEOUT`], or its turn in the process within [`IN_PROCESS_TIMEOUT`], continues without it and relies
 //! on SQLite's own lock. A frozen process that holds the gate therefore cannot block the others.
 //!
 //! Races: a helper thread does the blocking wait for the file locks, so the kernel can grant the gate after the writer
-//! has timed out. The thread then passes the gate to the writer that is waiting by then, or unlocks it immediately.
-//! While the thread waits, the process makes no other attempt to lock the files: both attempts would use the same
-//! descriptor, so the kernel would grant both. On Windows, a second lock through one handle waits for the first
-//! forever, so the process unlocks the queue file before the helper thread locks it.
+//! has timed out. The thread then passes the gate to a later writer if one is waiting, and otherwise unlocks it. While
+//! the thread waits, the process makes no other attempt to lock the files: both attempts would use the same descriptor,
+//! so the kernel would grant both. On Windows, a second lock through one handle waits for the first forever, so the
+//! process unlocks the queue file before the helper thread locks it.
 
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -49,8 +49,9 @@ const GATE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a writer waits for the other writers of its process. It also limits how long handlers keep retrying the
 /// gate, the file lock with which processes take turns to write, while another process holds it.
 const IN_PROCESS_TIMEOUT: Duration = BUSY_TIMEOUT;
-/// The shorter timeout for the gate (the file lock with which processes take turns to write) while an earlier wait for
-/// it has timed out and is still pending. Another process is then probably frozen or in a long transaction.
+/// Replaces [`GATE_TIMEOUT`] while the helper thread is still waiting for the gate on behalf of an earlier writer that
+/// has given up. The process that holds the gate is then probably frozen or in a long transaction, so another long wait
+/// is unlikely to succeed.
 const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
@@ -110,8 +111,9 @@ struct Waiting {
     wanted: Option<oneshot::Sender<Locked>>,
 }
 
-/// A guard for the locked gate file, which gives this process its turn to write. Dropping it unlocks the file, so other
-/// processes also get their turn if the writer has timed out and never receives the guard.
+/// A guard for the locked gate file, which gives this process its turn to write. Dropping the guard unlocks the file.
+/// If the helper thread gets the lock after the writer has timed out, the guard is dropped unused, so the gate does not
+/// stay locked.
 #[derive(Debug)]
 struct Locked(Arc<Files>);
 
@@ -171,8 +173,9 @@ impl FairLock {
         }
     }
 
-    /// Waits until it is this writer's turn, or for about [`IN_PROCESS_TIMEOUT`] at most. A handler first waits for the
-    /// handlers before it, without a timeout.
+    /// Waits for this writer's turn. After about [`IN_PROCESS_TIMEOUT`], it gives up and returns a permit anyway. A
+    /// handler's transaction first waits for all earlier handler transactions of this store, and that wait has no
+    /// timeout.
     pub(crate) async fn enter(&self, role: Role) -> WritePermit {
         let handler = match role {
             Role::Handler => Arc::clone(&self.handlers).acquire_owned().await.ok(),
@@ -180,8 +183,8 @@ impl FairLock {
         };
         let takes_breaks: bool = role != Role::Foreground;
         if takes_breaks && !self.is_contended.load(Ordering::Relaxed) {
-            // If a pause for the application's own connections is due, take it before queueing for the turn to write,
-            // so that it does not delay the application's transactions on this store.
+            // If a pause for the application's own connections is due, pause before taking `writer_slot`. Holding the
+            // slot during the pause would delay the transactions that the application runs through this store.
             self.breaks.take().await;
         }
         let (writer_slot, locked) = loop {
@@ -194,8 +197,9 @@ impl FairLock {
             } else {
                 None
             };
-            // Time in which the write lock is free shortens the worker's next pause for other connections. Restart that
-            // timer, because the lock was not free while this writer waited for another process.
+            // `breaks` measures how long the write lock has been free, and shortens the worker's next pause
+            // accordingly. Restart that measurement now, so that the wait for another process does not count as free
+            // time.
             self.breaks.released(Duration::ZERO);
             if locked.is_some() || role != Role::Handler || !self.is_worth_waiting() {
                 break (writer_slot, locked);
@@ -240,8 +244,9 @@ impl FairLock {
                 let is_queued = files.queue.try_lock().is_ok();
                 let is_free = is_queued && files.gate.try_lock().is_ok();
                 self.is_contended.store(!is_free, Ordering::Relaxed);
-                // Unlock the queue file (the first place in line) even if another process holds the gate file (the turn
-                // to write). Keeping it would overtake a process that the kernel has just woken to lock it.
+                // Unlock the queue file even if the gate was not free, and let the helper thread queue again.
+                // `try_lock` may have taken the queue file just before a waiting process that the kernel had woken to
+                // lock it. Keeping the lock would overtake that process.
                 if is_queued {
                     let _ = files.queue.unlock();
                 }

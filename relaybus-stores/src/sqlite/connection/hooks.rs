@@ -13,9 +13,12 @@
 //! Special cases:
 //! - *Application code rolls back and begins again.* The connection remembers the number of the transaction that was
 //!   rolled back, and rejects a commit for that number.
-//! - *A rollback hook runs late, after the next transaction has begun on another connection.* That transaction can
-//!   still commit, but is wrongly flagged as rolled back. Callers therefore confirm the flag with a statement.
-//! - *Application code has replaced the commit hook.* The store reports a successful commit unless it saw a rollback.
+//! - *A rollback hook runs late, after the next transaction has begun on another connection.* The hook then records the
+//!   new transaction's number as rolled back, although that transaction can still commit. Before the store treats a
+//!   transaction as rolled back, `check_open` therefore asks SQLite whether it is still open.
+//! - *Application code has replaced the commit hook.* The store's hook then never uses the permitted commit. If
+//!   `COMMIT` succeeds, the store still reports success, unless the rollback hook has recorded a rollback of the
+//!   transaction.
 //! - *A transaction is dropped during a long statement.* The progress handler interrupts the statement, which frees the
 //!   write lock.
 
@@ -24,8 +27,8 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use sqlx::sqlite::SqliteConnection;
 
-/// How many of SQLite's virtual machine instructions (about a millisecond) run between checks of whether the
-/// statement's transaction was dropped, in which case the statement is interrupted.
+/// The number of SQLite virtual machine instructions between two calls of the progress handler, about a millisecond's
+/// worth. The progress handler interrupts the running statement if its transaction was dropped.
 const STEPS_BETWEEN_CHECKS: i32 = 100_000;
 
 /// The state that a store shares with the commit hook, rollback hook and progress handler that it installs in SQLite.
@@ -94,7 +97,8 @@ pub(crate) struct CommitGuard {
 }
 
 impl CommitGuard {
-    /// Whether the transaction may have been rolled back.
+    /// Whether the rollback hook has run since this transaction began. That is no proof of this transaction's rollback,
+    /// because the hook of an earlier transaction can run late on another connection.
     pub(crate) fn may_be_rolled_back(&self) -> bool {
         self.hooks.rolled_back.load(SeqCst) >= self.number
     }

@@ -99,8 +99,9 @@ fn is_marked(path: &Path) -> bool {
     File::open(beside(path, MARKER_SUFFIX)).is_ok_and(|marker| marker.try_lock().is_err())
 }
 
-/// Whether any process has more connections to the file than its stores have opened. Each connection has one descriptor
-/// of the write-ahead log, and each connection of a store also has a thread with a known name, so the two are counted.
+/// Whether any process has more connections to the file than its stores have opened. Every connection has one
+/// descriptor of the write-ahead log, but only a store's connection has a thread with the name from `thread_name`. A
+/// process with more such descriptors than such threads therefore has another connection.
 fn has_other_connections(path: &Path) -> bool {
     let (log, name): (PathBuf, String) = (beside(path, "-wal"), thread_name(path));
     let has_others = |process: u32| {
@@ -113,7 +114,8 @@ fn has_other_connections(path: &Path) -> bool {
                 .map(|entry| entry.path())
         };
         let files = entries("fd").filter(|file| fs::read_link(file).is_ok_and(|file| file == log));
-        // The files of another user's process are hidden, but its lock proves one connection.
+        // `/proc` hides the descriptors of another user's process. But the process has locked `CONNECTED_BYTE`, so it
+        // has at least one connection.
         let connections: usize = files.count().max(1);
         let threads = entries("task").filter(|thread| name_in(thread).as_ref() == Some(&name));
         connections > threads.count()
@@ -129,8 +131,9 @@ fn name_in(folder: &Path) -> Option<String> {
 /// The processes that have locked a byte of the `-shm` file, or `None` if the system does not list locks.
 fn lock_holders(path: &Path, byte: u64) -> Option<Vec<u32>> {
     let (_, inode): (u64, u64) = identity(&beside(path, "-shm"))?;
-    // A line reads `1: POSIX ADVISORY WRITE 4711 fe:00:5358201 120 120`. The device is not compared, because some file
-    // systems report another one there than in `stat`.
+    // A line reads `1: POSIX ADVISORY WRITE 4711 fe:00:5358201 120 120`, where `fe:00` is the device and `5358201` the
+    // inode. Only the inode is compared, because on some file systems the device differs between `/proc/locks` and
+    // `stat`.
     let holder = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [_, "POSIX", _, _, process, file, first, last] = fields[..] else {

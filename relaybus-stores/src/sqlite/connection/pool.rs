@@ -94,11 +94,11 @@ fn state_checked_pool(
         .after_release(move |connection, _| {
             let (initial_state, read) = (Arc::clone(&initial_state), read_again.clone());
             Box::pin(async move {
-                // This query also waits for the rollback of the previous transaction, which sqlx may only have queued
-                // on the connection's thread.
+                // sqlx may only have queued the previous transaction's rollback on the connection's thread. This query
+                // runs after that rollback, so the checks below see the connection's final state.
                 let state = state_of(connection, &read).await?;
-                // After a failed rollback, sqlx still counts a transaction that SQLite has ended. Such a connection
-                // must be closed too.
+                // After a failed rollback, `is_in_transaction` stays true even if SQLite has ended the transaction.
+                // sqlx's state is then wrong, so such a connection must be closed too.
                 let open = connection.is_in_transaction()
                     || (!is_ended_by_store && is_open_on(connection).await?);
                 Ok(!open && Some(&state) == initial_state.get())

@@ -13,9 +13,10 @@ impl Inner {
         *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
     }
 
-    /// Fails if the database file was deleted or replaced or, while its inode is not recorded yet, if it does not
-    /// exist. Sweeps make the same check ([`Self::check_file`]), but the store also calls this before it starts a
-    /// write, so that a process without a dispatcher does not publish into an unlinked file. It costs one `stat` call.
+    /// Fails if the database file was deleted or replaced. If the store has not recorded the file's inode yet, this
+    /// only checks that the file exists. Sweeps also check the file ([`Self::check_file`]), but a process without a
+    /// dispatcher never sweeps. The store therefore calls this before it starts a write, so that such a process does
+    /// not publish into an unlinked file. It costs one `stat` call.
     pub(crate) fn recheck_file(&self) -> Result<()> {
         let known = self
             .file

@@ -225,7 +225,7 @@ impl SqliteTransaction {
             Err(error) if in_doubt(&error) => CommitError::InDoubt(failed(error)),
             Err(error) => CommitError::RolledBack(failed(error)),
         };
-        // A deferred foreign key, for example, fails the commit and leaves the transaction open.
+        // A failed commit can leave the transaction open, for example if it violates a deferred foreign key.
         roll_back(self.transaction).await;
         Err(error)
     }
@@ -289,6 +289,6 @@ impl StoreTransaction for SqliteTransaction {
 /// Rolls back with a raw `ROLLBACK` instead of sqlx's method, because application code may have left sqlx with a wrong
 /// count of nested transactions.
 async fn roll_back(mut transaction: StoreConnection) {
-    // It fails if the transaction has already ended, and then nothing is left to undo.
+    // Ignore the error: `ROLLBACK` fails if the transaction has already ended, and then nothing is left to undo.
     drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
 }

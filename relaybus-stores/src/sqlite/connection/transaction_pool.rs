@@ -82,8 +82,8 @@ impl TransactionPool {
         closed
     }
 
-    /// Returns the connection that was kept for the next transaction to the pool. It enters a Tokio runtime first,
-    /// because sqlx spawns a task to return a connection, and panics outside a runtime.
+    /// Gives the pool back the connection that was kept for the next transaction. sqlx spawns a task to return a
+    /// connection, and panics outside a Tokio runtime, so this function enters a runtime first.
     fn return_kept(&self) {
         if let Some((connection, runtime)) = self.kept().take() {
             let runtime: Handle = Handle::try_current().unwrap_or(runtime);

@@ -88,8 +88,8 @@ impl Counters {
     /// duration, and how many ended in a failure. A session delays takeovers when these totals grow, because other
     /// workers probably could not renew their leases either.
     ///
-    /// The baseline dates from the last dispatch cycle of any session, so that waits during startup count as growth
-    /// too.
+    /// The baseline is the totals at the last dispatch cycle of any session, not the current totals. Waits since that
+    /// cycle, such as those of `setup` or of opening the session, can therefore delay the new session's takeovers too.
     pub(crate) fn noted(&self) -> SlowWrites {
         self.blocked()[1]
     }

@@ -7,9 +7,10 @@
 //! the deliveries of all events without a delay due now, in one transaction. A session's first sweep always looks for
 //! such deliveries, because the clock may have jumped while no worker was running.
 //!
-//! A sweep that detects a jump, from the newest event or from the session's previous clock reading, also resets
-//! retries. A session that was running during the jump also resets deliveries that were due before it. A delayed
-//! delivery that was not due yet keeps its due time.
+//! A sweep also detects a jump if the session's previous clock reading is in the future. After either sign of a jump,
+//! the sweep makes all scheduled retries due now too. If the session was running during the jump, the sweep does the
+//! same for all deliveries that were already due before the jump. A delayed delivery that was not due yet keeps its due
+//! time.
 //!
 //! Claimed deliveries and the followers of a claimed head keep their due times, because their worker finds their rows
 //! by due time when it records the results. A released delivery becomes due immediately. After a jump, the session
@@ -73,8 +74,8 @@ impl Inner {
     /// Detects a backward jump of the wall clock, and makes the deliveries that it delayed due now.
     ///
     /// `newest` is the timestamp and the sequence number of the newest event. `began` is when the dispatch cycle
-    /// started. An event that was stored during the cycle is newer than `request.now`, but is no sign of a jump, so the
-    /// time since `began` is added before comparing.
+    /// started. An event that was stored during the cycle is newer than `request.now`, but is no sign of a jump.
+    /// Timestamps are therefore compared with `request.now` plus the time since `began`.
     pub(crate) async fn handle_clock_jump(
         &self,
         clock: &mut ClockWatch,
@@ -98,8 +99,8 @@ impl Inner {
             jump,
             ..previous
         };
-        // A future timestamp on the newest event suggests that the clock jumped back. Ignore it if the previous sweep
-        // saw the same one, because it would otherwise look like a new jump at every sweep.
+        // A future timestamp on the newest event suggests that the clock jumped back. Ignore the timestamp if the
+        // previous sweep has already seen it. Otherwise one event would be taken for a new jump at every sweep.
         let latest = newest
             .filter(|_| newest != previous.newest)
             .map_or(previous.last, |newest| newest.max(previous.last));

@@ -4,8 +4,10 @@
 //! change, brings back old expiry times. After either, a session starts a *grace period*, in which it does not take
 //! over live processes.
 //!
-//! Grace periods could follow each other forever. A worker whose lease stays expired for a whole lease duration is
-//! therefore taken over anyway, unless this store could not get the write lock during that time either.
+//! Grace periods could follow each other forever, and a frozen worker would never be taken over. A worker whose lease
+//! stays expired for a whole lease duration is therefore taken over even in a grace period (see `overdue`). That timer
+//! restarts if this store's own writes fail or wait very long for the write lock, because the worker could not have
+//! renewed during such a wait.
 
 use std::time::Duration;
 
@@ -13,8 +15,8 @@ use relaybus::clock::Timestamp;
 
 use crate::sqlite::connection::writer::SlowWrites;
 
-/// The grace period, in which a session does not take over a live process whose lease has expired. Its times are
-/// monotonic.
+/// The grace period, in which a session does not take over a live process whose lease has expired, because that process
+/// may have had no chance to renew. The timestamps in this type are monotonic.
 #[derive(Debug)]
 pub(crate) struct Grace {
     lease: Duration,
@@ -40,8 +42,9 @@ impl Grace {
     /// Returns `true` if this store could hardly have renewed a lease itself: a waiting write failed, or the waits
     /// added up to two thirds of a lease.
     ///
-    /// The threshold of a sixth is low enough: to make a lease expire, a transaction must hold the lock for two thirds
-    /// of a lease. Workers renew after every third, so each session waits for at least half of that time.
+    /// The threshold of a sixth is low enough. Workers renew after every third of a lease, so a transaction must hold
+    /// the lock for at least two thirds to make a lease expire. This session's own renewal comes due within the first
+    /// of those thirds, and so waits for at least a third of a lease.
     pub(super) fn note(&mut self, total: SlowWrites, now: Timestamp) -> bool {
         let before: SlowWrites = std::mem::replace(&mut self.blocked, total);
         let waited: Duration = total.time.saturating_sub(before.time);

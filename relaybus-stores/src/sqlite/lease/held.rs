@@ -8,11 +8,12 @@ use relaybus::{clock::Timestamp, registry::HandlerId};
 /// The store's in-memory data about one claimed delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Held {
-    /// The delivery's due time and `claims` counter when it was claimed. They distinguish this claim from an earlier
-    /// one with the same event sequence number, because restoring a backup can cause a number to be reused.
+    /// The delivery's due time and `claims` counter when it was claimed. `untrack` compares both, so that the end of an
+    /// earlier claim does not remove this entry. That claim can even be of another event, because restoring a backup
+    /// can cause a sequence number to be reused.
     pub(crate) claim: (Timestamp, i64),
     /// When the event was stored. Retention counts from an event's last completion, but to save a write, the store
-    /// records that time only if it is more than a minute (`purge::SLACK`) after this one.
+    /// records a completion's time only if it is more than a minute (`purge::SLACK`) after `stored_at`.
     pub(crate) stored_at: Timestamp,
     /// The sequence number of the next delivery in the same run, if there is one.
     pub(crate) next: Option<i64>,

@@ -113,7 +113,8 @@ impl LivenessLocks {
         matches!(attempt, Some(Err(TryLockError::WouldBlock)))
     }
 
-    /// Whether the session holds its liveness lock, or was opened without one, so that its state is unknown.
+    /// Whether the session's process may be alive. That is the case if the session holds its liveness lock. It is also
+    /// the case if the session was opened without such a lock, because its state is then unknown.
     pub(crate) fn may_be_alive(&self, owner: &str) -> bool {
         self.path_of(owner).is_none() || self.is_alive(owner)
     }

@@ -50,10 +50,12 @@
 //!
 //! # Restores
 //!
-//! Restoring a backup can bring back rows that are marked with a live session, which has since finished them. A restore
-//! also raises SQLite's schema version, so the session's next sweep notices it, and releases the rows that the session
-//! is not running. If the session is running such a delivery under a newer fencing token, recording the result matches
-//! no row. The sweep after that releases the row.
+//! Restoring a backup can bring back rows that are marked as claimed by a live session, although that session has
+//! finished those deliveries since the backup. A restore also raises SQLite's schema version, so the session's next
+//! sweep notices the restore, and releases the rows that the session is not running.
+//!
+//! The session may also be running a restored delivery, but under a newer fencing token than the restored row has. The
+//! write of that attempt's result then matches no row, which makes the session's next sweep release the row.
 //!
 //! # Dead processes
 //!
@@ -147,9 +149,9 @@ impl Inner {
         })
     }
 
-    /// Returns a JSON list of the names of the sessions to expire because their leases were measured by another
-    /// monotonic clock than the one named `clock`, as after a reboot. Sessions whose liveness lock is held are left
-    /// out.
+    /// Returns the names of the sessions to expire, as a JSON list. If the file records a monotonic clock other than
+    /// `clock`, as after a reboot, the stored lease expiries are meaningless. The list then has every session whose
+    /// liveness lock is not held.
     async fn sessions_of_previous_clock(&self, clock: &str) -> Result<String> {
         let binds = Binds::default().with("clock", clock);
         let text = &self.sql.fixed.sessions_of_another_clock;

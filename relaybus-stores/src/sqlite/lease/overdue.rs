@@ -2,8 +2,10 @@
 //! have its own monotonic clock, so an expiry that one process wrote may always be in the past for another.
 //!
 //! A healthy worker still changes its expiry with every renewal. A live worker in another process is therefore taken
-//! over only after its expiry has stayed the same for a whole lease duration. On every system, this rule also limits
-//! the extra time that workers get to renew after a long wait for the write lock (see `grace`).
+//! over only after its expiry has stayed the same for a whole lease duration.
+//!
+//! Grace periods (see `grace`) use the same test on every system, including Linux: a worker whose expiry has stayed the
+//! same for that long is taken over even during a grace period.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -12,7 +12,8 @@ use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
-/// The maximum number of deliveries that one call releases, or of keys that it reorders.
+/// The maximum number of deliveries that one call releases. It is also the maximum number of keys for which one call
+/// makes the earliest pending delivery the head.
 const ROWS_PER_CALL: usize = 64;
 /// The number of bind parameters per released delivery.
 const BINDS_PER_ROW: usize = 7;

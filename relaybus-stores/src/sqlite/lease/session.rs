@@ -77,8 +77,10 @@ pub(crate) struct TakeoverDelays {
 
 impl TakeoverDelays {
     /// Delays takeovers if this store's writes have waited long for the write lock, because other workers could not
-    /// renew their leases either. `total` is the accumulated duration and failures of those writes. After a very long
-    /// or failed wait, it also restarts the timers that measure how long each expired lease has gone unrenewed.
+    /// renew their leases either. `total` is the accumulated duration and failures of those writes.
+    ///
+    /// After a very long or failed wait, an unrenewed lease does not show that its worker is frozen. This method then
+    /// also restarts the timers that measure how long each expired lease has gone unrenewed.
     pub(crate) fn note_blocked(&mut self, total: SlowWrites, now: Timestamp) {
         if self.grace.note(total, now) {
             self.overdue.retain(|_| false);

@@ -90,11 +90,13 @@ impl Inner {
         Ok(())
     }
 
-    /// Recovers from a restored backup, which brings back old lease expiries and old claims. A restore changes SQLite's
-    /// schema version. After such a change, this delays takeovers so that live workers can renew. It also releases the
-    /// deliveries that the file marks as claimed by this session, but that the session is not running.
+    /// Recovers from a restored backup, which brings back old lease expiries and old claims. A restore shows as a
+    /// change of SQLite's schema version. After such a change, the session does two things:
+    /// - It delays takeovers, so that live workers can renew their leases.
+    /// - It releases the deliveries that the file marks as claimed by this session, but that it is not running.
     ///
-    /// The release also runs after an attempt's result matched no row, which is another sign of a restore.
+    /// The session also releases those deliveries if the write of an attempt's result has matched no row, which is
+    /// another sign of a restore.
     async fn handle_schema_change(
         &self,
         session: &mut SqliteSession,
@@ -182,8 +184,9 @@ impl Inner {
             };
             let has_expired = expires_at < limit
                 && (!may_be_late() || overdue.is_frozen(id, expires_at, request.steady));
-            // `request.living` names the dispatchers that the caller knows to be alive. They are spared unless their
-            // session is fenced (marked as ended), because an operator may have ended it.
+            // `request.living` names the dispatchers that the caller knows to be alive, so their sessions are spared. A
+            // fenced session (marked as ended) is taken over even then, because an operator can end the session of a
+            // running dispatcher.
             if is_fenced
                 || !request.living.contains(&owner)
                     && (has_expired || self.liveness_locks.is_dead(&owner))

@@ -11,7 +11,8 @@ use crate::sqlite::connection::neighbours;
 use crate::sqlite::inner::Inner;
 
 const MIB: u64 = 1024 * 1024;
-/// How long a transaction must hold the write lock to be reported. A batch of handlers takes about one second at most.
+/// How long a transaction must hold the write lock to be reported. It is above one second, because a transactional
+/// handler with `batch` can normally keep its transaction open for about that long.
 const LONG_LOCK: Duration = Duration::from_secs(2);
 const FIRST_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -71,9 +72,9 @@ async fn large_log(store: &Inner) -> Result<Option<DatabaseProblem>> {
     if size <= limit {
         return Ok(None);
     }
-    // A long read transaction makes the write-ahead log grow, but the file also stays large after that reader has
-    // finished. Only a checkpoint shows whether a reader still blocks it. A passive checkpoint changes no data, and
-    // does not block readers or writers.
+    // A long read transaction makes the write-ahead log grow, but the log also stays large after that reader has
+    // finished. To find out whether a reader is still active, run a checkpoint: such a reader keeps it from copying all
+    // frames. A passive checkpoint changes no data, and does not block readers or writers.
     let (_, frames, copied): (i64, i64, i64) = sqlx::query_as("PRAGMA wal_checkpoint(PASSIVE)")
         .fetch_one(&store.admin_pool)
         .await

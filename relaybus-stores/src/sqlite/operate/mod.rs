@@ -15,8 +15,8 @@
 //! - *A claim.* A step changes no row that a session has claimed.
 //! - *A claim of a run*, which records the owner only in the head's row. A step therefore does not dead-letter a
 //!   follower that may be in a run, and reassigns no deliveries while a session runs their handler. A step may make a
-//!   follower due. That raises the follower's `claims`, so a run that already includes it loses it, and it must be
-//!   claimed again.
+//!   follower due, which raises the follower's `claims`. If a run already includes that follower, the run's claim on
+//!   the follower becomes invalid, and the follower must be claimed again.
 //! - *A retry, release, dead letter or takeover.* Each raises the delivery's `claims`, so the step notices the change.
 //!   A step that ends a session only marks it as ended. The next sweep or a reassignment of its handler's deliveries
 //!   finishes the takeover.

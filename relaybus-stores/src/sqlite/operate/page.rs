@@ -56,8 +56,9 @@ async fn page_by_error_group(
     limit: usize,
 ) -> Result<Page<Delivery>> {
     let sql = &store.sql.operate;
-    // Each error group normally adds at least one dead letter, so `limit` groups fill the page. Fetch two more: the
-    // previous page may have exhausted the first, and the last shows whether another page follows.
+    // Each error group normally adds at least one dead letter, so `limit` groups fill the page. Fetch two more groups.
+    // One replaces the cursor's group, which the previous page may have exhausted. The other shows whether another page
+    // follows.
     let wanted = limit.saturating_add(2);
     let first_group = after.as_ref().map_or(i32::MIN, |after| after.error_id);
     let binds = range_binds(range, first_group)

@@ -68,8 +68,9 @@ impl SubscriptionStore for Inner {
         })
     }
 
-    /// Opens the write connection, which switches the file to WAL mode. `bus.start()` needs this if a migration tool
-    /// created the tables and the bus only verifies them, because verifying does not change the journal mode.
+    /// Switches the file to WAL mode during `bus.start()`, by opening the write connection. Normally `setup` has
+    /// already switched it. But if a migration tool created the tables, the bus may only verify them, which does not
+    /// change the journal mode.
     fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
         Box::pin(async {
             let opened = self.writer.open().await;

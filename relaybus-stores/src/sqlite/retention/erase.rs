@@ -2,8 +2,9 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! The events are selected without the write lock, so an event can gain a delivery before its update. Adding or
-//! reassigning a delivery changes the event's list of handlers, and the update skips an event whose list has changed.
+//! The events are selected without the write lock, so an event can gain a delivery between its selection and its
+//! erasure. Adding or reassigning a delivery changes the event's list of handlers, so the erasing `UPDATE` skips an
+//! event whose list has changed.
 //!
 //! A concurrent requeue does not change that list. If the caller erases events with dead letters too, the requeued
 //! delivery can therefore lose its payload, as if the requeue had come just after the erasure.

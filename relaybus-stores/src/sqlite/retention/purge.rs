@@ -4,10 +4,10 @@
 //! the cutoff, and no delivery was added since those facts were read. The newest event is never deleted, so that its
 //! sequence number is not reused.
 //!
-//! Candidates are selected without the write lock, one range of sequence numbers at a time. Each delete then matches
-//! the event by its `seq` and by the `handlers` that were read. Adding a delivery to an old event changes `handlers`,
-//! so the delete skips that event. A concurrent requeue is harmless, because an event with a dead letter is not a
-//! candidate.
+//! Candidates are selected without the write lock, one range of sequence numbers at a time. Each delete therefore
+//! requires that the event's column `handlers`, its list of handlers, has not changed since the selection. Adding a
+//! delivery to an old event changes that list, so the delete skips the event. A concurrent requeue is harmless, because
+//! an event with a dead letter is not a candidate.
 //!
 //! To save a write, the time of a completion is recorded only if it is more than [`SLACK`] after the event was stored.
 //! Without that record, retention counts from the event's creation plus `SLACK`. An event is therefore never deleted
@@ -31,7 +31,8 @@ use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
 /// Retention counts from an event's last completion. To save a write, the store does not record a completion that comes
-/// within this time after the event was stored. The purge then assumes that it came at the end of this time.
+/// within `SLACK` after the event was stored. Without a record, the purge assumes that the event was completed `SLACK`
+/// after it was stored.
 pub(crate) const SLACK: Duration = Duration::from_secs(60);
 /// The maximum number of events or dead letters that a regular purge deletes in one transaction.
 const ROWS_PER_TRANSACTION: usize = 128;

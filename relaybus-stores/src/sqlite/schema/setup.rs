@@ -220,7 +220,8 @@ impl Inner {
         }
         check_file(&self.path, &self.sql, Missing::Rejected).await?;
         if !is_writable(&self.path) {
-            // Attempt a write to get SQLite's own error, which names the cause. It fails before it waits for the lock.
+            // Attempt a write to get SQLite's own error, which names the cause. SQLite rejects a write to a read-only
+            // file without waiting for the write lock.
             let lock = &self.sql.fixed.write_lock;
             self.write_one("write", lock, Binds::default()).await?;
         }

@@ -72,7 +72,8 @@ impl Inner {
             .await?;
         let mut settled = Vec::with_capacity(settlements.len());
         for (index, settlement) in settlements.iter().enumerate() {
-            // The first statement after any `BEGIN` changes a row only if the fencing token still matched.
+            // Find out whether the fencing token still matched: only then does the script's first write change a row.
+            // That write is the script's first statement, or its second if the script starts with `BEGIN`.
             let outcome = results
                 .get(index)
                 .and_then(|outcomes| outcomes.get(usize::from(position(index).begins())));
@@ -242,8 +243,8 @@ impl Inner {
         now: Timestamp,
     ) -> Result<bool> {
         while let Some(first) = completed.first() {
-            // Each number of completions needs its own prepared statement, so send them in groups whose sizes are
-            // powers of two.
+            // Each number of completions needs its own prepared statement. To keep those statements few, send the
+            // completions in groups whose sizes are powers of two.
             let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
             let binds = self.completion_binds(first, &completed[..count], now);
             let statement = self.sql.variant("complete_in", &[("done", count)]);

@@ -32,9 +32,9 @@ coalesce(:version = ({>subscriptions_version}), 1)
 -- Stores one event whose id may already exist, such as one from a broker. Writes nothing if the stored event has
 -- another type or its payload is erased.
 --
--- `alias` is a fallback id, for use if a different event, such as one from another source, turns out to have this
--- event's id. When `alias` is given, nothing is written if either id exists, because the caller must first check
--- whether the stored event is this one.
+-- `alias` is a fallback id for the new event, in case its own id belongs to a different event, such as one from another
+-- source. When `alias` is given, nothing is written if an event with either id exists. The caller must first check
+-- whether the new event is a duplicate of that stored event.
 --
 -- The script has three statements:
 -- 1. The `DELETE` matches no row. It only takes the write lock before anything is read.

@@ -15,8 +15,9 @@
 -- 3. It was stored (`seq <= jump_seq`) and due (`due_at <= jump_time`) before the jump, and was never claimed.
 -- 4. It was published without a delay.
 --
--- The first column says whether any can be made due now, which excludes claimed deliveries and their followers. The
--- second says whether any follower meets condition 3 or 4, in which case the session checks again later.
+-- The first column says whether any such delivery can be made due now, which excludes claimed deliveries and their
+-- followers. The second says whether any follower meets condition 3 or 4. A follower cannot be changed while its head
+-- is claimed, so the session then checks again later.
 SELECT EXISTS (SELECT 1 FROM {ready} r WHERE r.due_at > :now AND r.session IS NULL
     AND (r.due_at <= :was_due OR (:retries AND r.claims > 0) OR (r.claims = 0 AND r.seq <= :jump_seq AND r.due_at <= :jump_time)
       OR r.due_at <= (SELECT e.created_at FROM {events} e WHERE e.seq = r.seq)))

@@ -83,8 +83,8 @@ WHERE handler = :rows.handler AND due_at = :rows.due_at AND seq = :rows.seq AND 
 {/rows}
 
 -- name: mark_followers
--- Marks the followers that a dead session may have been running as claimed before. After the takeover each of them then
--- runs alone, which isolates a poison message.
+-- Sets `claims = 1` on the followers that a dead session may have been running. A delivery with `claims > 0` runs
+-- alone, so after the takeover these followers run one at a time, which isolates a poison message.
 UPDATE {waiting} SET claims = 1 WHERE handler = :handler AND key = :key AND claims = 0
   AND seq IN (SELECT seq FROM {waiting} WHERE handler = :handler AND key = :key ORDER BY seq LIMIT :followers + 0);
 

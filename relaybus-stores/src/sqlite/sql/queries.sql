@@ -188,8 +188,9 @@ SELECT {>event} FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_eac
 
 -- name: events_between
 -- Finds events by id prefix, given as a range of stored ids from `low` to `high`. It returns only UUIDs (16 bytes) if
--- `uuids` is set, and otherwise only other ids. The scan reads at most `most` ids, in descending order: other ids are
--- stored with a leading zero byte and sort first, so in ascending order they could crowd out the UUIDs.
+-- `uuids` is set, and otherwise only other ids. Other ids are stored with a leading zero byte, so they can fill the low
+-- end of a range of UUIDs. The scan reads at most `most` ids, and therefore runs in descending order: an ascending scan
+-- could reach that limit before it reached the UUIDs.
 SELECT {>event} FROM (SELECT seq, id FROM {events} WHERE id BETWEEN :low AND :high ORDER BY id DESC LIMIT :most + 0) {>with_event}
 WHERE (length(l.id) = 16) = :uuids LIMIT :limit + 0;
 

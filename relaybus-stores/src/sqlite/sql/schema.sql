@@ -16,8 +16,9 @@ CREATE TABLE IF NOT EXISTS {events} (
 -- The deliveries that can be claimed, or are claimed (`session` is set): all deliveries without a key, and the head of
 -- each handler and key. `failures` is the failure history, as a JSON list of strings.
 --
--- `moved` helps to find an event's deliveries, which are normally looked up by the event's due time. It is 1 if a
--- delivery's due time may have changed although the delivery was never claimed.
+-- Admin queries and the purge look up a delivery without a key by its event's due time. That lookup fails once the
+-- delivery's due time differs, so the index `ready_moved` lists such rows. It recognizes them by `claims > 0`, as after
+-- a retry, or by `moved = 1`, which marks a due time that may differ although the delivery was never claimed.
 CREATE TABLE IF NOT EXISTS {ready} (
   handler TEXT NOT NULL, due_at INTEGER NOT NULL, seq INTEGER NOT NULL, claims INTEGER NOT NULL DEFAULT 0,
   attempts INTEGER NOT NULL DEFAULT 0, session INTEGER, key TEXT, last_error TEXT, failures TEXT, moved INTEGER,

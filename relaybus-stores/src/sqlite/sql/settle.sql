@@ -33,8 +33,11 @@ INSERT INTO {meta} (name, value) SELECT 'handed_back', 1 WHERE changes() > 0 AND
 
 -- name: bury
 -- Dead-letters a claimed delivery. If the handler parks keys (the option `parks`), the delivery's row stays in `ready`
--- as a never-due placeholder that blocks the key (see `operate/parked.rs`). The CLI of release 0.2.0 does not know
--- placeholders, so an operator can make one run while its dead letter still exists. `OR REPLACE` lets it fail again.
+-- as a never-due placeholder that blocks the key (see `operate/parked.rs`).
+--
+-- The CLI of release 0.2.0 takes a placeholder for a pending delivery, so an operator can make it run while its dead
+-- letter still exists. If that delivery is dead-lettered again, `OR REPLACE` overwrites the old dead letter, where a
+-- plain insert would violate the primary key.
 -- binds: handler due_at seq session claims charge error error_id failure now keys
 {#begin}BEGIN IMMEDIATE;
 {/begin}INSERT OR REPLACE INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)

@@ -25,8 +25,8 @@ json_each(:rows) j CROSS JOIN {dead} d ON d.seq = j.value ->> 0 AND d.handler = 
 
 -- name: run_now
 -- Makes a pending delivery due now. A follower that is due within a minute may have become due and been claimed in a
--- run while this transaction waited for the write lock. Its own row would not show that, so it is changed only if
--- `is_outside_run` rules it out.
+-- run while this transaction waited for the write lock. The follower's own row would not show that claim. Such a
+-- follower is therefore changed only if `is_outside_run` proves that it is not in a run.
 -- binds: handler due_at seq claims key now
 UPDATE {ready} SET due_at = :now, claims = claims + 1 WHERE {>free_head} AND due_at > :now;
 UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now
@@ -49,8 +49,9 @@ DELETE FROM {waiting} WHERE {>follower} AND {>is_outside_run};
 {#keys}{>promote_head}{/keys}
 
 -- name: is_outside_run
--- Whether a follower is certainly not part of a claimed run. Only the head of a run has `session` set, so the head is
--- checked. A delivery that was claimed before (`claims > 0`) always runs alone, whether it is the head or the follower.
+-- Whether a follower is certainly not part of a claimed run. A follower's row does not show a claim, because only the
+-- head of a run has `session` set. A delivery that was claimed before (`claims > 0`) always runs alone. The follower is
+-- therefore outside any run if it was claimed before, if its head was claimed before, or if its head is unclaimed.
 (claims > 0 OR NOT EXISTS (SELECT 1 FROM {ready} r
     WHERE r.handler = :handler AND r.key = :key AND r.session IS NOT NULL AND r.claims = 0))
 
@@ -87,9 +88,10 @@ SELECT id, owner, expires_at < 0 FROM {sessions} WHERE EXISTS (SELECT 1 FROM jso
 SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from LIMIT :limit + 0);
 
 -- name: hand_over
--- Reassigns up to `limit` deliveries from the handler `from` to the handler `to`. The statement is built with one of
--- the options `heads`, `followers` and `dead`, which selects the table. A delivery is not copied if its event already
--- has or had one for `to`. The last statement deletes all selected rows, so its row count is the number handed over.
+-- Reassigns up to `limit` deliveries from the handler `from` to the handler `to`, by copying and then deleting them.
+-- The statement is built with one of the options `heads`, `followers` and `dead`, which selects the table. If the event
+-- already lists `to` in `handlers`, the delivery is deleted without a copy, so that `to` does not get the event twice.
+-- The last statement deletes all selected rows, so its row count is the number handed over.
 -- binds: from limit to
 {^dead}{>hand_over_parked}
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures, moved)

@@ -54,7 +54,8 @@ impl OwnCommits {
         self.open_is_due.store(false, Ordering::Release);
     }
 
-    /// Records the events that were just written in the open transaction.
+    /// Counts the events that were just written in the open transaction, and notes whether any is due immediately.
+    /// [`Self::committing`] uses both when the transaction commits.
     pub(crate) fn wrote(&self, batch: &AppendBatch, appended: &Appended) {
         self.open.fetch_add(stored(appended), Ordering::AcqRel);
         self.open_is_due
@@ -90,7 +91,8 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// Records that the commit succeeded, and stored as many events as were counted before it.
+    /// Records that the commit succeeded. The store's own event count needs no correction, because the commit stored
+    /// exactly the events that were counted in advance.
     pub(crate) fn done(mut self) {
         self.events = None;
     }

@@ -39,7 +39,8 @@ const RECHECK_DELAYS: [Duration; 3] = [
     Duration::from_secs(2),
 ];
 
-/// How often the store checks for commits that the system has not reported. A check is one read without the write lock.
+/// How often the store polls for commits outside Linux, where a write may cause no file system notification. Each poll
+/// is one read without the write lock.
 const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether to ignore all file system notifications. This is true only when `cargo xtask release platforms` runs on
@@ -96,9 +97,9 @@ fn watch_folder(path: &Path, wake: WakeUp, mut detector: ForeignCommits) -> Opti
         });
         if concerns && !DROPS_EVENTS {
             signal.notify_one();
-            // Debounce: while the watcher's thread sleeps, the operating system merges the notifications of further
-            // writes. Those queued notifications arrive right after the sleep, so the time check lets them pass without
-            // another one.
+            // Debounce by sleeping: the operating system meanwhile merges the notifications of further writes. Those
+            // queued notifications arrive right after the sleep, and must not each cause another sleep. So sleep only
+            // if the previous sleep has not just ended.
             if elapsed_since(rested_at) > DEBOUNCE / 10 {
                 #[allow(clippy::disallowed_methods, reason = "the watcher's own thread")]
                 std::thread::sleep(DEBOUNCE);
