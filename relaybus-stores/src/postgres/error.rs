@@ -58,10 +58,11 @@ pub(super) fn fault_in(error: &sqlx::Error, is_read_only: bool) -> Option<StoreF
     fault_of_code(&sqlstate(error)?, is_read_only)
 }
 
-/// The SQLSTATE of one cause of a handler's error, or `08006` if the connection failed or was not available.
+/// Returns the SQLSTATE of `cause`, which is one error in the `source` chain of a handler's error, or `08006` if the
+/// connection failed or was not available.
 ///
-/// A wrapper such as `anyhow::Error` hides the type of sqlx's error. Errors without a code are then recognized by their
-/// message, which is the same in sqlx 0.8 and 0.9.
+/// A wrapper such as `anyhow::Error` prevents a downcast to sqlx's error type. Connection errors have no SQLSTATE, so
+/// they are also recognized by their message, which is the same in sqlx 0.8 and 0.9.
 pub(super) fn sqlstate_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<String> {
     if let Some(error) = crate::sqlx_errors::database_error(cause) {
         return error.code().map(Into::into);

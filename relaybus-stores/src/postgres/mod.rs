@@ -185,7 +185,8 @@ impl PostgresStore {
     /// # Cancel safety
     /// Dropping the future can at most leave the unused index behind. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
-        // A mistyped name must fail, not create and finalize an empty store.
+        // Check first that the store exists. With a mistyped schema name or table prefix, `complete_setup` would
+        // otherwise create an empty store, and this call would finalize that one.
         self.verify().await?;
         self.with_address(Box::pin(self.inner.require_recorded_indexes()).await)?;
         Box::pin(self.complete_setup()).await?;

@@ -25,9 +25,10 @@
 //! Races and failures:
 //! - *A waiting publisher is dropped.* Its events are skipped, unless they are already part of a statement.
 //! - *The sending publisher is dropped.* Its connection is closed, but the server may still run the statement. The
-//!   other publishers each resend alone, with a statement that treats an existing event as stored. The primary key
-//!   admits one of the two inserts, and the other waits for it to end. They cannot deadlock, because the batched
-//!   statement takes all its key locks before it writes, and each resend holds only its own locks.
+//!   other publishers each resend alone, with a statement that treats an existing event as stored. If the batched
+//!   statement and a resend insert the same event at once, the primary key admits one insert, and the other waits for
+//!   the outcome. The two statements cannot deadlock, because the batched statement takes all its key locks before it
+//!   writes, and each resend holds only its own locks.
 //! - *A statement fails.* None of its events are stored. Each publisher resends alone, so no publisher receives
 //!   another publisher's error.
 //! - *No connection can be opened, or the queue stalls.* The publisher falls back to the pool.
@@ -52,9 +53,8 @@ use crate::postgres::connection::pooler::{ServerLink, adapt_options};
 /// the other can send. Publishers that wait for a connection are batched into one statement, so more connections would
 /// mean smaller batches.
 pub(crate) const PUBLISHING_CONNECTIONS: usize = 2;
-/// The maximum number of events in one statement on the connections that publishes without a transaction share.
-/// `MAX_BYTES` limits their total size. A larger batch uses the connection pool, so that small publishes do not wait
-/// behind it.
+/// The maximum number of events in one statement on the dedicated publishing connections. `MAX_BYTES` limits their
+/// total size. A larger batch uses the connection pool, so that small publishes do not wait behind it.
 pub(crate) const MAX_EVENTS: usize = 100;
 pub(crate) const MAX_BYTES: usize = 256 << 10;
 /// The interval of the check for idle connections. A connection that stays unused between two checks is closed.
@@ -96,7 +96,7 @@ pub(crate) fn bytes_of(batch: &AppendBatch) -> usize {
     batch.events.iter().map(of).sum()
 }
 
-/// The result of a publisher's request for one of the connections that publishes without a transaction share.
+/// The result of a publisher's request for one of the dedicated publishing connections.
 pub(crate) enum SendOutcome {
     /// The publisher may use a connection, and sends its events itself.
     Send(ConnectionPermit),
@@ -353,8 +353,8 @@ async fn close_idle(shared: Weak<SharedConnections>) {
     }
 }
 
-/// The exclusive right to use one of the connections that publishes without a transaction share. Dropping it passes it
-/// to the next waiting publisher.
+/// The exclusive right to use one of the dedicated publishing connections. A dropped permit passes to the next waiting
+/// publisher.
 pub(crate) struct ConnectionPermit {
     shared: Arc<SharedConnections>,
     connection: Option<PgConnection>,

@@ -1,10 +1,10 @@
 //! Reads the subscriptions for a publisher that has a transaction open.
 //!
-//! Normally the publisher reads them in its own transaction, after it has read their version. That is not possible if
-//! its database role may not see them all. Nor is it if the transaction uses a single snapshot (`REPEATABLE READ` or
+//! Normally the publisher reads them in its own transaction, after it has read their version. That is not possible in
+//! two cases: its database role may not see them all, or its transaction uses a single snapshot (`REPEATABLE READ` or
 //! `SERIALIZABLE`) that predates their last change. The store then reads them on a second connection
-//! (`second_connection`), and caches the result. If the publisher has stopped waiting by then, the next publisher finds
-//! them in the cache by their version.
+//! (`second_connection`), and caches them with their version. The read continues even if the publisher times out, so
+//! that the next publisher finds them in the cache.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -73,8 +73,8 @@ impl Inner {
         }
     }
 
-    /// Reads the subscriptions in the publisher's transaction. This also caches the numbers that stand for their
-    /// handlers in the tables, because another publisher's transaction with an older snapshot might not see those.
+    /// Reads the subscriptions in the publisher's transaction. This also caches the numbers of the subscribed handlers.
+    /// Another publisher's transaction may have an older snapshot, in which it could not read those numbers.
     async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
         use PgColumn::{Int8, Text};
         let opened: u64 = self.link.connection_epoch();
@@ -114,8 +114,9 @@ impl Inner {
 
     /// Starts using the SQL statements that support durable subscriptions, because a publisher has found that the
     /// database has their tables. The store does not know that yet if this process never set up or verified the schema,
-    /// or if the schema has been upgraded since. The store also has to detect a connection pooler and its own SQL
-    /// functions, which needs another connection and so runs in the background.
+    /// or if the schema has been upgraded since. The full detection of the schema (`detect_additions`) also finds out
+    /// whether the store can use its SQL functions and prepared statements. It needs another connection, so it runs in
+    /// the background.
     fn note_additions(self: &Arc<Self>, has_queues: bool) {
         if self.sql.has_additions() {
             return;

@@ -18,8 +18,8 @@ use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::scan::plan::{ContinuedKey, HandlerScan, Pass, ScanPlan};
 
 impl Inner {
-    /// Returns the ordering keys that the claim is given by name, so that it need not discover them in its scan by due
-    /// time: keys whose run ends in this cycle, keys that `look_up_keys` finds, and keys whose run ended earlier.
+    /// Returns the ordering keys that the claim looks up directly, instead of discovering them in its scan by due time.
+    /// These are keys whose run ends in this cycle, keys that `look_up_keys` finds, and keys whose run ended earlier.
     pub(super) async fn continued_keys(
         &self,
         session: &mut PostgresSession,
@@ -44,8 +44,8 @@ impl Inner {
     }
 
     /// If `scan` asks for it, reads the heads of the handler's next few ordering keys from the index on keys, and adds
-    /// the keys whose head can be claimed to `keys`. This finds keys that the followers of blocked keys would hide from
-    /// a scan by due time.
+    /// the keys whose head can be claimed to `keys`. A scan by due time can fail to reach these keys: the deliveries
+    /// that wait behind blocked heads are due too, and can fill the whole scan.
     async fn look_up_keys(
         &self,
         session: &mut PostgresSession,

@@ -171,7 +171,8 @@ impl Inner {
         let mut taken = 0;
         if session.takeover.is_due() {
             if request.renew.is_some() {
-                // Renew this session's lease first, because a takeover may have to scan all due deliveries.
+                // A takeover may have to scan all due deliveries, which can be slow. Renew this session's lease first,
+                // so that it does not expire meanwhile.
                 self.send_without_claim(session, request, &Completions::default())
                     .await?;
             }
@@ -289,8 +290,9 @@ impl Inner {
         for (handler, key) in exhausted {
             session.scanner.key_claimed(handler, key);
         }
-        // The session's row lists more deliveries than are in flight if some claimed ones were not returned: their
-        // event was missing or unreadable, or their key turned out to be blocked.
+        // Keep the flag set if the statement claimed deliveries that the dispatcher will not receive (`unseen`),
+        // because their event was missing or unreadable or their key turned out to be blocked. The session's row still
+        // lists those as in flight, so the next cycle must rewrite the list.
         session.in_flight.uncertain = unseen;
         let mut turn = Turn::new(outcomes, runs_of(session, picked), false);
         let lane_of = |run: &Run| run.deliveries[0].lease.token.lane;

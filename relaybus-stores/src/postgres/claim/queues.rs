@@ -5,8 +5,9 @@
 //! its rows.
 //!
 //! While the queue index is missing or invalid, all deliveries of a handler count as those of the default queue, and
-//! are claimed in due order. The dispatcher treats them like deliveries from a publisher without queue support, so rate
-//! limits still apply. Whenever a search finds a delivery, it also checks whether the index has become usable.
+//! are claimed in due order. Tenants' rate limits still apply, because the dispatcher reads the tenant from the event's
+//! headers before it starts a delivery. Whenever a search finds a delivery, it also checks whether the index has become
+//! usable.
 
 use relaybus::__private::Escaped;
 use relaybus::store::queues::{

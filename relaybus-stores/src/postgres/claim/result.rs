@@ -22,8 +22,9 @@ pub(crate) struct Completions {
     pub(crate) tids: Vec<Tid>,
     pub(crate) ids: Vec<i64>,
     pub(crate) claims: Vec<i32>,
-    /// The ids of the deliveries whose completion time must be stored. A purge otherwise assumes that an event was
-    /// completed within an hour of being stored, and could delete these events too early.
+    /// The ids of the completed deliveries whose events are so old (see `late_before`) that the completion time must be
+    /// stored. Without that time, a purge assumes that an event was completed within an hour of being stored, and could
+    /// delete the event before its retention period has passed.
     pub(crate) late: Vec<i64>,
     /// The keys whose run ends in this cycle, as handler number, key and last completed sequence number.
     pub(crate) keys: Vec<(i16, i64, i64)>,
@@ -42,8 +43,8 @@ pub(crate) struct TurnResult {
     pub(crate) unreadable: Vec<(Tid, i64)>,
     /// The scan results, in the form that `Scanner::record` takes.
     pub(crate) result: ScanResult,
-    /// The ordering keys that the claim was given by name and from which it took everything it could, as handler index
-    /// and key. The next claim need not be given them again.
+    /// The ordering keys, as handler index and key, that the claim looked up directly (see `continued_keys`) and from
+    /// which it took everything it could. The next claim need not look them up again.
     pub(crate) exhausted: Vec<(usize, i64)>,
 }
 

@@ -23,8 +23,8 @@ use crate::postgres::scan::key_marks::Key;
 use crate::postgres::scan::plan::{Cursor, HandlerScan, ScanPlan, ScanRange};
 use crate::statements::Statement;
 
-/// The smallest value of the *run budget*: how many followers (deliveries behind a key's head) all runs of one claim
-/// may have together. It is needed because the claim's own limit counts only runs.
+/// The lower bound of the *run budget*. That budget limits the total number of followers (deliveries behind a key's
+/// head) in all runs of one claim, because the claim's own limit counts only runs.
 const RUN_BUDGET: usize = 256;
 /// The run budget grows with the configured run length, up to this many followers per claim. That is the most
 /// deliveries that a session can have in flight.
@@ -56,9 +56,10 @@ impl Inner {
     /// Sends a dispatch cycle's statement, and repeats it if it failed to update the session's row. Returns the summary
     /// row and the delivery rows that follow it.
     ///
-    /// The statement finds the session's row by the `ctid` in its snapshot. An earlier statement that the worker
-    /// abandoned may still be running and update that row. The current statement then deletes the completed deliveries
-    /// but does nothing else, so it is sent again with a new snapshot.
+    /// An earlier statement that the worker abandoned may still be running, and update the session's row after the
+    /// current statement has taken its snapshot. The current statement then misses the row, because it looks for the
+    /// `ctid` that its snapshot shows. It still deletes the completed deliveries, but records and claims nothing. So it
+    /// is sent again, with a new snapshot.
     pub(super) async fn send_turn(
         &self,
         session: &mut PostgresSession,
@@ -196,9 +197,9 @@ pub(super) fn read_picked(
     Ok((picked, unreadable))
 }
 
-/// Returns the ids of the in-flight deliveries that lie after the cursor at which their handler's scan of unkeyed
-/// deliveries starts, including those that this cycle completes. A claim does not change a delivery's row, so the scan
-/// would find them again and must exclude them.
+/// Returns the ids that the scan of unkeyed deliveries must exclude. A claim does not change a delivery's row, so the
+/// scan would otherwise find the in-flight deliveries again, including those that this cycle completes. Only deliveries
+/// after their handler's cursor are listed, because the scan starts there.
 fn held_after_cursors(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i64> {
     let from: HashMap<i16, Cursor> = scans
         .iter()

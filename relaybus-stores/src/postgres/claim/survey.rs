@@ -24,9 +24,10 @@ impl Inner {
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) {
-        // The low-water marks could hide pending deliveries in two cases. A claim whose response was lost may have
-        // skipped ordering keys, and a new connection may lead to a server that has lost completions in a crash or
-        // failover.
+        // Drop the low-water marks in two cases, in which they could hide pending deliveries. After a claim with an
+        // unknown outcome, sweeps must find that claim's keys again, but with marks they skip the keyed deliveries that
+        // they have already seen. And a new connection may lead to a server on which a crash or failover has undone
+        // completions, so that deliveries before the marks are pending again.
         let are_doubtful: bool =
             std::mem::take(&mut session.connection.is_new) || session.in_flight.uncertain;
         if are_doubtful || !session.vacuum.horizon.is_held_back {

@@ -138,7 +138,8 @@ impl PgClientPool for Pool {
     }
 
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
-        // A wrapper such as `anyhow::Error` hides the client's error, but not the server's inside it.
+        // A wrapper such as `anyhow::Error` prevents a downcast to the client's error type. But this function is also
+        // called for each `source` of an error, and so receives the server's `DbError` directly.
         let of_server: Option<&str> = error
             .downcast_ref()
             .map(|error: &DbError| error.code().code());

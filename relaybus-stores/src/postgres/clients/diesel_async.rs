@@ -119,8 +119,9 @@ impl PgClientPool for Pool<AsyncPgConnection> {
 
     async fn roll_back(mut open: Open) {
         let connection: &mut AsyncPgConnection = &mut open;
-        // If a nested transaction is still open, Diesel would only roll back its savepoint. The connection is then not
-        // released, so dropping `open` closes it.
+        // If a nested transaction is still open, Diesel would roll back only its savepoint. In that case skip
+        // `release`, which returns the connection to the pool. Dropping `open` then closes the connection, which rolls
+        // back everything.
         if depth_of(connection) == 1
             && !was_cancelled(connection)
             && Manager::rollback_transaction(connection).await.is_ok()

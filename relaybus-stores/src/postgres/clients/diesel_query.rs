@@ -97,8 +97,9 @@ fn parameter(value: &PgValue<'_>) -> Parameter {
     }
 }
 
-/// A result row. Diesel cannot pass it the expected columns, so it is read by the types that the server reports. A null
-/// has no type, and is `None`.
+/// A result row. Diesel builds it through `QueryableByName::build`, which has no parameter for the expected column
+/// types. So each value is decoded by the type that the server reports. Diesel exposes no type for a null, which
+/// becomes `None`.
 pub(super) struct UntypedRow(Vec<Option<PgValue<'static>>>);
 
 impl QueryableByName<Pg> for UntypedRow {

@@ -19,7 +19,7 @@ use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
 adapter!(DatabaseTransaction, run, |_| true);
-// The closure of SeaORM's `transaction` gets only a shared reference.
+// Also allow publishing through a shared reference, which is all that the closure of SeaORM's `transaction` gets.
 adapter!(&DatabaseTransaction, run, |_| true);
 
 impl Lends<DatabaseTransaction> for PostgreSql {}
@@ -151,7 +151,8 @@ impl PgClientPool for DatabaseConnection {
     }
 
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
-        // A wrapper such as `anyhow::Error` hides the `DbErr`, but not its source.
+        // A wrapper such as `anyhow::Error` prevents a downcast to `DbErr`. But this function is also called for each
+        // `source` of an error, and so receives the inner `RuntimeErr` directly.
         let runtime: &RuntimeErr = match error.downcast_ref() {
             Some(DbErr::Conn(runtime) | DbErr::Exec(runtime) | DbErr::Query(runtime)) => runtime,
             Some(DbErr::ConnectionAcquire(ConnAcquireErr::Timeout)) => {

@@ -155,7 +155,8 @@ impl PgClientPool for PgPool {
     }
 
     fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {
-        // A wrapper such as `anyhow::Error` hides the client's error, but not the server's inside it.
+        // A wrapper such as `anyhow::Error` prevents a downcast to sqlx's `Error`. But this function is also called for
+        // each `source` of an error, and so receives the server's error directly.
         if let Some(error) = error.downcast_ref::<Box<dyn DatabaseError>>() {
             return error.code().map(Into::into);
         }

@@ -33,7 +33,8 @@ use crate::postgres::inner::Inner;
 /// your queries in it. Dropping it rolls it back.
 pub struct ClientTransaction<P: PgClientPool> {
     open: Registered<P::Transaction>,
-    /// Whether the client tracks its transactions, and so notices when it ends this one.
+    /// Whether `knows_transaction_is_open` returned `true` right after `BEGIN`. If so, a later `false` means that the
+    /// transaction has ended, rather than that the client cannot tell.
     is_tracked: bool,
     state: CommitState,
 }
@@ -106,7 +107,8 @@ impl<P: PgClientPool> Commits for ClientTransaction<P> {
 }
 
 /// Whether an error with this SQLSTATE could have come from the `BEGIN` and `SET LOCAL` statements that follow the
-/// commit in the same message: a timeout or cancellation, a lack of resources, or a failure of the server.
+/// commit in the same message: a timeout or cancellation, a lack of resources, or a failure of the server. The `COMMIT`
+/// may then have succeeded, so its outcome is in doubt.
 fn can_interrupt_settings(code: &str) -> bool {
     let prefixes: [&str; 6] = ["25P03", "25P04", "53", "57", "58", "XX"];
     prefixes.iter().any(|prefix| code.starts_with(prefix))

@@ -1,4 +1,5 @@
-//! A guard for pools that would take back a connection with its transaction still open.
+//! A drop guard that cleans up or closes a pooled connection. Without it, the pool could take the connection back with
+//! a transaction still open.
 
 use std::ops::{Deref, DerefMut};
 

@@ -19,7 +19,7 @@
 //! | The marker, in [`CHECK_MARKER`] or in the completion | In the commit message, unless a publish has just checked it | A transaction that has ended, or has failed and would report a successful `COMMIT` |
 //! | The fencing token, in the completion | In the commit message | A lost lease |
 //! | [`NO_SAVEPOINT`] | After the first shared event, and in the commit message | An event that rolled back to an earlier event's savepoint |
-//! | [`FORBID_COMMIT`] | From the first shared event to the commit message | An event's own `COMMIT`, which would store the earlier events' writes twice |
+//! | [`FORBID_COMMIT`] | From the first shared event to the commit message | A handler's own `COMMIT` |
 //! | A guarded session (see `pooled_transaction`), or else [`CHECK_MARKER`] after each shared event | Throughout | Later events whose writes would commit by themselves after an early end |
 
 use std::sync::Arc;
@@ -48,17 +48,18 @@ pub(crate) const CHECK_MARKER: &str = "SELECT CASE WHEN current_setting('relaybu
 /// because `ROLLBACK TO` keeps its savepoint.
 const NO_SAVEPOINT: &str = "SELECT pg_export_snapshot()";
 const IN_SAVEPOINT: &str = "25001";
-/// Makes a handler's own `COMMIT` fail while several events share a transaction, where it would commit the earlier
-/// events' writes without completing their deliveries. A commit runs the query of a `WITH HOLD` cursor, and this query
-/// raises an error. Declaring the cursor takes a snapshot, so it cannot precede a handler's `SET TRANSACTION`.
+/// Makes a handler's own `COMMIT` fail while several events share a transaction. That `COMMIT` would store the earlier
+/// events' writes without completing their deliveries, so a retry would repeat the writes. A commit runs the query of a
+/// `WITH HOLD` cursor, and this query raises an error. The store declares the cursor after the first event rather than
+/// at `BEGIN`: the declaration takes a snapshot, after which a handler could no longer set the isolation level.
 const FORBID_COMMIT: &str = "DECLARE relaybus_shared CURSOR WITH HOLD FOR SELECT current_setting('relaybus.transaction_has_ended')";
 const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
 
 /// The state of a transaction that the store has opened, apart from its connection. It holds a handler's permit to use
 /// a pool connection, so declare it after the connection: the permit is then dropped only after the connection.
 pub(crate) struct CommitState {
-    /// The statements that follow each commit to begin the transaction for the handler's next delivery on the same
-    /// connection, or `None` if the connection returns to its pool after each commit.
+    /// The statements that begin the transaction for the handler's next delivery. They are sent right after the
+    /// `COMMIT`, on the same connection. `None` if transactions are not chained.
     chain: Option<String>,
     /// Whether the store has made the connection read-only outside this transaction. If the application ends the
     /// transaction itself, its later writes then fail instead of committing one by one.
@@ -118,7 +119,8 @@ pub(crate) trait Commits: StoreTransaction {
     /// Runs statements in the transaction, without committing it.
     fn run(&mut self, text: &str) -> impl Future<Output = Result<(), RunError>> + Send;
 
-    /// Sends `before` and then `from_commit`, whose first statement is the commit, in one protocol message.
+    /// Sends the statements `before` and then `from_commit` in one protocol message. `from_commit` starts with the
+    /// `COMMIT`. The lists are separate so that an implementation can work out whether an error came after the commit.
     fn send(
         &mut self,
         before: &[&str],
@@ -179,8 +181,9 @@ pub(crate) async fn commit_after<T: Commits>(
         (state.is_guarded && chain.is_none()).then_some(UNGUARD),
     ];
     let before: Vec<&str> = checks.into_iter().flatten().collect();
-    // The client library still considers a transaction open, so another one must follow the commit. `AND CHAIN` would
-    // pass on this transaction's isolation level, so it is used only if the next transaction stays empty.
+    // The client library still considers a transaction open, so another one must follow the commit. `AND CHAIN` passes
+    // this transaction's isolation level on to the next one, which is harmless only if that one stays empty. A guarded
+    // connection may be kept for another user (see `reuse`), so it gets a plain `BEGIN`.
     let from_commit: &[&str] = match &chain {
         Some(begin) => &["COMMIT", begin],
         None if state.is_guarded => &["COMMIT", "BEGIN"],

@@ -35,7 +35,7 @@ pub struct PgHandle<'c>(pub(crate) Kind<'c>);
 pub(crate) enum Kind<'c> {
     /// A sqlx connection or transaction that the application passed in.
     AppSqlx(&'c mut PgConnection),
-    /// A sqlx connection or transaction that the store uses only for one publish without a caller's transaction.
+    /// The store's own sqlx connection or transaction, for a publish that runs without a transaction of the caller.
     Detached(&'c mut PgConnection),
     /// A sqlx transaction that the store opened for a handler or for `bus.transaction`.
     StoreSqlx(&'c mut PgConnection, &'c mut TransactionState),
@@ -116,8 +116,8 @@ pub trait PgClient: Send {
     /// its prepared statements are turned off. The default calls `query`.
     ///
     /// The store also calls it, without values and columns, to check that a transaction is open. Send such a statement
-    /// in one round trip, so that a pooler cannot split it between sessions. Override this method if `query` takes
-    /// more.
+    /// in one round trip, so that a pooler cannot split it between sessions. Override this method if `query` needs more
+    /// than one round trip.
     ///
     /// # Errors
     /// The same as for `query`.
@@ -140,9 +140,10 @@ pub trait PgClient: Send {
     /// Sends `statement` ahead of the next query without waiting for its result, and returns whether it did.
     ///
     /// Implement this if the client parses and runs a query in one round trip and also implements
-    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). Such a query cannot detect by itself that its
-    /// transaction has ended. So `statement` changes a setting that lasts only as long as the transaction, and the
-    /// query checks that setting. `prepared` is whether the store will call `query` rather than `query_unprepared`.
+    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). The store's query must fail if the caller's
+    /// transaction has ended, and its usual check for autocommit mode is not reliable with such a client. So
+    /// `statement` changes a setting that lasts only as long as the transaction, and the query fails unless it finds
+    /// that setting. `prepared` is whether the store will call `query` rather than `query_unprepared`.
     fn send_ahead(&mut self, _statement: &str, _prepared: bool) -> bool {
         false
     }

@@ -77,7 +77,8 @@ impl Inner {
                     .set_connect_options(adapt_options(plain.clone(), features, &[]));
             }
         };
-        // Boxed, because a future that opens a connection is large, and nearly every call would contain it.
+        // The future that opens a connection is large. Unboxed, it would enlarge the future of nearly every store call,
+        // because they call this function.
         let probed = Box::pin(self.link.probe(&plain, found)).await;
         probed.map_err(|error| store_error("reach the server", error))
     }
@@ -181,8 +182,8 @@ pub(crate) async fn trim(pool: PgPool) {
     }
 }
 
-/// Runs a statement and returns its rows. If a schema change has invalidated the prepared statement, it has had no
-/// effect, so it is prepared again and retried once.
+/// Runs a statement and returns its rows. A prepared statement that a schema change has invalidated fails without any
+/// effect, so this function prepares it again and retries once.
 async fn fetch_from(
     pool: &PgPool,
     statement: &Statement,

@@ -11,7 +11,7 @@
 //! | --- | --- |
 //! | A commit | The message that commits |
 //! | A rollback, a failed commit, or a future that is dropped at any point | [`PooledTransaction::end`], in a task of its own |
-//! | That task fails, or the message that begins fails halfway | The pool retires its connections |
+//! | That task fails, or the message with `BEGIN` fails halfway | The pool replaces all its connections |
 //! | The runtime ends, or the connection is lost | sqlx closes a connection that it could not test |
 //!
 //! One race remains. When `begin` fails, sqlx starts to return the connection before it reports the error. If this
@@ -31,8 +31,9 @@ use crate::lent::Registered;
 use crate::postgres::background::{detach, instant};
 
 /// Makes the connection read-only outside the store's transaction, so that writes fail instead of autocommitting if the
-/// application ends that transaction early. It commits the setting, so it must run in an empty transaction. The
-/// transaction that `AND CHAIN` begins inherits that one's access mode, so it can still write if the earlier one could.
+/// application ends that transaction early. The `COMMIT` makes the setting permanent, so these statements must run in
+/// an empty transaction. `AND CHAIN` then begins the store's transaction. It inherits the access mode of the empty
+/// transaction, so the new setting does not make it read-only.
 pub(super) const GUARD: &str = "SET default_transaction_read_only = on; COMMIT AND CHAIN";
 pub(super) const UNGUARD: &str = "RESET default_transaction_read_only";
 /// The maximum number of tries for a rollback. sqlx first reports the pending errors of statements whose futures were
@@ -43,15 +44,16 @@ const MAX_ROLLBACK_TRIES: usize = 8;
 #[derive(Debug)]
 pub(crate) struct PooledTransaction {
     pub(super) transaction: Registered<Transaction<'static, Postgres>>,
-    /// When it was taken from the pool.
+    /// When the connection was taken from the pool.
     pub(super) since: Instant,
     /// Whether this is the empty transaction that the store begins after each commit, because sqlx expects one to be
     /// open. The commit has already removed the store's read-only setting from the connection, so there is nothing to
     /// undo.
     pub(super) is_empty: bool,
     pool: PgPool,
-    /// Set if the store makes this connection read-only outside its transaction. If that cannot be undone, the store
-    /// uses this link to replace the pool's connections, so that a read-only one is never reused.
+    /// Present if the connection is guarded, that is, read-only outside its transaction. If the store fails to remove
+    /// the guard, it calls `retire_connections` through this value, so that the pool does not reuse the read-only
+    /// connection.
     guard: Option<Arc<ServerLink>>,
 }
 

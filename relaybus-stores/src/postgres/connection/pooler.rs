@@ -156,8 +156,8 @@ impl ServerLink {
     }
 
     /// The value of PostgreSQL's setting `row_security` for the connections of dispatchers and admin actions. It is
-    /// `off` while no table has row-level security, so that enabling that later causes an error instead of silently
-    /// hiding rows. See `schema/row_security`.
+    /// `off` while no table has row-level security. If a table gets row-level security later, statements then fail
+    /// instead of silently missing rows. See `schema/row_security`.
     pub(crate) fn row_security(&self) -> &'static str {
         if self.has_row_security() { "on" } else { "off" }
     }
@@ -166,8 +166,8 @@ impl ServerLink {
         self.found.initialized()
     }
 
-    /// Probes for a pooler, unless that has already been done. It calls `found` with the result before any other task
-    /// can see it.
+    /// Probes for a pooler, unless that has already been done. The callback `found` receives the result before
+    /// `is_known` becomes `true`, so it can adapt a pool's connect options before other tasks use that pool.
     ///
     /// # Errors
     /// When the server cannot be reached.
@@ -188,8 +188,9 @@ impl ServerLink {
         self.found.get_or_try_init(|| probe).await.map(|_| ())
     }
 
-    /// Inspects an error for signs of a read-only connection or of lost prepared statements. In the latter case, it
-    /// turns prepared statements off and returns `true`.
+    /// Reacts to two kinds of error. A write that was rejected as read-only triggers a check for read-only connections.
+    /// An error that shows that a pooler has lost a prepared statement turns prepared statements off. Returns `true`
+    /// only for the second kind.
     pub(crate) fn inspect_error(&self, error: &sqlx::Error) -> bool {
         self.read_only.note(error);
         let lost = self.features().prepared && loses_statements(error);

@@ -70,8 +70,9 @@ impl ReusableConnections {
     }
 }
 
-/// The task that returns to the pool the connections that were kept after a commit and not reused. Dropping it, as at a
-/// runtime shutdown, returns all of them, because sqlx can only do that while the runtime exists.
+/// The task that returns to the pool the connections that were kept after a commit and not reused. If the task is
+/// dropped, as at a runtime shutdown, it returns all kept connections immediately, because sqlx needs the runtime to
+/// return a connection.
 struct Returning(Arc<ReusableConnections>);
 
 impl Returning {

@@ -16,9 +16,9 @@ use crate::postgres::options::CONNECTION_WAIT;
 
 const POOLER_WAIT: Duration = Duration::from_secs(2);
 
-/// The start of the deadline that publishers share while they hold a transaction open and wait for a lookup on a second
-/// connection: the time when the first of them began to wait. The background tasks that run the lookups own the value,
-/// so it is reset when those tasks end.
+/// When the first publisher began to wait for a lookup on a second connection. All waiting publishers count their
+/// deadline from this time. Only the background tasks that run the lookups hold strong references to it. It is cleared
+/// when a lookup finishes, or when all those tasks have been dropped.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingSince(Mutex<Weak<Instant>>);
 
@@ -37,8 +37,9 @@ impl WaitingSince {
 
 impl Inner {
     /// Runs `work`, which needs a second connection while the calling publisher holds a transaction open. Behind a
-    /// pooler, such publishers can occupy every server connection and deadlock. They therefore share a deadline, after
-    /// which this returns `None`.
+    /// pooler, such publishers can occupy every server connection and deadlock. The wait therefore has a deadline,
+    /// which is counted from when the first of the waiting publishers began to wait. Returns `None` once that deadline
+    /// has passed.
     pub(crate) async fn on_second_connection<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,

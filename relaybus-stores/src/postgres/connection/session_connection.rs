@@ -31,8 +31,8 @@ const SETTINGS: [(&str, &str); 6] = [
     ("jit", "off"),
 ];
 
-/// A connection that was idle for longer is tested before its use, because the server or a proxy may have closed it.
-/// The default poll interval is shorter.
+/// A connection that has been idle for longer than this is pinged before its next use, because the server or a proxy
+/// may have closed it. The default poll interval is shorter, so an idle dispatcher normally sends no pings.
 const TRUSTED_IDLE: Duration = Duration::from_millis(1_500);
 
 /// A connection that is opened at first use and after each loss.
@@ -72,8 +72,8 @@ impl SessionConnection {
         self.statement_timeout + SERVER_TIMEOUT
     }
 
-    /// The connect options, with settings that force generic plans over indexes. If the plans depended on table
-    /// statistics, a dispatch cycle could sort an entire backlog.
+    /// The connect options, with settings that make the planner use generic plans and index scans. If the plans
+    /// depended on table statistics, a dispatch cycle could sort an entire backlog.
     fn options(&self) -> PgConnectOptions {
         let timeout = self.statement_timeout.as_millis().to_string();
         let mut settings = vec![
@@ -134,7 +134,8 @@ impl SessionConnection {
         self.set(text).await
     }
 
-    /// Runs SQL without parameters, such as `SET LOCAL`, and leaves `in_transaction` unchanged.
+    /// Runs SQL without parameters, such as `SET LOCAL`. To begin or end a transaction, use `run` instead, which
+    /// records whether one is open.
     pub(crate) async fn set(&mut self, text: &'static str) -> sqlx::Result<()> {
         let mut connection = self.take().await?;
         let running = sqlx::raw_sql(text).execute(&mut connection);

@@ -266,8 +266,8 @@ impl StoreTransaction for PgTransaction {
 
     async fn rollback(self) -> Result<()> {
         // If sqlx has already ended the transaction, later writes failed with a confusing "read-only" error, so log the
-        // cause. A handler's transaction (the kind that has a `share`) needs no warning, because the bus reports its
-        // early end.
+        // cause. Only a handler's transaction has a pool permit (`share`). It needs no warning, because the bus reports
+        // its early end.
         if self.state.is_guarded && self.state.share.is_none() && !self.is_in_transaction() {
             tracing::warn!(
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
@@ -306,8 +306,9 @@ impl StoreTransaction for PgTransaction {
         protect_writes(self).await
     }
 
-    /// Identifies this transaction. The store uses that to reject a publish that is called inside it on another
-    /// connection, and would wait forever for its locks.
+    /// Returns this transaction's identity, with which the store prevents a self-deadlock (see `append/own_locks`).
+    /// Code inside the transaction could publish on another connection, and wait forever for a lock that the
+    /// transaction holds. The store rejects such a publish.
     fn database(&self) -> Option<&Database> {
         Some(&self.state.flags.holder.transaction)
     }

@@ -32,8 +32,8 @@ impl Binds {
         self
     }
 
-    /// Adds a value without recording a name. The types used here cannot fail to encode, except for an array of more
-    /// than two billion elements.
+    /// Adds a parameter's value. Unlike `bind`, this does not record the parameter's name for the debug checks. The
+    /// types used here cannot fail to encode, except for an array of more than two billion elements.
     pub(crate) fn push<'t, T: Encode<'t, Postgres> + Type<Postgres>>(&mut self, value: T) {
         let added = self.0.add(value);
         debug_assert!(
@@ -253,7 +253,9 @@ pub(crate) fn key_lock_id(key: i64) -> i32 {
     i32::try_from(folded).unwrap_or(0)
 }
 
-/// Identifies the monotonic clock with which this process measures leases, as a hash of the clock's name.
+/// Identifies the monotonic clock with which this process measures leases, as a hash of the clock's name. A session
+/// stores this number in its row. A worker with the same number shares the clock, and can compare that session's lease
+/// expiry directly with its own time.
 pub(crate) fn clock_number() -> i32 {
     key_lock_id(key_hash(clock_or_process_name()))
 }

@@ -11,10 +11,10 @@
 //! dropping and recreating the tables. A delivery could then be stored for the wrong handler. Two safeguards
 //! prevent this, and neither adds any cost to a publish:
 //!
-//! - *Numbers are derived from names.* A number is the hash of the name, or the next free number after it. A name
-//!   that is lost and registered again therefore gets the same number. The cached number is correct again as soon
-//!   as any process registers the name, and refers to no handler until then. This does not cover names whose hashes
-//!   collide (one pair in 32767), or numbers that were assigned differently.
+//! - *Numbers are derived from names.* A number is the hash of the name, or the next free number after it. A name that
+//!   is lost and registered again therefore gets the same number. The cached number is correct again as soon as any
+//!   process registers the name, and refers to no handler until then. This safeguard does not cover names whose hashes
+//!   collide (one pair in 32767), or a stored number that was not derived from its name.
 //! - *New connections clear the cache.* A restore or failover closes the server's connections. So the store clears
 //!   the cache whenever it opens a connection for writing, and reads the numbers again. A connection to the
 //!   restored server is never used with numbers from before the restore.
@@ -147,7 +147,8 @@ impl Inner {
     }
 
     /// Calls `read` with the cached map from handler names to their numbers in the tables. It passes an empty map if
-    /// the store has opened a connection since, which may lead to a restored database.
+    /// the store has opened a connection since the cache was filled, because that connection may lead to a restored
+    /// database.
     fn with_cache<T>(&self, read: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
         let cache = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
         if cache.opened == Some(self.link.connection_epoch()) {
@@ -212,8 +213,8 @@ impl Inner {
 
     pub(crate) async fn read_handlers(&self) -> Result<HashMap<HandlerId, i16>> {
         const READING: &str = "read the handlers";
-        // Note before the query how many connections the store has opened. One that is opened during the query may lead
-        // to a restored database, and must invalidate the cached result.
+        // Read the count of opened connections before the query, not after it. A connection that is opened during the
+        // query may lead to a restored database, and must invalidate the cached result.
         let opened = self.link.connection_epoch();
         let rows = self
             .fetch_with_retry(READING, &self.sql.known_handlers)

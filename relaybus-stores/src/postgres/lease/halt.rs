@@ -93,9 +93,10 @@ impl Inner {
         }
     }
 
-    /// Halts the other sessions whose liveness lock is newly among the `missing` lock keys, which frees their idle
-    /// lanes. Returns whether any lanes were freed. After `TAKEOVER_TIMEOUT` it stops, so that this session can renew
-    /// its own lease in time. The lanes of the remaining sessions are then freed when those are taken over.
+    /// Halts the other sessions that have lost their liveness lock since the previous check, which frees their idle
+    /// lanes. `missing` has the keys of all locks that are missing now. Returns whether any lanes were freed. The
+    /// function stops after `TAKEOVER_TIMEOUT`, so that this session can renew its own lease in time. A session that it
+    /// skips keeps its lanes until its takeover.
     pub(crate) async fn halt_lockless(
         &self,
         session: &mut PostgresSession,

@@ -11,8 +11,9 @@
 //! - *Each connection uses a new lock key*, and locks it before the key is written to the rows of the process's
 //!   sessions. A key that was found free therefore stays free. The worker that found it can time the grace period
 //!   on its own clock: at takeover, the session either still has the same free key or is not taken over.
-//! - *A key is valid only for the server start during which it was locked.* Half of the key identifies that start.
-//!   A restart, a failover or a backend crash releases every lock, but causes no takeover.
+//! - *A key is valid only for the server start during which it was locked.* The key's low 32 bits identify that start,
+//!   and workers ignore a free lock whose key is from an earlier start. So a restart, a failover or a backend crash
+//!   releases every lock, but causes no takeover.
 //! - *If a live process loses the connection*, each of its sessions gets an *alarm*, a warning that it may be taken
 //!   over. Each session records in its row that it has no liveness lock, and once the server confirms this, only its
 //!   lease counts. Without a confirmation, the session cancels its handlers after
@@ -46,8 +47,8 @@ use crate::postgres::background::{elapsed_since, instant};
 use crate::postgres::encoding::args::Time;
 use crate::statements::Statement;
 
-/// How long after first finding another worker's liveness lock missing this worker takes that worker's sessions over. A
-/// live worker that has lost the lock needs time to notice that, and then cancels its handlers within [`ALARM_TIME`].
+/// The delay between finding another worker's liveness lock missing and taking over that worker's sessions. A live
+/// worker that has lost the lock needs time to notice that, and then cancels its handlers within [`ALARM_TIME`].
 const GRACE: Duration = ALARM_TIME.saturating_add(Duration::from_millis(500));
 /// The minimum delay between two attempts to take over a session whose liveness lock has been missing for [`GRACE`].
 const TAKEOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -84,7 +85,8 @@ impl LivenessLock {
     }
 
     /// Registers a session's alarm, which warns its dispatcher of a possible takeover when the liveness lock is lost. A
-    /// session must call this before it reads `identity`, or it could miss a loss.
+    /// session must call this before it reads the current lock (`identity`) and writes the lock's key to its row.
+    /// Otherwise the lock could be lost in between without ringing the session's alarm.
     pub(crate) fn add(&self, alarm: LeaseAlarm) {
         let mut state = self.lock();
         state.alarms.retain(LeaseAlarm::is_heard);
@@ -159,7 +161,7 @@ impl MissingLocks {
         self.0.retain(|key, _| keys.contains(key));
         let is_new = |key: &i64| !self.0.contains_key(key);
         let mut new: Vec<i64> = keys.iter().copied().filter(is_new).collect();
-        // A key can appear several times, because all sessions of a process share it.
+        // A lock key can appear several times, because all sessions of a process share one liveness lock.
         new.sort_unstable();
         new.dedup();
         self.0.extend(new.iter().map(|&key| (key, instant())));
@@ -176,9 +178,9 @@ impl MissingLocks {
             .collect()
     }
 
-    /// Returns how long it is until the next missing liveness lock has been missing for `GRACE`, so that its sessions
-    /// can be taken over. The result is at least `TAKEOVER_RETRY_DELAY`, which paces the retries of an overdue takeover
-    /// that found a row locked.
+    /// Returns the time until the next takeover is due, which is `GRACE` after a liveness lock was found missing. A
+    /// takeover can be overdue because it found a row locked. The result is therefore at least `TAKEOVER_RETRY_DELAY`,
+    /// so that the retries do not form a busy loop.
     pub(crate) fn next_grace_end(&self) -> Option<Duration> {
         self.0
             .values()

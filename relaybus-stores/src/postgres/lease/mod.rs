@@ -51,8 +51,9 @@ impl Inner {
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
         } else if !self.sql.has_detected() {
-            // Check whether the tables have the columns that were added after release 0.2.0, even if this session parks
-            // no keys. Only the statements for those tables respect the keys that other workers have parked.
+            // Even a session that parks no keys must respect the keys that other workers have parked. The default SQL
+            // statements ignore parked keys, because a schema of release 0.2.0 lacks the columns for them. So detect
+            // the schema, which switches to the statements that match it.
             self.detect_additions().await?;
         }
         if self.builder.scheduling && !self.sql.has_queues() {
@@ -218,9 +219,9 @@ impl Inner {
         if let Some(row) = rows.first() {
             let mut own = LockedSession::read(row).map_err(failed)?;
             if !session.in_flight.uncertain {
-                // The session's row may still list deliveries that have finished since it was written, so leave those
-                // out of the release. If the deliveries table has no primary key, searching for them would scan all due
-                // deliveries.
+                // Release only the deliveries that are still in flight. The session's row may also list deliveries that
+                // have finished since it was written. Searching for those is needless, and scans all due deliveries if
+                // the deliveries table has no primary key.
                 let held = &session.in_flight.held;
                 own.in_flight.retain(|id| held.contains_key(id));
             }
@@ -258,8 +259,9 @@ impl Inner {
         })
     }
 
-    /// Reads `claims` and the `ctid` of a lease's delivery. Waits up to 500 ms for a transaction that may be completing
-    /// it.
+    /// Reads the fencing counter (`claims`) and the `ctid` of a lease's delivery, which it finds by the lease's due
+    /// time. If a transaction has locked the row and may be completing the delivery, this waits up to 500 ms for the
+    /// outcome.
     pub(crate) async fn row_of(
         &self,
         what: &str,
@@ -278,7 +280,8 @@ impl Inner {
         self.fetch(what, text, binds).await
     }
 
-    /// Returns those of `ids` whose delivery still exists, with any due time or as a dead letter.
+    /// Returns those of `ids` whose delivery still exists. Unlike `row_of`, this also finds a delivery whose due time
+    /// has changed since the claim, or that has become a dead letter.
     pub(crate) async fn locate(&self, ids: &[i64], handlers: &[i16]) -> Result<Vec<i64>> {
         let binds = Binds::default().bind("ids", ids).bind("handlers", handlers);
         let rows = self.fetch(LOOKING, &self.sql.locate, binds).await?;

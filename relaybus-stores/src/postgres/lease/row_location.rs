@@ -24,8 +24,9 @@ pub(crate) struct RowLocation {
 }
 
 impl RowLocation {
-    /// Returns the `ctid` at which the next statement should look for the session's row, or an invalid `ctid` to make
-    /// it use the index on `owner`.
+    /// Returns the `ctid` at which the next statement should look for the session's row. An invalid `ctid` makes the
+    /// statement use the index on `owner`. That is the normal case: the real `ctid` is returned only while an old
+    /// snapshot makes the row move between pages.
     pub(crate) fn hint(&mut self) -> Tid {
         self.turns = self.turns.wrapping_add(1);
         if self.changes_pages && !self.turns.is_multiple_of(OWNER_LOOKUP_EVERY) {

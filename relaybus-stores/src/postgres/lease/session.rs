@@ -154,8 +154,9 @@ impl PostgresSession {
         self.index_of_number(id).map(|index| &self.handlers[index])
     }
 
-    /// Chooses between the two variants of a statement that dead-letters, and completes its binds. Only a session with
-    /// handlers that park their keys sends the variant `parking`, which needs the column `parked`.
+    /// Returns the variant of a dead-lettering statement that this session must send, with its binds. A session with
+    /// handlers that park their keys sends `parking`, with those handlers' numbers as an extra bind. Any other session
+    /// sends `plain`, which also works on tables without the column `parked`.
     pub(crate) fn dead_lettering<'s>(
         &self,
         plain: &'s Statement,
@@ -191,7 +192,8 @@ impl PostgresSession {
         self.in_flight.held.insert(id, held);
     }
 
-    /// Stops tracking a delivery as in flight. If it was the last one of its run, its key is recorded as free.
+    /// Stops tracking a delivery as in flight. If it was the last one of its run, the scanner remembers its key, so
+    /// that a later claim looks up that key's next run directly.
     pub(crate) fn forget(&mut self, id: i64) {
         let Some(held) = self.in_flight.held.remove(&id) else {
             return;
@@ -225,8 +227,9 @@ pub(crate) struct InFlight {
     pub(crate) held: HashMap<i64, Held>,
     /// The ids of the in-flight deliveries of each handler and key, in sequence order.
     pub(crate) runs: HashMap<(i16, i64), VecDeque<i64>>,
-    /// The keys that a sweep could not check for requeued deliveries, because the keys were in flight. Their next run
-    /// starts from the key's beginning instead of after the previous run.
+    /// The keys that a sweep could not check for requeued deliveries, because the keys were in flight. A requeued
+    /// delivery can precede the current run, so the claim of such a key's next run searches from the key's first
+    /// delivery, not from the end of the current run.
     pub(crate) unswept: HashSet<(i16, i64)>,
     /// Whether the session's row may list pending deliveries that `held` lacks, so that the next cycle must rewrite the
     /// list. The row may list completed deliveries even while this is `false`.
@@ -265,15 +268,18 @@ impl InFlight {
 /// What a session knows about its row in the table `sessions`.
 #[derive(Debug, Default)]
 pub(crate) struct RowState {
-    /// While vacuum is held back, the session's row gets a new `owner` from time to time (see `rename`). This is the
-    /// new value while the outcome of that update is unknown, so the row has either this name or the old one.
+    /// While vacuum is held back, the session's row gets a new `owner` from time to time (see `rename`). This field
+    /// holds the new `owner` while the outcome of such a rename is unknown. The row may then have either the old or the
+    /// new one.
     pub(crate) renamed: Option<String>,
-    /// The number of the last statement that the session sent, or the higher one that a halt wrote to the row.
+    /// The number of the last statement that the session sent. When another worker halts the session, it raises the
+    /// number in the session's row, and this field then adopts that higher number (see `halted`).
     statement_number: i64,
     pub(crate) location: RowLocation,
     /// The liveness lock that the session's row refers to.
     pub(crate) lock: Option<LockIdentity>,
-    /// Whether the last write of the liveness lock or the owner to the session's row has an unknown outcome.
+    /// Whether it is unknown if the last `write_status` or rename has updated the session's row. If so, the session
+    /// must call `write_status` again.
     pub(crate) status_uncertain: bool,
     /// The offset, in microseconds, that is added to a monotonic time to get the lease expiry stored in the session's
     /// row.
@@ -314,7 +320,8 @@ pub(crate) struct LaneState {
 /// The dead sessions that a session has detected, and its progress in taking them over.
 #[derive(Debug, Default)]
 pub(crate) struct Takeovers {
-    /// The attempt counting and retry delays for deliveries that this session takes over from a crashed worker.
+    /// The rules for deliveries that this session takes over from a crashed worker: whether the crash counts as an
+    /// attempt, and how long the retry is delayed.
     pub(crate) after_crash: AfterCrash,
     /// The liveness locks of other workers that this session has found missing.
     pub(crate) missing_locks: MissingLocks,

@@ -50,8 +50,9 @@ pub(super) const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// dispatching.
 const BACKOFF_FACTOR: u32 = 10;
 
-/// Begins a transaction that changes lanes. Every worker that acquires lanes waits for the rows that it locks, so a
-/// frozen process must not keep those locks: the server ends the transaction after it has been idle for 500 ms.
+/// Begins a transaction that changes lanes. The transaction locks rows of `handlers`, which every worker needs to
+/// acquire lanes. A frozen process must not keep those locks, so the server ends the transaction after it has been idle
+/// for 500 ms.
 pub(crate) const BEGIN: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '500ms'";
 
@@ -149,7 +150,7 @@ struct HandlerLanes {
     name: HandlerId,
     /// The lanes that the session owns.
     lanes: LaneSet,
-    /// The new value of the column `owners`, with the session's lanes freed.
+    /// The new value of the handler's column `owners` (one session number per lane), with the session's lanes freed.
     others: Vec<u8>,
 }
 

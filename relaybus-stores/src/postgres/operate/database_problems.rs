@@ -25,8 +25,8 @@ const MIN_DURATION: Duration = Duration::from_secs(300);
 /// A transaction is reported for holding back vacuum only if its snapshot is at least this many transaction ids old. A
 /// long `READ COMMITTED` transaction whose current snapshot is younger does no harm.
 const MIN_TRANSACTIONS: u64 = 1_000;
-/// If it is unknown since when vacuum has been held back, that is reported only from this age on, in transaction ids.
-/// The server has no start time for a replication slot or a standby, and hides that of another role's transaction.
+/// The age, in transaction ids, from which a held-back vacuum is reported if its duration is unknown. The server has no
+/// start time for a replication slot or a standby, and hides the start time of another role's transaction.
 const MIN_TRANSACTIONS_WITHOUT_TIME: u64 = 100_000;
 
 const STANDBY_FIX: &str =

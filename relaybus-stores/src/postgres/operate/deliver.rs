@@ -1,5 +1,5 @@
-//! Creates deliveries of stored events for a handler that never had them, with the same statements as a duplicate
-//! publish.
+//! Creates deliveries of stored events for a handler that never had them. A publish does the same when its event is
+//! already stored (`append/add_handlers`), so both use the SQL statement `add_handlers`.
 
 use relaybus::store::{ERASED_HEADERS, lane_of};
 use relaybus::{clock::Timestamp, event::EventId};

@@ -22,8 +22,9 @@ impl Inner {
     /// updates no row because another process has changed those rows first.
     pub(crate) async fn backfill_error_ids(&self) -> Result<()> {
         loop {
-            // Usually no fingerprint is missing. This check bypasses `AdminQuery`, so that a purge does not have to
-            // wait for running admin queries.
+            // Every purge runs this query, which usually finds no dead letter without a fingerprint. It bypasses
+            // `AdminQuery` and its limit on concurrent queries, so that a purge does not have to wait for running admin
+            // queries.
             let binds = Binds::default().bind("limit", ROWS);
             let found = self
                 .fetch(NAMING, &self.sql.missing_error_ids, binds)
