@@ -143,8 +143,9 @@ async fn older_sessions(
     let now = now.unwrap_or_else(|| SystemClock::default().now());
     let monotonic = Timestamp::EPOCH.after(SystemClock::default().monotonic());
     let sessions = admin.sessions(now, monotonic).await?;
-    // A session without a recorded schema revision counts as one of an older release. Read the revisions after the
-    // sessions, so that a session which opens in between is not mistaken for such a one.
+    // A session without a recorded schema revision counts as belonging to an older release. So read the revisions after
+    // the sessions. In the other order, a session that opens between the two reads would be listed without its
+    // revision.
     let recorded = recorded.await?;
     let is_current = |name: &str| {
         let mut recorded = recorded.iter();

@@ -282,9 +282,11 @@ impl PostgresStoreBuilder {
         }
     }
 
-    /// Creates the pool for the store's internal statements, such as lookups and purges. A new connection of the main
-    /// pool may lead to a restored database, and so invalidates the cached numbers that stand for handlers in the
-    /// tables. This pool stores no events, so its new connections leave that cache alone.
+    /// Creates the pool for the store's internal statements, such as lookups and purges.
+    ///
+    /// The tables refer to handlers by numbers, which the store caches. Each new connection of the main pool
+    /// invalidates that cache, because the database may have been restored from a backup, and events must not be stored
+    /// with outdated numbers. This pool stores no events, so its new connections leave the cache alone.
     pub(super) fn internal_pool(
         &self,
         link: &Arc<ServerLink>,
@@ -316,7 +318,8 @@ impl PostgresStoreBuilder {
                 let (features, server) = (link.features(), link.server());
                 Box::pin(async move {
                     if features.settings && server.checks_client {
-                        // The error is ignored, because after a failover the server may lack the setting.
+                        // Ignore an error, because the connection works without this setting. After a failover, the new
+                        // server may lack the setting although `checks_client` is still true.
                         let set = sqlx::AssertSqlSafe(format!("SET {CHECK_CLIENT}"));
                         let _ = sqlx::raw_sql(set).execute(&mut *connection).await;
                     }

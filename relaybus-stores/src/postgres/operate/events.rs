@@ -1,4 +1,5 @@
-//! Queries events by id. Ids that a bus generated increase over time.
+//! Finds events by id or by id prefix, and lists the newest events. That list is sorted by id, because the ids that a
+//! bus generates increase over time.
 
 use relaybus::Result;
 use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent, invalid_cursor};
@@ -79,8 +80,8 @@ fn ranges_of(prefix: &str) -> Binds {
         (first, last, false)
     };
     let padded = (!prefix.is_empty()).then(|| texts(&[0, 0]));
-    // No id contains a NUL character. A prefix that starts with one would wrongly match the ids that are padded with a
-    // second zero byte.
+    // Skip this range if the prefix starts with a NUL character, which no id contains. The range would begin with two
+    // zero bytes, and would wrongly match the ids that are stored in the padded encoding.
     let plain = (!prefix.starts_with('\0')).then(|| texts(&[0]));
     let (firsts, lasts, uuids): (Vec<_>, Vec<_>, Vec<_>) =
         [uuids, plain, padded].into_iter().flatten().collect();

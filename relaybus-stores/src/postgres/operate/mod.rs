@@ -18,10 +18,10 @@
 //!   the step commits.
 //! - *A retry, a dead-lettering, a release, a takeover or another action.* These also increment `claims`. A step that
 //!   waited for such a row compares `claims` again and skips the row.
-//! - *A step requeues or reassigns deliveries of a key that a session is working through.* The session continues after
-//!   the last sequence number that it ran, so it could skip the earlier of them. But the step has incremented their
-//!   `claims`, and such a delivery is claimed only if it is the first of its key. The next sweep finds the earlier
-//!   ones.
+//! - *A step requeues or reassigns deliveries of a key that a session is working through.* The session continues the
+//!   key after the last sequence number that it ran. It could therefore claim a changed delivery above that number, and
+//!   skip another below it. But the step has incremented `claims`, and a run with such a delivery must start at the
+//!   key's first pending delivery. The next sweep finds that first delivery.
 //! - *A publish with the same key.* A step assigns no sequence numbers, so it does not need the key's lock.
 //! - *A publish of the same event.* Both lock the event's row to add a handler, so the second sees the first one's
 //!   change.

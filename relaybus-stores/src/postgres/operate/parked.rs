@@ -1,5 +1,5 @@
-//! Lists the dead letters that park their keys. A page's cursor holds the key's hash and the sequence number of the
-//! last one.
+//! Lists the dead letters that park their keys. A page's cursor identifies the last dead letter on the page, by its
+//! key's hash and its sequence number.
 
 use relaybus::store::operate::{Delivery, Page, invalid_cursor};
 use relaybus::{Result, registry::HandlerId};

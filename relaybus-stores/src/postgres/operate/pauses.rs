@@ -63,7 +63,8 @@ pub(super) fn target_binds(target: &PauseTarget) -> Binds {
 
 impl Inner {
     /// Reloads the session's set of paused handlers and keys. `shares` is a result row of the statement that reads lane
-    /// ownership. It also says whether any pauses exist, which usually saves the query for them.
+    /// ownership. Its column `has_pauses` says whether any pauses exist, so the pauses are queried only if there are
+    /// some.
     pub(crate) async fn reload_pauses(
         &self,
         session: &mut PostgresSession,

@@ -18,9 +18,9 @@ pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Re
     let query = AdminQuery::new("list sessions", &store.sql.open_sessions, Binds::default());
     let sessions = query.fetch(store, |row| {
         let mut ends = rows::time(row, "lease_expires_at")?.as_micros();
-        // The stored expiry is a monotonic time plus the column `ahead`: the wall clock's offset from the monotonic
-        // clock when the session opened. The variable `ahead` is that offset now, so their difference corrects for any
-        // jump of the wall clock. That works only if the session uses the same monotonic clock as this process.
+        // Correct the stored expiry for any jump of the wall clock since the session opened. The column `ahead` is the
+        // wall clock's offset from the monotonic clock at that opening. The current offset minus the stored offset is
+        // therefore the size of the jump. That holds only if the session uses the same monotonic clock as this process.
         if row.try_get::<Option<i32>, _>("clock")? == Some(clock_number()) {
             ends = ends.saturating_add(ahead.saturating_sub(row.try_get("ahead")?));
         }

@@ -125,8 +125,9 @@ impl<'a> PreparedStep<'a> {
             }
         }
         if !named.is_empty() || resumes {
-            // Another process may have added the tables and columns for queues and rate limits since this one started.
-            // New deliveries and a resume must use them, so check again.
+            // Another process may have added the schema objects for queues and rate limits since this process started.
+            // If so, new deliveries must be assigned to their queues, and a resume may have to end rate limits. So
+            // check for those objects again.
             store.detect_queues().await?;
         }
         if !named.is_empty() {

@@ -6,8 +6,9 @@
 //!   only then checks for deliveries, so it sees any that was added earlier. An event that has been erased gets no new
 //!   delivery.
 //! - *A hand-over or a requeue runs meanwhile.* It changes the delivery's row in place, so every snapshot has the row.
-//! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
-//!   unfinished, neither erases the event, and the next purge does.
+//! - *Another worker erases the same events.* Each worker skips the events that the other has locked. The worker with
+//!   the lock may still see a delivery as unfinished that the other has just completed. Then neither erases the event,
+//!   and the next purge does.
 //!
 //! To find the events that still need their payloads, the store scans the deliveries table if it is small. Otherwise it
 //! looks up each event's deliveries through indexes, as `operate/locate` does. Such a lookup misses a delivery whose
@@ -70,8 +71,8 @@ impl Inner {
             if by_lookup {
                 binds = binds.bind("keys", keys);
             }
-            // Do not prepare the statement. Only a plan that is made for these particular ids puts them into a hash
-            // table, against which the deliveries are matched.
+            // Do not prepare the statement, so that the server plans it with the actual ids. Only then does the server
+            // put the ids into a hash table. A cached plan would compare each delivery with the whole list.
             let erased = query(&erase, binds)
                 .persistent(false)
                 .execute(&mut *tx)

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use relaybus::{clock::Timestamp, store::TurnRequest};
 
-/// A backward clock jump moves due deliveries into the future, and the worker makes them due again. Each sweep repeats
-/// that for this long, to catch transactions that were open during the jump. They are assumed to end within this time.
+/// How long after a backward clock jump each sweep corrects due times again. The jump moves due deliveries into the
+/// future, and the worker makes them due again. But the worker cannot see the deliveries of a transaction that was open
+/// during the jump until it commits. Such transactions are assumed to end within this period.
 const RECHECK_PERIOD: Duration = Duration::from_secs(600);
-/// After a backward clock jump, the worker looks for delayed deliveries with due times up to this much after its last
-/// dispatch cycle before the jump. That covers the deliveries that were stored between that cycle and the jump.
+/// The assumed maximum time between a worker's last dispatch cycle and a backward clock jump. Deliveries that were
+/// stored in that gap are due later than the last time that the worker saw. So the worker corrects due times up to the
+/// time of that cycle plus this duration.
 const SINCE_THE_LAST_TURN: Duration = Duration::from_secs(60);
 
 /// A session's observations of the server's clock, from which it detects backward jumps.
@@ -19,15 +21,17 @@ pub(crate) struct ClockWatch {
     /// The storage time of the newest event, if it was in the future when the session opened, which shows that the
     /// clock had jumped back. The first dispatch cycle clears it.
     pub(crate) newest: Option<Timestamp>,
-    /// Set after a backward clock jump. Until the first value, a monotonic time, each sweep makes the deliveries that
-    /// the jump has delayed due again. The second value is the latest due time that the jump can have caused.
+    /// Set while sweeps must correct due times after a backward clock jump. The first value is the monotonic time at
+    /// which they stop. The second is the latest due time that they correct.
     recheck: Option<(Timestamp, Timestamp)>,
 }
 
 impl ClockWatch {
     /// Records the time of a dispatch cycle. Returns `Some` if the cycle must correct due times after a backward clock
-    /// jump: when it detects the jump, and at the sweeps that follow. The pair is the time from which the clock went
-    /// back (only if this cycle detected the jump) and the latest due time to correct.
+    /// jump: when it detects the jump, and at the sweeps that follow.
+    ///
+    /// The first value is the latest time seen before the jump, or `None` if an earlier cycle detected the jump. The
+    /// second value is the latest due time to correct.
     pub(crate) fn observe(
         &mut self,
         turn: &TurnRequest<'_>,

@@ -10,10 +10,12 @@ use super::plan::{
 };
 
 /// While a handler's ordering keys are found by reading one head after another from the index on keys (a *key lookup*),
-/// the usual scan of its keyed deliveries by due time reads only this many rows.
+/// the usual scan of its keyed deliveries by due time reads only this many rows. A scan of 0 rows would count as
+/// skipped, so each cycle would report that more deliveries may be due.
 const ROWS_BESIDE_KEYS: usize = 1;
-/// A key lookup, which reads one head after another from the index on keys, also visits every key in other sessions'
-/// lanes. It therefore replaces the scan by due time only if that scan read more than this many rows for each such key.
+/// A key lookup, which reads one head after another from the index on keys, also visits the keys in other sessions'
+/// lanes (*foreign* keys). That pays off only if those keys are few. So the lookup replaces the scan by due time only
+/// if that scan read more than this many rows per foreign key.
 const ROWS_PER_FOREIGN_KEY: usize = 8;
 /// When claimable keys are sought in the index on keys, this many more keys are read than the handler has free slots,
 /// because some of them will be in flight or not yet due.
@@ -53,8 +55,8 @@ pub(crate) struct Cursors {
     /// or blocked. It advances only while vacuum is held back (`mark` is set), when rereading that range would visit
     /// many dead index entries.
     passed: Cursor,
-    /// The furthest position to which the current sweep may advance `passed`, up to which later scans skip keyed
-    /// deliveries. It lies shortly before the sweep's start time.
+    /// The upper limit for `passed` during the current sweep. While `mark` is set, it lies shortly before the sweep's
+    /// start time, so that later scans still read the most recent keyed deliveries.
     may_pass: Cursor,
 }
 
@@ -83,8 +85,8 @@ impl Cursors {
         self.rewind(mark.map_or(NO_MARK, |mark| mark.changed));
     }
 
-    /// Makes the next sweep read the keyed deliveries from the due time `to` on, even if earlier sweeps found them
-    /// claimed or blocked and it would otherwise skip them.
+    /// Makes the next sweep reread the keyed deliveries that are due at `to` or later. Without this call, a sweep may
+    /// skip the deliveries that earlier sweeps found claimed or blocked (see `passed`).
     pub(crate) fn rewind(&mut self, to: Timestamp) {
         self.passed = self.passed.min(Cursor::before(to));
         self.may_pass = self.may_pass.min(Cursor::before(to));

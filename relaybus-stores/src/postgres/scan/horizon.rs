@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use crate::postgres::background::{elapsed_since, instant};
 
-/// How often a session checks whether an old snapshot keeps vacuum from removing completed deliveries. It then uses
-/// low-water marks if the xmin horizon is still older than the previous check, the deliveries table has at least 2,000
-/// dead rows, and the index `deliveries_returned`, which the marks need, is valid.
+/// How often a session checks whether vacuum is held back, in which case the session uses low-water marks. The
+/// statement `horizon` in `sql/marks.sql` lists the conditions.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// After the query that computes the low-water marks has failed, the session works without them for this long.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(60);

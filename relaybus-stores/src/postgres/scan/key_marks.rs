@@ -8,8 +8,9 @@
 //! another handler, or added to a stored event. That holds whichever session owns the lane, because a run starts at its
 //! key's first delivery, and publishers commit a key's events in the order of their sequence numbers.
 //!
-//! Returned deliveries have an index of their own. A claim reads it in the same snapshot as the run, so a mark never
-//! changes what the claim returns. There are two exceptions:
+//! Returned deliveries have an index of their own. A claim checks that index in the same snapshot as it reads the run,
+//! and starts before the mark if it finds a returned delivery there. A mark therefore never changes what the claim
+//! returns. There are two exceptions:
 //!
 //! - *A crash or a failover undoes completions.* Marks are valid only on the server that they came from, and the
 //!   session forgets them with its connection.

@@ -28,8 +28,8 @@ use crate::postgres::encoding::args::{Binds, Time};
 
 /// The low-water mark of a scan that skips nothing.
 pub(crate) const NO_MARK: Timestamp = Timestamp::from_micros(i64::MIN);
-/// Low-water marks stay at least this far in the past, so that a claim finds a newly published event without waiting
-/// for the marks to be recomputed.
+/// Low-water marks stay at least this far in the past. An event's timestamp is slightly older than its commit, and this
+/// margin normally keeps that timestamp after the marks. A claim then finds a new event before the next survey.
 const MARGIN: Duration = Duration::from_secs(1);
 /// A survey normally moves the low-water marks forward from their old values. At this interval it recomputes them from
 /// the beginning, which picks up rows that were edited by hand.
@@ -54,17 +54,19 @@ pub(crate) struct LowWaterMark {
 pub(crate) struct LowWaterMarks {
     handlers: HashMap<i16, LowWaterMark>,
     sessions: Option<Timestamp>,
-    /// The audit log number from which surveys count the steps of admin actions. The first survey sets it at or below
-    /// the oldest action that can still change deliveries, for example by requeuing them. Later surveys keep it.
+    /// Surveys detect admin actions by counting the steps in the audit log, from the entry with this number on. The
+    /// first survey chooses a number at or below the oldest unfinished action, which may still requeue deliveries.
+    /// Later surveys keep the number, so that their counts are comparable.
     first_action: Option<i64>,
     /// How many steps (transactions) the admin actions from `first_action` on have committed. A step can make
     /// deliveries pending before the marks, so when this count changes, the marks are recomputed from the beginning.
     steps: Option<i64>,
     /// The server's start time, which reveals a restart or a failover.
     pub(crate) server: String,
-    /// The last allocated delivery id at each of the last two surveys, oldest first. The next survey checks the ids
-    /// above the earlier value for new deliveries, which covers every transaction that the last survey did not see. The
-    /// later value would not be safe, because a transaction can allocate an id before it has a transaction id.
+    /// The last allocated delivery id at each of the last two surveys, oldest first. The next survey looks for new
+    /// deliveries among the ids above the older value. The newer value would not be safe, because a transaction can
+    /// allocate a delivery id before it has a transaction id. The last survey would then have counted that delivery id
+    /// without listing the transaction in `writers`.
     numbers: [i64; 2],
     /// The transactions that were open at the last survey, each with a lower bound on the ids of the deliveries that it
     /// may have inserted. Once such a transaction has ended, the next survey checks the deliveries above that bound.

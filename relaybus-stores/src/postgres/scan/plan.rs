@@ -83,8 +83,8 @@ pub(crate) struct KeyLookup {
 pub(crate) struct NextKeys {
     /// The lookup starts after this key. `None` if the previous lookup reached the last key.
     pub(crate) after: Option<i64>,
-    /// The minimum number of keys to read. It is twice the previous lookup's size if that lookup found no claimable
-    /// key, so that blocked keys are passed quickly, and otherwise 0.
+    /// The minimum number of keys to read. If the previous lookup found no claimable key, this is twice that lookup's
+    /// size, to get past blocked keys quickly. Otherwise it is 0.
     pub(crate) keys: usize,
 }
 
@@ -184,19 +184,22 @@ impl ScanPlan {
         self.continued = keys;
     }
 
-    /// Whether the cycle can claim only unkeyed deliveries, and merely check whether a keyed delivery is due.
+    /// Whether the cycle should use the cheaper statement, which claims only unkeyed deliveries and merely checks
+    /// whether a keyed delivery is due.
     pub(crate) fn want_only_unkeyed(&self) -> bool {
         self.only_unkeyed && self.continued.is_empty()
     }
 
-    /// Returns the ordering keys that the next claim need not look up again. `continued` lists the keys that this claim
-    /// looked up directly, rather than finding them by its scan. Such a key is returned if the claim took all it could
-    /// from it. That is certain if its handler had a slot left over, and the claim reached neither its limit on runs
-    /// nor its byte limit.
+    /// Returns the keys in `continued` that the next claim need not look up again, because this claim took all it could
+    /// from them. A key qualifies in two cases:
     ///
-    /// It is also assumed if a key from the scan got a slot, because keys in `continued` normally get theirs first. A
-    /// key loses that priority if it is read from its head and the scan found it as well. If that key got no slot, the
-    /// scan's cursor stays in place, so the next scan finds it again.
+    /// - Its handler had a slot left over, and the claim reached neither its limit on runs nor its byte limit.
+    /// - The claim gave one of the handler's slots to a key that only the scan found. Keys in `continued` normally get
+    ///   their slots before such a key.
+    ///
+    /// The second case has an exception: a continued key with `after` = -1 has no priority if the scan found it too.
+    /// Returning that key is still safe. If it got no slot, the scan's cursor stays in place, and the next scan finds
+    /// the key again.
     pub(crate) fn exhausted(&self, result: &ScanResult) -> Vec<(usize, i64)> {
         let is_cut = result.hit_byte_limit || result.runs() >= self.limit;
         let had_its_turn = |key: &&ContinuedKey| {

@@ -24,10 +24,11 @@
 //!    the next sweep tries a scan again.
 //! 6. *Claim freed keys directly.* A key is *freed* when its run ends. Such keys are claimed from their first delivery,
 //!    regardless of the cursor. While such keys fill the claims, the scan for other keys is skipped.
-//! 7. *Skip completed deliveries that vacuum cannot remove*, by starting at the positions from `low_water_marks`. A
-//!    blocked key keeps that position from advancing, so a sweep then also skips the keyed deliveries that earlier
-//!    sweeps have seen. Rule 6 finds those when their key's run ends. They are swept again after a late commit, an
-//!    admin action or a change of lanes, and if a freed key is not claimed between two sweeps.
+//! 7. *Skip completed deliveries that vacuum cannot remove*, by starting at the positions from `low_water_marks`. The
+//!    pending deliveries of a blocked key keep the low-water mark from advancing. So while marks are in use, a sweep
+//!    also skips the keyed deliveries that earlier sweeps found claimed or blocked. Rule 6 claims the skipped
+//!    deliveries when their key's run ends. A sweep reads them again after a late commit, an admin action or a change
+//!    of lanes, and if a freed key is not claimed between two sweeps.
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
 //! randomized tests in `starvation_tests` check this.
@@ -86,7 +87,8 @@ pub(crate) struct Scanner {
     last_claim_was_full: bool,
     /// Whether the last claim found no keyed deliveries.
     only_unkeyed: bool,
-    /// Whether the keys whose runs have just ended are likely to have enough further deliveries to fill a claim.
+    /// Whether the keys whose runs have just ended are likely to have enough further deliveries to fill a claim. A
+    /// claim can then skip the scan for other keys (rule 6).
     keys_run_deep: bool,
     /// The number of claims that have skipped the check for keyed deliveries since the last one that made it.
     keyed_checks_skipped: u8,
@@ -243,9 +245,11 @@ impl Scanner {
             || all.any(|handler| handler.next_keys.after.is_some())
     }
 
-    /// Handlers take turns at being scanned first. This moves the next cycle's starting point past the handlers that
-    /// this cycle served, and returns their number. The starting point stays if the cycle detected due keyed deliveries
-    /// without scanning them, so that the next cycle scans those.
+    /// Moves the starting point of the rotation in which handlers take turns at being scanned first. Returns how many
+    /// of the plan's handlers count as visited.
+    ///
+    /// If the cycle detected due keyed deliveries without scanning them, the starting point stays, so that the next
+    /// cycle scans the same handlers.
     fn advance_rotation(
         &mut self,
         plan: &ScanPlan,
@@ -312,9 +316,9 @@ impl Scanner {
         self.handlers[handler].set_mark(mark);
     }
 
-    /// Whether the last cycle was part of a sweep that may have missed the next deliveries of a key whose run has ended
-    /// (`freed`). While a handler has a low-water mark, sweeps skip the keyed deliveries that they have seen before, so
-    /// a normal cycle must follow and claim such a key by name.
+    /// Whether another cycle must follow to claim the keys whose run has ended (`freed`). A sweep cycle does not claim
+    /// these keys directly. If their handler has a low-water mark, the sweep's scan can miss them too, because it skips
+    /// the keyed deliveries that earlier sweeps have seen.
     pub(crate) fn has_skipped_keys(&self) -> bool {
         let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
         self.last == Pass::Sweep && self.freed.keys().any(is_marked)
@@ -342,8 +346,8 @@ impl Scanner {
         }
     }
 
-    /// Removes an ordering key from the keys whose run has ended and that wait to be claimed again, because a claim has
-    /// taken its next run or found nothing to take.
+    /// Stops claiming an ordering key directly, by removing it from `freed`. Call this when a claim has taken the key's
+    /// next run, or has found nothing to take.
     pub(crate) fn key_claimed(&mut self, handler: usize, key: i64) {
         self.freed.remove(&(handler, key));
     }

@@ -242,8 +242,8 @@ impl World {
         result
     }
 
-    /// Returns the ordering keys that the claim is given by name: those found by reading heads in key order, and those
-    /// whose run ended earlier.
+    /// Returns the ordering keys that the claim takes directly, without finding them in its scan: the claimable keys
+    /// from each handler's key lookup, and the keys whose run has ended.
     fn keys(&mut self, plan: &mut ScanPlan) -> Vec<ContinuedKey> {
         let mut all = Vec::new();
         for scan in &mut plan.handlers {

@@ -39,8 +39,8 @@ impl SweepSchedule {
         let interval = self.backoff.unwrap_or(SWEEP_INTERVAL);
         let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= interval;
         let is_time = match claim.is_partial {
-            // A claim for only some handlers starts no sweep while sweeps back off after a failure. That sweep could
-            // succeed and end the backoff, although the handler whose scan failed was not part of it.
+            // During the backoff after a failed sweep, only a claim for all handlers may start a sweep. A partial sweep
+            // could leave out the handler whose scan failed, succeed, and so end the backoff too early.
             true => self.backoff.is_none() && self.swept_at.is_none_or(is_over),
             false => self.all_swept_at.is_none_or(is_over),
         };

@@ -1,7 +1,8 @@
-//! Reads from the catalog which indexes are missing, and what their builds wait for.
+//! Reads from PostgreSQL's system catalog which indexes are missing, and what their builds wait for.
 //!
-//! The schema revision that is recorded in the tables proves nothing about an index: an operator can drop one, and a
-//! migration tool that repeats a failed build accepts the invalid index that the failure has left.
+//! The recorded schema revision does not prove that an index is usable. An operator can drop an index. And a failed
+//! build leaves an invalid index, which `CREATE INDEX IF NOT EXISTS` skips without an error when a migration tool
+//! repeats the build.
 
 use relaybus::Result;
 use relaybus::admin::words::printable;
@@ -57,8 +58,8 @@ impl Inner {
         self.select(on, &builds).await
     }
 
-    /// Logs what an upgrade waits for, whichever process runs it. A blocker's query is left out, because it can
-    /// contain the application's data.
+    /// Logs the missing indexes and the connections that block the upgrade, even if another process is running the
+    /// upgrade. A blocker's query is left out, because it can contain the application's data.
     pub(crate) async fn warn_about_wait(&self) {
         let blockers = format!(
             "string_agg(DISTINCT CASE b WHEN 0 THEN 'a prepared transaction' \

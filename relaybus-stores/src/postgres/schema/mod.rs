@@ -32,9 +32,10 @@ pub(super) type Revision = Vec<Step>;
 /// One change to the schema.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
-    /// A catalog change that locks at most one existing table, briefly. The code does not run without it.
+    /// A quick DDL change, such as a new column, that briefly locks at most one existing table. The code does not run
+    /// without it.
     Alter(&'static str),
-    /// A brief catalog change that only optional features, such as subscriptions and parked keys, need. Until it is
+    /// A quick DDL change that is needed only for optional features, such as subscriptions and parked keys. Until it is
     /// applied, the store uses statements that work without it: see [`Statements`](super::sql::Statements).
     Addition(&'static str),
     /// The primary key of the deliveries. Only logical replication needs it: PostgreSQL rejects updates and deletes on
@@ -131,7 +132,8 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::Alter(include_str!("../sql/version_3.sql").trim_ascii_end()),
     ],
     &[
-        // The due time of a delayed event, for deliveries that are added later.
+        // The due time of a delayed event. A delivery that is added to the event later needs it, so as not to run
+        // early.
         Step::Addition("ALTER TABLE {events} ADD COLUMN IF NOT EXISTS due_at timestamptz"),
         Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
         Step::Addition(include_str!("../sql/publish_function.sql").trim_ascii_end()),
@@ -143,8 +145,10 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         // that is published for logical replication and has no primary key.
         Step::PrimaryKey,
         // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.
-        // `dead > false` and `dead < true` mean `dead` and `NOT dead`. No other index has these predicates,
-        // so a statement that uses them gets this index whatever the table's statistics say.
+        //
+        // Some predicates spell `dead` as `dead > false`, and `NOT dead` as `dead < true`. The planner does not treat
+        // the spellings as equivalent. A statement can therefore select these indexes by using their spelling, whatever
+        // the table's statistics say.
         Step::Index {
             name: "{moved}",
             on: "{deliveries} (event_id) WHERE updated_at IS NOT NULL",

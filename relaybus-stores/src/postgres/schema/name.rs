@@ -1,4 +1,5 @@
-//! Keeps a store on the tables of its own schema, and warns where that may not be the schema that the user means.
+//! Keeps a store from using the tables of another schema. It also warns if the store uses the default schema while the
+//! connection's `search_path` selects a different one.
 //!
 //! The bodies of the SQL functions contain the schema's name. After the schema is renamed or copied, they would use
 //! missing tables or those of the original. `setup` replaces such functions, and until then the store does not call

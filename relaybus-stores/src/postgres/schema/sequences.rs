@@ -20,7 +20,8 @@ impl Inner {
             .fetch_with_retry(CHECKING, &self.sql.lagging_sequences)
             .await
         {
-            // A role that only publishes need not be able to read the tables.
+            // The check reads the tables, which a role that only publishes may not be allowed to do. Skip the check for
+            // such a role, so that it can still start.
             Err(error) if lacks_a_privilege(&error) => return Ok(()),
             lagging => lagging?,
         };

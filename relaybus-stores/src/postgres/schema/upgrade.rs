@@ -1,9 +1,9 @@
 //! Upgrading tables that are in use.
 //!
 //! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a starting
-//! process waits only for the steps that its code cannot run without. That process runs the remaining steps, such as
-//! index builds, in the background, whereas `complete_setup` waits for them too. The store reads from PostgreSQL's
-//! system catalog which of those steps are missing.
+//! process waits only for the steps that its code cannot run without. The remaining steps, such as index builds, are
+//! optional. `setup` runs them in the background, whereas `complete_setup` waits for them. The store reads from
+//! PostgreSQL's system catalog which optional steps are missing.
 //!
 //! Interleavings:
 //! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind
@@ -12,8 +12,8 @@
 //!   statement would hold a snapshot, and a concurrent index build waits for older snapshots. They start
 //!   as soon as the tables are usable, without waiting for indexes.
 //! - *The upgrading process stops or dies.* Its lock ends with its connection, and a polling process or the next
-//!   `setup` continues. It drops an invalid index concurrently, because a plain `DROP INDEX` would stall writers behind
-//!   a dump.
+//!   `setup` continues. If an interrupted build has left an invalid index, the upgrade drops that index concurrently. A
+//!   plain `DROP INDEX` would wait for long readers such as `pg_dump`, and writers would queue behind it.
 //! - *An index is being built without the upgrade lock*, by a migration tool or by the backend of a dead process. That
 //!   index is invalid until it is finished, so the upgrade polls until the build has ended.
 //! - *The upgrade fills a new column in a delivery that a worker has claimed.* That changes the row's physical
@@ -43,12 +43,13 @@ use crate::postgres::sql::BEGIN;
 use crate::revision::{REVISION, session_revisions};
 
 const UPGRADING: &str = "upgrade the tables";
-/// The first of the two keys of the advisory lock that a schema upgrade holds. It differs from that of the lock for
-/// creating tables, because older releases wait for that lock in a blocking statement. Such a statement holds a
-/// snapshot, for which the upgrade's concurrent index builds would in turn wait.
+/// The first of the two keys of the advisory lock that a schema upgrade holds. The upgrade cannot reuse `SETUP_LOCK`,
+/// under which tables are created, because older releases wait for `SETUP_LOCK` in a blocking statement. That statement
+/// holds a snapshot, and a concurrent index build waits for older snapshots, so each would wait for the other.
 const UPGRADE_LOCK: i32 = 0x7262_7570;
 /// The advisory lock that replaces [`UPGRADE_LOCK`] when `setup` only adds the objects for `scheduling(true)`. A
-/// starting service needs those, so it must not wait for another process's index builds under the other lock.
+/// service cannot start without these objects, and another process may hold [`UPGRADE_LOCK`] for the whole of a long
+/// index build.
 const SCHEDULING_LOCK: i32 = 0x7262_7571;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
@@ -285,8 +286,8 @@ impl Inner {
     /// wrong one.
     async fn reject_duplicate_ids(&self) -> Result<()> {
         let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
-        // The check can fail for lack of a privilege or by a timeout. Building the primary key then detects any
-        // duplicates.
+        // Continue if the query itself fails, for lack of a privilege or by a timeout. If there are duplicates,
+        // building the primary key will fail later and report them.
         match self.select(self.internal_pool().await?, duplicates).await {
             Ok(true) => Err(self.duplicate_ids()),
             _ => Ok(()),

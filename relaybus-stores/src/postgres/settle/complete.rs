@@ -16,8 +16,11 @@
 //! | A takeover comes first | It has incremented `claims`, so the function raises an error. |
 //! | A takeover comes during the message | It finds a row locked, and tries again later. |
 //! | The response is lost | The commit is in doubt, and the bus inspects the deliveries. |
-//! | The message is delayed until after that inspection | The bus releases the deliveries or runs them again. Only the first write under each token succeeds, and the message needs all of them. |
+//! | The message is delayed until after that inspection | The fencing tokens decide, as described below. |
 //! | A statement after the commit fails | The server has already confirmed the commit, so it counts. |
+//!
+//! While a message is delayed, the bus releases its deliveries or runs them again. Only the first write under each
+//! fencing token succeeds. If the bus has used even one of the tokens first, the delayed message fails as a whole.
 
 use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering;

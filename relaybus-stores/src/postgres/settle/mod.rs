@@ -10,11 +10,12 @@
 //!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
 //! - If the handler has ended the transaction that the store began, nothing is completed. See
 //!   `connection/transaction`.
-//! - A delivery that was claimed before runs alone, because it may have crashed its worker. When a worker settles a run
-//!   of several deliveries, those that stay pending with no attempt counted caused no crash, so they may *rejoin* a run
-//!   in any session. The settlement marks each by setting `error_id`, which otherwise only dead letters use, to the new
-//!   value of `claims`. The mark holds only while the two are equal, so dead-lettering removes it, and so does a
-//!   takeover or an admin action by any relaybus release.
+//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The exception is a delivery
+//!   that its worker settled as part of a longer run, and that stays pending with no attempt counted. It caused no
+//!   crash, so it may *rejoin* a run in any session. To mark such a delivery, the settlement sets `error_id`, which
+//!   otherwise only dead letters use, to the new value of `claims`. The mark is valid only while the two columns are
+//!   equal. Dead-lettering, a takeover and an admin action all increment `claims`, in every relaybus release, and so
+//!   remove the mark.
 //!
 //! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
 //! moved a row, the row is located again through the index.
@@ -44,8 +45,9 @@ const SETTLING: &str = "record the outcome of deliveries";
 /// If an event has no recorded completion time, a purge assumes that it was completed within this many seconds of being
 /// stored. The table `meta` has the same value as `slack_seconds`.
 pub(super) const SLACK_SECONDS: u64 = 3_600;
-/// Workers start recording completion times this many seconds before an event is `SLACK_SECONDS` old, the age from
-/// which purges rely on such a record. The margin exceeds a statement's timeout plus clock skew.
+/// A safety margin in seconds, by which `LATE_AFTER` is shorter than `SLACK_SECONDS`. It exceeds a statement's timeout
+/// plus clock skew. A completion whose time is not recorded therefore commits within `SLACK_SECONDS` of the event's
+/// storage, as purges assume.
 const SLACK_MARGIN: u64 = 600;
 /// A purge counts an event's retention period from its last completion. To save a write, the time of a completion is
 /// recorded only if the event was stored more than this long ago.
@@ -183,8 +185,8 @@ impl Inner {
             .collect())
     }
 
-    /// Returns the `ctid` of a lease's delivery, and whether the session holds it. If it does not, the `ctid` is
-    /// queried.
+    /// Returns the `ctid` of a lease's delivery, and whether the session has that delivery in flight under this lease.
+    /// The session remembers the `ctid` of such a delivery. For any other, this queries the database.
     async fn tid_of(&self, session: &PostgresSession, lease: &Lease) -> Result<(Tid, bool)> {
         match session.in_flight.holds(lease) {
             Some(held) => Ok((held.tid, true)),
@@ -229,9 +231,9 @@ impl Inner {
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
         if std::mem::replace(&mut session.in_flight.uncertain, true) {
-            // An earlier claim had an unknown outcome, so the low-water marks may hide pending deliveries. The next
-            // dispatch cycle would see `uncertain` and drop them, but this settlement clears that flag, so drop them
-            // here.
+            // An earlier claim had an unknown outcome, so the low-water marks may hide pending deliveries and must be
+            // dropped. Normally the next dispatch cycle does that when it sees `uncertain`. This settlement clears that
+            // flag, so it must drop the marks itself.
             self.drop_marks(session);
         }
         let rows = session.query(SETTLING, statement, binds).await?;

@@ -8,15 +8,16 @@
 -- - `now` is the time of storing, or null to use the server's clock.
 -- - `due` is the due time. If `now` is null, it is the delay instead, encoded as a time after the Unix epoch.
 -- - `version` is the version of the publisher's subscriptions, or null to skip that check.
--- - `key_locks` says how ordering keys are locked: 0 with advisory locks, 2 with rows of `busy_keys` because the
---   transaction has too many keys for those (*many-keys mode*), and 1 if the statement must count the transaction's
---   keys and decide. `append/key_locks.rs` describes the protocol.
+-- - `key_locks` says how ordering keys are locked: 0 means with advisory locks. 2 means with rows of `busy_keys`,
+--   because the transaction has too many keys for advisory locks (*many-keys mode*). 1 means that the statement must
+--   count the transaction's keys and decide. `append/key_locks.rs` describes the protocol.
 --
 -- The steps that take locks are MATERIALIZED, so that the planner neither delays a lock nor omits one whose result is
 -- unused.
 --
 -- A delivery without a key gets `updated_at` if its due time may differ from its event's time of storing, because
--- `operate/locate.rs` can then only find it through the index on such rows.
+-- `operate/locate.rs` then cannot find the delivery by its due time. It uses the index of rows with `updated_at`
+-- instead.
 
 -- name: append_one
 -- Stores one event that needs no ordering: it has no ordering key, or its publisher has exempted it from ordering.
@@ -35,9 +36,9 @@ SELECT nextval({numbers_literal}), {>available_at}, :lane, h, :id, {>size},
 FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 
 -- name: append_one_keyed
--- Stores one event with an ordering key, which it locks with an advisory lock. It stores nothing while this or any
--- other transaction has so many keys that it locks them with rows of `busy_keys` instead. The caller must then use a
--- statement that respects those rows.
+-- Stores one event with an ordering key, and locks the key with an advisory lock. A transaction in many-keys mode locks
+-- keys with rows of `busy_keys` instead, which this statement does not check. So the statement stores nothing while any
+-- transaction, including this one, is in that mode. The caller must then use a statement that locks the key's row.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key key_number lock_class slot key_locks
 -- binds: wake required version alias
 WITH locks AS MATERIALIZED (
@@ -65,19 +66,21 @@ FROM s, {^fresh}e, {/fresh}unnest(:handlers::smallint[]) AS h
 (:version::bigint IS NULL OR {#revised}pg_sequence_last_value({subscriptions_version_literal}) = :version::bigint{/revised}{^revised}to_regclass('{subscriptions_version}') IS NULL{/revised})
 
 -- name: in_transaction
--- True, or an error if the caller's transaction has ended, so that an event cannot commit without its data. `required`
--- is 0 for no check, 1 for any transaction, and 2 for one that the store has marked. In autocommit mode, one protocol
--- message both begins the transaction and creates the statement's portal (listed in `pg_cursors`), so equal timestamps
--- reveal a missing transaction. Plain SQL cannot raise an error, so the expression then reads a setting that does not
--- exist.
+-- Raises an error if the caller's transaction has ended, so that an event cannot commit without its data. Otherwise it
+-- is true. `required` is 0 for no check, 1 for any transaction, and 2 for a transaction that the store has marked with
+-- the setting `relaybus.transaction`.
+--
+-- To detect autocommit mode, it compares the start of the transaction with the creation time of this statement's portal
+-- (listed in `pg_cursors`). The two are equal in that mode, because one protocol message creates both. Plain SQL has no
+-- `RAISE`, so the expression causes the error by reading a setting that does not exist.
 CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', true) = 'open' THEN true
   WHEN :required::smallint = 1 AND NOT EXISTS (SELECT 1 FROM pg_cursors WHERE name = '' AND creation_time = transaction_timestamp()) THEN true
   ELSE current_setting('relaybus.transaction_has_ended') IS NULL END
 
 -- name: notifies_again
 -- Always true, and evaluated only to send a wake-up (`NOTIFY`) for the events being stored. Only a few transactions may
--- notify at a time, because their commits take a server-wide lock. If an earlier publish made this transaction one of
--- them, `relaybus.notifies` is on, and notifying here saves a separate round trip.
+-- notify at a time, because their commits take a server-wide lock. `relaybus.notifies` is on if this transaction
+-- already got that permission at an earlier publish (see `notify`). Notifying here then saves a separate round trip.
 CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true) = 'on'
   THEN pg_notify({channel_literal}, :wake::text)::text IS NOT NULL ELSE true END
 
@@ -86,19 +89,23 @@ CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true)
 
 -- name: may_store
 -- Whether a batch may be stored: the transaction is open, the subscriptions are current, and no event is stored under
--- one of the batch's aliases. An alias is the id that an event gets when another source has used its own id. Each alias
--- is looked up separately, because a join could be planned as a sequential scan while the table is small.
+-- one of the batch's aliases. An alias is the fallback id under which an event is stored when another source has taken
+-- its id. A stored alias therefore means that the batch contains a duplicate. Each alias is looked up separately,
+-- because a join could be planned as a sequential scan while the table is small.
 {>in_transaction} AND {>notifies_again} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
 
 -- name: delayed_until
 CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN {>available_at} END
 
 -- name: append_batch
--- Stores a batch of events, which arrives as one array for each column. An array is empty if every row has the usual
--- value, which is then `type`, `source`, `same_handlers`, `now`, `due` or null.
--- `handlers` has one element per delivery, and `firsts` and `lasts` give each event's slice of it.
--- The other columns of the deliveries are `event_ids`, `lanes`, `due_times`, `sizes`, `key_numbers` and `places`, the
--- position of each delivery's event in the batch.
+-- Stores a batch of events, which arrives as one array for each column. To keep the message small, some arrays may be
+-- empty. Every row then gets a default: the parameter `type`, `source`, `same_handlers`, `now` or `due` for the
+-- matching column, and null for other columns.
+--
+-- `handlers` has one element per delivery, and `firsts` and `lasts` give each event's slice of that array. The other
+-- columns of the deliveries are `event_ids`, `lanes`, `due_times`, `sizes`, `key_numbers` and `places`. `places` holds
+-- the position of each delivery's event in the batch.
+--
 -- Without `fresh`, the statement returns the positions of the events that it has inserted.
 -- binds: now ids stored occurred types sources correlations causations headers payloads firsts lasts handlers type source same_handlers event_dues
 -- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks wake required version aliases
@@ -106,8 +113,8 @@ WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^
   -- s: has a row only if the batch may be stored. With keys, the row holds the events' sequence numbers, drawn under
   -- the key locks.
   SELECT array_agg(number) AS numbers FROM (
-    -- 0 stands for "no sequence number", because each subscript into an array that contains a null scans all earlier
-    -- elements.
+    -- An event without a sequence number gets 0 instead of null, to keep `numbers[..]` fast. If an array contains a
+    -- null, PostgreSQL scans all earlier elements for each subscript.
     SELECT CASE WHEN k.key IS NOT NULL AND k.unordered IS DISTINCT FROM 1 THEN nextval({numbers_literal}) ELSE 0 END AS number
     FROM (SELECT unnest(:keys::text[]) AS key, unnest(:unordered::smallint[]) AS unordered) k, open) n HAVING count(*) > 0
 ), {/keyed}e AS (
@@ -147,9 +154,9 @@ FROM ({^fresh}
 SELECT t.ord FROM unnest(:ids::bytea[]) WITH ORDINALITY AS t(id, ord) JOIN e ON e.id = t.id{/fresh}
 
 -- name: lock_few_keys
--- Locks a batch's ordering keys with one advisory lock each. The batch is not stored while this or any other
--- transaction has so many keys that it locks them with rows of `busy_keys` instead, because this statement does not
--- check those rows.
+-- Locks a batch's ordering keys with one advisory lock each. A transaction in many-keys mode locks keys with rows of
+-- `busy_keys` instead, which this fragment does not check. So the batch is not stored while any transaction, including
+-- this one, is in that mode.
 few AS MATERIALIZED (
   -- few: whether the transaction stays within its limit of advisory locks on ordering keys. If `key_locks` is 1, the
   -- caller does not know the transaction's total, so this adds the batch's keys to a count in a local setting.
@@ -159,7 +166,8 @@ few AS MATERIALIZED (
   -- locks: takes the advisory lock of each key, in ascending order.
   SELECT count(*) AS held FROM (SELECT pg_advisory_xact_lock(:lock_class::int, slot) FROM few, (SELECT unnest(:slots::int[]) AS slot) s WHERE few) y
 ), open AS MATERIALIZED (
-  -- open: has a row if the batch may be stored, which is checked after the locks are taken.
+  -- open: has a row if the batch may be stored. It reads `locks`, so that it checks for transactions in many-keys mode
+  -- only after the keys are locked. `append/key_locks.rs` explains why that order matters.
   SELECT 1 FROM few, locks WHERE few AND CASE WHEN cardinality(:slots::int[]) = 0 THEN true ELSE {>no_many_keys_marker} END AND {>may_store}
 )
 
@@ -177,8 +185,10 @@ many AS MATERIALIZED (
   SELECT count(*) AS marks
   FROM (SELECT pg_advisory_xact_lock_shared(:lock_class::int, -1), set_config('relaybus.keys', '1000000000', true) FROM many WHERE many) y
 ), passed AS MATERIALIZED (
-  -- passed: waits for each ordering key's advisory lock. A transaction with too many keys to keep such locks (`many`)
-  -- skips the keys whose row in `busy_keys` it already owns, and keeps a lock only if it had to wait for it.
+  -- passed: waits until no other transaction holds a key's advisory lock. A transaction with few keys takes each lock
+  -- and keeps it. A transaction with too many keys (`many`) releases a free lock again at once. If the lock is taken,
+  -- the transaction waits for it and keeps it until the end. It skips the keys whose row in `busy_keys` it already
+  -- owns.
   SELECT slot, CASE
     WHEN many AND EXISTS (SELECT 1 FROM {busy_keys} h WHERE h.slot = s.slot AND h.owner = pg_current_xact_id()) THEN ''
     WHEN many AND pg_try_advisory_lock(:lock_class::int, slot) THEN pg_advisory_unlock(:lock_class::int, slot)::text
@@ -191,7 +201,8 @@ many AS MATERIALIZED (
   INSERT INTO {busy_keys} (slot, owner) SELECT slot, pg_current_xact_id() FROM passed WHERE waited IS NOT NULL ORDER BY slot
   ON CONFLICT (slot) DO UPDATE SET owner = EXCLUDED.owner RETURNING 1
 ), open AS MATERIALIZED (
-  -- open: has a row if the batch may be stored, which is checked after the rows are locked.
+  -- open: has a row if the batch may be stored. It counts the rows of `held`, so that every key is locked before the
+  -- next step draws sequence numbers.
   SELECT count(*) AS keys FROM held HAVING {>may_store}
 )
 
@@ -214,8 +225,9 @@ CASE WHEN :now::timestamptz IS NOT NULL THEN :due::timestamptz WHEN :due::timest
   ELSE (statement_timestamp() AT TIME ZONE 'UTC' + (:due::timestamptz - 'epoch'::timestamptz)) AT TIME ZONE 'UTC' END
 
 -- name: available_at_by_column
--- The due time of a delivery in a batch: its row's column `due`, or the parameter `due` if all rows are due at the same
--- time. If `now` is null, the value is a delay, encoded as a time after the Unix epoch, from the server's time.
+-- The due time of a delivery in a batch. It comes from the row's column `due`, or from the parameter `due` if that
+-- column is null. If `now` is null, `due` holds a delay, encoded as a time after the Unix epoch. The delay is then
+-- added to the server's time.
 CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
   WHEN coalesce(due, :due::timestamptz) = 'epoch'::timestamptz THEN statement_timestamp()
   ELSE (statement_timestamp() AT TIME ZONE 'UTC' + (coalesce(due, :due::timestamptz) - 'epoch'::timestamptz)) AT TIME ZONE 'UTC' END
@@ -226,25 +238,28 @@ CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
 nullif(greatest(pg_column_size(:payload::json) + coalesce(pg_column_size(:headers::json), 0), 4096), 4096)
 
 -- name: lock_events
--- Locks stored events in id order, as every statement does to avoid deadlocks. The headers show whether an event's
--- payload is erased. The template section `copies` adds the columns that distinguish a duplicate from another event
--- with the same id.
+-- Locks stored events in id order, as every statement does to avoid deadlocks. It returns the headers so that the
+-- caller can recognize an erased event, whose headers were replaced with a marker. The template section `copies` adds
+-- the columns that distinguish a duplicate from another event with the same id.
 SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, source, payload::text,
   CASE WHEN isfinite(coalesce(occurred_at, created_at)) THEN (extract(epoch FROM coalesce(occurred_at, created_at)) * 1000000)::bigint END
   {/copies}{^copies}{^revised}NULL::timestamptz AS {/revised}due_at {/copies}FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
 
 -- name: add_handlers
 -- Adds deliveries to stored events, for handlers that never had one, and returns the ids of those events. It skips an
--- event to which another transaction has added one of the handlers meanwhile. An added delivery can have a lower
--- sequence number than its key's completed deliveries, and claims may start their search after those. So it gets
--- `updated_at`, which puts it into an index (`returned`) that such claims also read.
+-- event to which another transaction has added one of the handlers meanwhile.
+--
+-- Each added delivery gets `updated_at`, which puts it into the index `returned` if it has a key. A claim may start its
+-- search after a key's completed deliveries, and an added delivery can have a lower sequence number. The claim then
+-- finds the added delivery through that index.
 -- binds: ids handlers sequences key_numbers lanes due_times due now
 WITH n AS MATERIALIZED (
   -- n: the deliveries to add, one per row.
   SELECT * FROM unnest(:ids::bytea[], :handlers::smallint[], :sequences::bigint[], :key_numbers::bigint[], :lanes::smallint[], :due_times::timestamptz[])
     WITH ORDINALITY AS t(id, handler, sequence, number, lane, due, ord)
 ), u AS (
-  -- u: appends the handlers to each event's list, unless the list already has one of them.
+  -- u: appends the handlers to each event's list. It skips an event whose list already has one of these handlers, so
+  -- that no handler gets a second delivery.
   UPDATE {events} e SET handlers = e.handlers || x.added FROM (SELECT id, array_agg(handler ORDER BY ord) AS added FROM n GROUP BY id) x
   WHERE e.id = x.id AND NOT e.handlers && x.added
   RETURNING e.id, nullif(greatest(octet_length(e.payload::text) + coalesce(octet_length(e.headers::text), 0), 4096), 4096) AS size{#queues},
@@ -259,7 +274,8 @@ WITH n AS MATERIALIZED (
 SELECT id FROM u
 
 -- name: require_transaction
--- A probe that fails outside a transaction. It blocks nothing extra, because the insert takes the same lock anyway.
+-- Checks that a transaction is open: `LOCK TABLE` fails outside a transaction. The insert that follows takes the same
+-- lock, so this check blocks no additional statements.
 LOCK TABLE {events} IN ROW EXCLUSIVE MODE
 
 -- name: begin_batch

@@ -6,13 +6,17 @@
 (pg_snapshot_xmax(pg_current_snapshot())::text::bigint + age(pg_snapshot_xmax(pg_current_snapshot())::xid))
 
 -- name: horizon
--- Detects that an old snapshot or a replication slot keeps vacuum from removing completed deliveries, so that scans
--- should skip them by starting at low-water marks. Returns the next transaction id, and 1 in that case, otherwise 0.
+-- Checks whether vacuum is held back: an old snapshot or a replication slot keeps it from removing completed
+-- deliveries. Scans should then start at low-water marks. Returns an array of the next transaction id and a flag.
 --
--- The result is 1 if three conditions hold. The oldest transaction id that vacuum must respect precedes `earlier_xid`,
--- the id that the previous check returned. The deliveries table has at least 2000 dead rows. And the index `returned`,
--- which the marks need, is valid. A first check uses the id of 1000 transactions ago. This connection's own
--- `backend_xmin` covers every open writer, including prepared transactions.
+-- The flag is 1 if all of these conditions hold, and otherwise 0:
+-- - The oldest transaction id that vacuum must respect precedes `earlier_xid`, the id that the previous check returned.
+--   A first check uses the id of 1000 transactions ago instead.
+-- - The deliveries table has at least 2000 dead rows.
+-- - The index `returned`, which the marks need, is valid.
+--
+-- Open writers and prepared transactions need no separate check, because they hold back this connection's own
+-- `backend_xmin`.
 ARRAY[{>next_xid}, CASE WHEN {>next_xid} - coalesce(nullif(:earlier_xid::bigint, 0), {>next_xid} - 1000) >= greatest(0,
     (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a
      WHERE a.usesysid IS NOT NULL AND (a.datid IS NULL OR a.datid = (SELECT datid FROM pg_stat_get_activity(pg_backend_pid())))),
@@ -38,10 +42,10 @@ WITH actions AS MATERIALIZED (
   -- actions: how many steps (transactions) recent admin actions have committed. A step can make deliveries pending
   -- before the low-water marks, so a change in this count means that the old marks must be ignored.
   SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
-    -- Chooses the audit log entry from which steps are counted. Later calls keep it (`first_action`). It is the oldest
-    -- unfinished action, but at least 64 entries back, because an action that has not committed yet is invisible while
-    -- later ones are visible. If more than 64 have overtaken it, its changes are missed until the low-water marks are
-    -- next computed from scratch, within five minutes.
+    -- Chooses the audit log entry from which steps are counted. Later surveys pass the result back as `first_action`.
+    -- Counting starts at the oldest unfinished action, and at least 64 entries before the newest. That margin covers an
+    -- action whose entry is not committed yet, and so is invisible. If more than 64 newer entries are visible, the
+    -- survey misses that action's changes until the marks are next computed from scratch, within five minutes.
     SELECT coalesce(:first_action::bigint,
       (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (
@@ -78,8 +82,8 @@ FROM s
 SELECT d.available_at FROM {deliveries} d WHERE d.handler = h.id AND NOT d.dead AND d.available_at < :ceiling
 
 -- name: due_keys
--- Returns in advance the ordering keys that a claim with the same binds will find, each with the lowest sequence number
--- among its scanned rows. The worker then sends that claim the low-water marks of these keys.
+-- Runs the keyed scan of the next claim on its own, to learn which keys' low-water marks the worker must send with that
+-- claim. Returns each key in this session's lanes, with the lowest sequence number among its scanned rows.
 -- binds: now handlers masks keyed_rows keyed_at keyed_id keyed_limit
 SELECT s.handler, s.key, min(s.sequence) FROM ({>scan_keyed}) s WHERE s.ours GROUP BY 1, 2
 
@@ -94,8 +98,9 @@ coalesce((SELECT least(m.mark, (
       ->> (u.handler || ' ' || u.key))::bigint AS mark OFFSET 0) m), -1)
 
 -- name: rename_session
--- Gives the session's row a new owner and the next free session number, and reassigns its lanes to that number. While
--- vacuum is held back, this keeps the unique indexes on both columns from checking ever more dead versions of the row.
+-- Renames a session to keep its claims fast while vacuum is held back. The row gets a new value of `owner` and the next
+-- free session number, and the session's lanes move to that number. The unique indexes on both columns check every dead
+-- version of the row that has the same value, and new values have no dead versions yet.
 -- binds: owner turn no renamed
 WITH free AS MATERIALIZED (
   SELECT n.no FROM (SELECT ((:no::smallint + g - 1) % 255 + 1)::smallint AS no FROM generate_series(1, 254) g) n

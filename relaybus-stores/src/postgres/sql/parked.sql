@@ -18,8 +18,8 @@ p.parked AND p.dead::int = 1
 -- name: first_parked
 -- Selects the first dead letter that parks its key. This runs with sorts disabled, so the planner uses the index of
 -- parked dead letters, the only one with this order. While that index is being built, the planner falls back to an
--- index of all dead letters. That needs the plain condition `p.dead`: with `dead::int = 1`, each claim would scan the
--- table.
+-- index of all dead letters. The fallback works only with the plain condition `p.dead`. With the cast that `is_parked`
+-- uses, each claim would scan the table during the build.
 p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 
 -- name: parked_at

@@ -2,8 +2,8 @@
 
 -- name: is_expired
 -- Whether the last completion of the event `e` is before the retention cutoff `before`. An event without a recorded
--- completion time counts as completed `slack` seconds after it was stored. The planner can turn each subquery into a
--- hash table.
+-- completion time counts as completed `slack` seconds after it was stored. In this form, the planner can run each
+-- subquery once and hash its result, instead of running it for every event.
 CASE WHEN e.created_at + make_interval(secs => :slack::float8) < :before
   THEN NOT EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at >= :before)
   ELSE EXISTS (SELECT FROM {completions} c WHERE c.event_id = e.id AND c.completed_at < :before) END
@@ -50,8 +50,8 @@ UPDATE {events} e SET payload = :payload::text::json, headers = :headers::text::
     WHERE d.event_id = ANY(:ids::bytea[]) AND {>needs_payload})
 
 -- name: needs_payload
--- Whether the delivery `d` needs its event's payload: it is unfinished, it parks its key, or dead letters keep
--- payloads.
+-- Whether the delivery `d` needs its event's payload. An unfinished delivery always does. A dead letter does if it
+-- parks its key, or if the parameter `keeps_dead` is set.
 (:keeps_dead::boolean OR NOT d.dead{#revised} OR d.parked{/revised})
 
 -- name: erase_by_lookup
@@ -83,9 +83,12 @@ SELECT pg_relation_size('{deliveries}') > 1000000
   AND EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{schema}.{moved}') AND indisvalid)
 
 -- name: lookup_finds_all
--- Whether erasing payloads can rely on index lookups (`erase_by_lookup`) to find every delivery. They find a delivery
--- without `updated_at` only if it is not dead and its handler, sequence number or due time match its event's. Release
--- 0.1.0 or a manual update can leave other rows, whose payloads would be erased too early.
+-- Whether the index lookups of `erase_by_lookup` can find every delivery. If they missed a delivery, its payload would
+-- be erased too early.
+--
+-- The lookups find every delivery that has `updated_at`. Any other delivery must not be dead, its event must list its
+-- handler, and it must have its event's sequence number. If it has no key, it must also be due at its event's
+-- `created_at`. Release 0.1.0 or a manual update can leave rows that break these conditions.
 SELECT count(*) = 0 FROM {deliveries} d JOIN {events} e ON e.id = d.event_id
 WHERE d.updated_at IS NULL AND (d.dead OR d.handler <> ALL(e.handlers) OR d.sequence IS DISTINCT FROM e.sequence
   OR d.key IS NULL AND d.available_at <> e.created_at)

@@ -1,8 +1,8 @@
 -- The admin queries of `operate/`. They run with sorts, hash joins and merge joins disabled. Each ORDER BY therefore
 -- selects an index, and rows stay in that index's order. `BETWEEN x AND x` replaces `= x` where an equality would let
--- the planner drop the column from the ORDER BY and choose another index.
--- `dead > false` and `dead < true` mean `dead` and `NOT dead`, but select specific partial indexes: see
--- `schema/mod.rs`.
+-- the planner drop the column from the ORDER BY and choose another index. `dead > false` means `dead`, and
+-- `dead < true` means `NOT dead`. These spellings make the planner use the partial indexes whose predicates are spelled
+-- the same way: see `schema/mod.rs`.
 
 -- name: handler_number
 (SELECT id FROM {handlers} WHERE name = :handler::text)
@@ -66,8 +66,9 @@ FROM {handlers} h CROSS JOIN LATERAL (
 d.handler = {>handler_number} AND d.available_at > :after::timestamptz ORDER BY d.available_at LIMIT :counted::bigint
 
 -- name: count_retries
--- Counts a handler's retries that are due after the given time. Only retries with a key have their own index, so those
--- without one are counted among the next `counted` unkeyed deliveries.
+-- Counts a handler's retries that are due after the given time. Retries with a key have an index of their own. Retries
+-- without a key do not, so the query reads only the next `counted` unkeyed deliveries and counts the retries among
+-- them. If `read` reaches `counted`, that count is a lower bound.
 -- binds: handler after counted
 SELECT count(*) AS read, count(*) FILTER (WHERE x.attempts > 0) AS unkeyed, (
   SELECT count(*) FROM (SELECT 1 FROM {deliveries} d WHERE d.attempts > 0 AND d.dead < true AND d.key IS NOT NULL AND {>due_after}) y) AS keyed
@@ -206,8 +207,9 @@ SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation
 SELECT e.id, e.key FROM {events} e WHERE e.id = ANY(:ids::bytea[])
 
 -- name: events_between
--- Finds events in the given id ranges. It scans backwards, because ids that are not UUIDs start with a zero byte and
--- sort among the lowest UUIDs, where they could use up the row limit of a search for UUIDs.
+-- Finds events in the given id ranges, and reads at most `counted` rows per range. An id that is not a UUID is stored
+-- with a leading zero byte, so such ids can lie at the low end of a range of UUIDs. The scan runs backwards, so that
+-- they cannot use up the row limit before it reaches the UUIDs.
 -- binds: firsts lasts uuids counted limit
 {>stored_event} FROM unnest(:firsts::bytea[], :lasts::bytea[], :uuids::boolean[]) AS r(first, last, uuid)
 CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id BETWEEN r.first AND r.last ORDER BY f.id DESC LIMIT :counted) e
@@ -221,10 +223,14 @@ SELECT s.owner, s.lease_expires_at, s.ahead, s.clock, ARRAY(SELECT h.name FROM {
 FROM {>all_sessions}
 
 -- name: vacuum_holder
--- Finds the backend, prepared transaction or replication slot that holds the oldest transaction id that vacuum must
--- respect. Every snapshot on the server inherits the id of the oldest writing transaction, so writers count in all
--- databases, and win a tie. A WAL sender for a standby has no database. A logical slot holds back only the catalogs,
--- and has no `xmin`. Every role sees these columns, except for other roles' `xact_start`.
+-- Finds what holds vacuum back: the backend, prepared transaction or replication slot with the oldest transaction id
+-- that vacuum must respect.
+-- - A writing transaction counts in any database, because every snapshot on the server inherits the oldest writer's id.
+--   If a writer and a snapshot have the same id, the writer is the cause and is reported.
+-- - A snapshot counts only in this database, or if its backend has no database, like the WAL sender for a standby.
+-- - A logical slot holds back only the system catalogs. It has no `xmin`, and so is left out.
+--
+-- The query needs no privilege, except that the `xact_start` of other roles is hidden without one.
 SELECT h.kind, h.name, quote_literal(h.name) AS literal, h.role, h.database, nullif(h.application, '') AS application, h.since,
     age(h.id)::bigint AS transactions,
     (SELECT pg_stat_get_dead_tuples(typrelid) FROM pg_type WHERE oid = pg_typeof(NULL::{deliveries})) AS dead_rows
@@ -244,11 +250,15 @@ WHERE h.id IS NOT NULL
 ORDER BY age(h.id) DESC, h.rank, h.since LIMIT 1
 
 -- name: lock_holders
--- Finds the server connections that are at the start of each chain of long lock waits in this database. It reads none
--- of the store's tables, which may be locked. Every role sees `pg_locks`, whose `waitstart` exists since PostgreSQL 14.
--- The fallback, `query_start`, is hidden for other roles. The query ignores waiting index builds and vacuums, the
--- application's own advisory locks, and a blocking transaction that began less than two seconds ago, as is normal when
--- many publishers use one ordering key.
+-- Finds the server connections that cause long lock waits in this database: the blocker at the start of each chain of
+-- waits. It reads none of the store's tables, which may be locked.
+--
+-- A wait's start comes from `pg_locks.waitstart`, which every role can read. Before PostgreSQL 14, the query falls back
+-- to `query_start`, which is hidden for the connections of other roles.
+--
+-- The query ignores waiting index builds and vacuums, and the application's own advisory locks. It also ignores a
+-- blocker whose transaction began less than two seconds ago, because short blockers are normal when many publishers use
+-- one ordering key.
 WITH RECURSIVE locks AS MATERIALIZED (
   SELECT l.*, CASE WHEN NOT l.granted THEN (to_jsonb(l) ->> 'waitstart')::timestamptz END AS began FROM pg_locks l
   WHERE NOT l.granted OR l.locktype = 'tuple'

@@ -1,5 +1,6 @@
--- Statements for scheduling queues and rate limits. `dead < true` means `NOT dead`. Only the queue index has this
--- predicate together with `key IS NULL`, so the planner uses that index for these statements and for no others.
+-- Statements for scheduling queues and rate limits. They write `NOT dead` as `dead < true` to select the queue index,
+-- the only partial index whose predicate has that spelling together with `key IS NULL`. The planner therefore uses that
+-- index for these statements and for no others.
 --
 -- The queue index is built in the background, and until then a statement that needs it would scan the table once per
 -- queue. So both searches (`oldest_queued` and `first_of_queues`) report in their third column whether the index is
@@ -25,7 +26,8 @@
         {#unindexed}d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL{/unindexed} AND {>due_after_cursor}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
-  -- picked: the deliveries to claim, which are those that start within the byte limit.
+  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so only the
+  -- last event can exceed that limit.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
@@ -71,7 +73,8 @@ SELECT queue, available_at, has_index FROM q WHERE n > 0 OR NOT has_index ORDER 
 
 -- name: queues_of_batch
 -- Looks up an event's scheduling queue and tenant by the event's id, in a JSON object built from the batch that is
--- being published. Unlike a join, this keeps the order of the rows.
+-- being published. A join could reorder the rows, and the deliveries would then not get their ids in the order of the
+-- batch.
 (SELECT jsonb_object_agg(encode(b.id, 'hex'), jsonb_build_array({queue_of_headers}, {tenant_of_headers}))
   FROM (SELECT unnest(:ids::bytea[]) AS id, unnest(:headers::json[]) AS headers) b WHERE headers IS NOT NULL) -> encode(id, 'hex')
 

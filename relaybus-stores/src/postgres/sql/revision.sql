@@ -29,9 +29,10 @@ WHERE c.relrowsecurity AND row_security_active(c.oid)
 
 -- name: lagging_sequences
 -- Lists the store's sequences whose value is lower than a number that the stored rows already use, each with the
--- highest number in use. Each sequence is read after the snapshot was taken, so a concurrent publish cannot make it
--- look behind. The events have no index on their sequence numbers, so they are scanned only if the sequence is unused
--- or already known to be behind.
+-- highest number in use. A concurrent publish cannot cause a false result: the rows come from the statement's snapshot,
+-- and each sequence is read later, when it can only be higher. Finding the events' highest sequence number takes a full
+-- scan. So the statement does that only if the sequence was never used, or if it is already behind the deliveries or
+-- the sessions.
 WITH numbers AS MATERIALIZED (
   SELECT pg_sequence_last_value({numbers_literal}) AS last,
     greatest((SELECT max(id) FROM {deliveries}), (SELECT max(epoch) FROM {sessions})) AS used
@@ -50,9 +51,10 @@ SELECT s::text, 1 FROM to_regclass('{subscriptions_version}') s
 WHERE CASE WHEN has_sequence_privilege(s, 'UPDATE') AND current_setting('transaction_read_only') = 'off' THEN pg_sequence_last_value(s) IS NULL END
 
 -- name: advance_sequence
--- Advances a sequence that is behind the stored rows past `highest`, the highest number in use. The advisory lock keeps
--- a second process from setting the sequence back, and the margin of 100000 covers the numbers that publishers allocate
--- meanwhile.
+-- Advances a sequence that is behind the stored rows past `highest`, the highest number in use. The margin of 100000
+-- covers the numbers that publishers allocate meanwhile. Under the advisory lock, a second process sees that the
+-- sequence is already advanced. Otherwise its `setval` could move the sequence back over numbers that were allocated in
+-- between.
 WITH locked AS MATERIALIZED (SELECT pg_advisory_xact_lock({lock_class}::bigint))
 SELECT setval(:sequence::text::regclass, :highest::bigint + 100000) FROM locked
 WHERE coalesce(pg_sequence_last_value(:sequence::text::regclass), 0) < :highest::bigint

@@ -32,7 +32,8 @@ SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner
 -- name: locks_since
 -- The time since which the server has kept its advisory locks, in microseconds: its start, or its last recovery from a
 -- backend crash. Such a crash releases all locks and resets the statistics, but does not change the start time. A
--- manual reset of the statistics looks the same, and merely invalidates the existing liveness locks.
+-- manual reset of the statistics is mistaken for such a crash. That is safe: the existing liveness locks are then
+-- ignored, and only the leases of their sessions count.
 (extract(epoch FROM greatest(pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time())) * 1000000)::bigint
 
 -- name: start_in_key
@@ -41,7 +42,8 @@ SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner
 ({>locks_since} & 4294967295)
 
 -- name: lock_missing
--- Whether the liveness lock of session `s` is missing: it is free, and was acquired since the server last started. The
+-- Whether session `s` has lost its liveness lock. The lock must be free, and its key must date from the current server
+-- start. A restart frees every lock, so a free lock from an earlier start does not show that its worker has died. The
 -- start time is more expensive to read, so it is checked only if the lock is free.
 CASE WHEN s.life IS NULL THEN false
     WHEN pg_try_advisory_xact_lock_shared(s.life) THEN s.life & 4294967295 = {>start_in_key} ELSE false END
@@ -66,7 +68,8 @@ SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.owner = :owner AN
 UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING owner, no, in_flight, scan_to
 
 -- name: halt
--- Advances a session's statement number by 2^40, so that any statement it has already sent claims nothing.
+-- Keeps the statements that a session has already sent from claiming anything. A statement claims only if its number is
+-- higher than the `turn` in the session's row, so this raises `turn` by 2^40.
 UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 
 -- name: shares
@@ -129,8 +132,9 @@ EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND in
 
 -- name: held_rows
 -- The deliveries that a session may be running, found by the ids in `in_flight`. The cast `dead::int` keeps the planner
--- from using the indexes by due time instead of the primary key. Tables of schema revision 3 have no primary key, so
--- there `a` and `b` each scan one of those indexes.
+-- from using the indexes by due time instead of the primary key. Tables of schema revision 3 have no primary key. For
+-- them, the statement uses the CTEs `a` (unkeyed) and `b` (keyed) instead of `by_id`, and each scans an index by due
+-- time.
 -- binds: handlers scan_to in_flight
 WITH by_id AS MATERIALIZED (
   SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d

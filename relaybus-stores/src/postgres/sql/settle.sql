@@ -51,18 +51,19 @@ SELECT id FROM done
 -- and the delivery's id if the row was deleted.
 --
 -- It also sets a TCP timeout of 15 seconds, so that the delivery's row does not stay locked for TCP's default of a
--- quarter of an hour if the worker's machine goes down. This small response is all that the worker has left to read, so
--- a missing acknowledgement means that its machine is down. The timeout is set only on Linux, because servers on other
--- systems would log that they do not support it.
+-- quarter of an hour if the worker's machine goes down. The server then closes the connection if the data that it sent
+-- stays unacknowledged that long. A slow worker cannot cause that, because only this small response is left to send,
+-- and a running machine acknowledges it even before the worker reads it. The timeout is set only on Linux, because
+-- servers on other systems would log that they do not support it.
 -- binds: late_before now handler due_at id claims
 {>complete}
 SELECT (current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open')::int::bigint, (SELECT id FROM done),
   CASE WHEN version() LIKE '%linux%' THEN set_config('tcp_user_timeout', '15000', true) END
 
 -- name: lock_delivery
--- Returns a delivery's fencing counter and ctid, after waiting for any transaction that may be completing it. That
--- transaction may be abandoned, so the lock timeout keeps the caller from occupying one of the store's few connections
--- for long. The caller retries after a timeout.
+-- Returns a delivery's fencing counter and ctid, after waiting for any transaction that may be completing it. If that
+-- transaction was abandoned, the wait could be long and would occupy one of the store's few connections. So the
+-- statement sets a short lock timeout. The caller retries after a timeout.
 -- binds: handler due_at id
 SELECT claims, ctid AS tid FROM {deliveries} d
 WHERE d.handler = :handler AND d.available_at = :due_at AND d.id = :id AND NOT d.dead AND {>by_key}

@@ -85,7 +85,8 @@ SELECT 1 FROM {sessions} WHERE :from::smallint = ANY(handlers) LIMIT 1
 
 -- name: lock_for_hand_over
 -- Locks the next batch of deliveries to reassign to another handler. It waits for locked rows instead of skipping them,
--- because a skipped row may be the first delivery of its key.
+-- because a skipped row may be the first delivery of its key. The other handler would then get the key's later
+-- deliveries first, and could run them out of order.
 -- binds: from limit
 WITH letters AS (
   SELECT d.ctid AS tid, d.event_id FROM {deliveries} d

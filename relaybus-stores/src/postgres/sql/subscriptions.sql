@@ -52,8 +52,9 @@ SELECT s.type, s.handler, g.seen_at FROM {subscriptions} s JOIN {>given_subscrip
 ORDER BY s.type, s.handler FOR UPDATE OF s
 
 -- name: note_change
--- Increments a counter in `meta` if any subscription has changed. Publishers and the SQL function `publish` detect from
--- this row that their snapshot has outdated subscriptions.
+-- Increments a counter in `meta` if any subscription has changed. Publishers and the SQL function `publish` use that
+-- row to check their snapshot: if the row was updated after the snapshot was taken, the snapshot shows outdated
+-- subscriptions.
 UPDATE {meta} SET value = value + 1 WHERE name = 'subscriptions' AND (SELECT count(*) FROM changed) > 0
 
 -- name: add_subscriptions

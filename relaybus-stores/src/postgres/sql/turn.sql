@@ -3,9 +3,9 @@
 --
 -- `running` has the ids of the deliveries that stay in flight. `done_at`, `done_ids` and `done_claims` have the ctid,
 -- id and fencing counter of each completed delivery, and `late` has the ids of those whose completion time must be
--- recorded for purges. `always` updates the session's row even if nothing is claimed. `row_at` is the ctid at which
--- that row was last written. It avoids a lookup by owner, which visits every dead version of the row while an old
--- snapshot prevents pruning.
+-- recorded for purges. `always` updates the session's row even if nothing is claimed. `row_at` is the ctid at which the
+-- session's row was last written, so that the statement can go straight to the row. A lookup by owner would visit every
+-- dead version of the row, and those pile up while an old snapshot exists.
 
 -- name: delete_done
 DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
@@ -100,9 +100,9 @@ NULL::bigint AS rn, NULL::bigint AS id, NULL::tid AS tid, NULL::smallint AS hand
   NULL::text AS event_key, NULL::bytea AS correlation_id, NULL::bytea AS causation_id, NULL::json AS headers, NULL::json AS payload
 
 -- name: scan_keyed
--- Reads each handler's due keyed deliveries after its cursor. Rows in this session's lanes (the bitmap `mask`) are only
--- flagged as `ours`, after the limit. Filtering by lane could make the scan read a million followers in other sessions'
--- lanes.
+-- Reads each handler's due keyed deliveries after its cursor, in all lanes. `ours` flags the rows in this session's
+-- lanes (the bitmap `mask`). The scan does not filter by lane, because the row limit would then not bound its work: it
+-- could read a million followers in other sessions' lanes before it finds a match.
 SELECT x.*, get_bit(h.mask, x.lane) <> 0 AS ours
 FROM unnest(:handlers::smallint[], :keyed_rows::int[], :keyed_at::timestamptz[], :keyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
 CROSS JOIN LATERAL (
@@ -142,8 +142,8 @@ LIMIT :keyed_limit::int
   -- heads: the ordering keys that this claim may take, except those in flight or paused. They come from the scan of due
   -- deliveries or from the parameter `on_keys`, which names keys such as those whose run has just ended.
   SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, CASE WHEN max(u.after) < 0 THEN {>key_mark} ELSE -1 END AS mark{/marks}{#revised},
-    -- The sequence number at which a parked dead letter ends the run. If these handlers have no parked dead letters,
-    -- one lookup establishes that for all keys.
+    -- parked_at: the sequence number of the key's first parked dead letter, before which a run must end. The CASE first
+    -- checks once whether these handlers have any parked dead letter, which usually saves a lookup per key.
     coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>first_parked})
       THEN {>parked_at} END, 9223372036854775807) AS parked_at{/revised} FROM (
     SELECT handler, key, -1::bigint AS after, available_at AS at FROM scanned WHERE ours
@@ -164,10 +164,10 @@ LIMIT :keyed_limit::int
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
-  -- Restricts deliveries that were claimed before (not `clean`). Such a delivery runs alone, because it may have
-  -- crashed its worker, unless that worker marked it as safe (`rejoins`). Its run must also start at the key's first
-  -- pending delivery. This search began after the sequence number `h.after`, and an operator may have requeued earlier
-  -- deliveries together with this one.
+  -- A delivery that was claimed before (not `clean`) is subject to two rules.
+  -- - It runs alone, because it may have crashed its worker, unless that worker marked it as safe (`rejoins`).
+  -- - Its run must start at the key's first pending delivery. An operator may have requeued it together with earlier
+  --   deliveries, which the search above misses if they are at or below the sequence number `h.after`.
   WHERE r.due AND (r.clean OR (r.pos = 1 OR r.rejoins) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))
@@ -176,7 +176,8 @@ LIMIT :keyed_limit::int
   -- first, then other keys from the parameter `on_keys` that the scan did not find, then the scanned keys by due time.
   SELECT handler, key, row_number() OVER (PARTITION BY handler ORDER BY after DESC, at NULLS FIRST) AS n FROM runs WHERE pos = 1
 ), chosen AS MATERIALIZED (
-  -- chosen: interleaves unkeyed deliveries and keys, and the handlers, up to each handler's slots and the limit.
+  -- chosen: shares the claim fairly. Within each handler, unkeyed deliveries and keys alternate until the handler's
+  -- slots are full. The handlers then take turns until the claim has `limit` runs.
   SELECT z.* FROM (
     SELECT y.handler, y.key, y.id, y.hn, row_number() OVER (ORDER BY y.hn, y.handler) AS rn FROM (
       SELECT x.*, row_number() OVER (PARTITION BY x.handler ORDER BY x.n, x.kind) AS hn FROM (
@@ -193,7 +194,8 @@ LIMIT :keyed_limit::int
     SELECT c.rn, r.pos, r.id, r.event_id, r.handler, r.key, r.sequence, r.lane, r.attempts, r.claims, r.available_at, r.size, r.tid
     FROM chosen c JOIN runs r ON r.handler = c.handler AND r.key = c.key) p
 ), picked AS MATERIALIZED (
-  -- picked: the deliveries to claim, which are those that start within the byte limit.
+  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so only the
+  -- last event can exceed that limit.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint ORDER BY rn, pos
 ), {>recorded}
 SELECT (SELECT array_agg(id) FROM done) AS done, {>outcome}, (SELECT count(*) FROM unkeyed) AS unkeyed, {>is_heavy},
@@ -233,7 +235,8 @@ WITH done AS (
       {>due_unkeyed_rows}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
-  -- picked: the deliveries to claim, which are those that start within the byte limit.
+  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so only the
+  -- last event can exceed that limit.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},

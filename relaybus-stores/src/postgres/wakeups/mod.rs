@@ -56,10 +56,11 @@ use crate::waking::{Listeners, WakeTargets};
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the listening connection may be silent before it is tested.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The wait between two tries to replace the lost connection that listens for notifications and holds the liveness
-/// lock. The first `QUICK_TRIES` use the shorter `QUICK_RECONNECT`, because a worker that has lost that lock may soon
-/// have to cancel its handlers. It must learn quickly whether the server has restarted, in which case the lost lock
-/// causes no takeover and the handlers can continue.
+/// The wait between two tries to reopen the connection that listens for notifications and holds the liveness lock.
+///
+/// The first `QUICK_TRIES` use the shorter `QUICK_RECONNECT`. A worker that has lost its liveness lock may soon have to
+/// cancel its handlers, but not if a server restart was the cause, because a restart leads to no takeover. The quick
+/// tries let the worker detect a restart in time.
 const RECONNECT: Duration = Duration::from_secs(1);
 const QUICK_RECONNECT: Duration = Duration::from_millis(50);
 const QUICK_TRIES: u32 = 20;
@@ -181,7 +182,7 @@ impl Wakeups {
         self.remote.as_ref().is_some_and(|remote| {
             let may = remote.notify_permit.swap(false, Ordering::AcqRel);
             if may {
-                // Wake the task that sends notifications, because it also sets `notify_permit` again after
+                // The permit is now used up. Wake the task that sends notifications, which restores the permit after
                 // `NOTIFY_INTERVAL`.
                 self.wake_sender(remote);
             }
@@ -286,8 +287,8 @@ impl Sending {
     }
 
     /// Sends at most one notification per [`NOTIFY_INTERVAL`]. Each names the handlers and lanes that have newly
-    /// committed deliveries, and repeats those of application transactions that may have committed since they
-    /// published.
+    /// committed deliveries. It also repeats the handlers and lanes of earlier publishes in the application's
+    /// transactions, because the store cannot see when those transactions commit.
     async fn run(self) {
         let mut connection: Option<PgConnection> = None;
         let mut repeats = Repeats::new(NOTIFY_INTERVAL);

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use crate::waking::WakeTargets;
 
 /// The longest wait between two repeated wake-ups for a recent publish, whose transaction may not have committed yet.
-/// Publishes of twice this age are merged into a set that is repeated less often.
+/// Once a publish is twice as old as this wait, it moves from `recent` to `old`, where it is repeated less often.
 const MAX_RECENT_WAIT: Duration = Duration::from_millis(2_560);
-/// While publishes are frequent, the wake-up for a recent publish, whose transaction may still be open, is repeated
-/// whenever the publish's age divided by this number has passed.
+/// Limits how often new publishes cause the wake-up of an earlier publish to be repeated. The time since its last
+/// wake-up must be at least the earlier publish's age divided by this number: 100 ms at an age of 800 ms.
 const REPEATS_PER_AGE: u32 = 8;
 const MAX_AGE: Duration = Duration::from_secs(60);
 
@@ -26,8 +26,9 @@ pub(crate) struct Repeats {
     /// is published.
     wait: Option<Duration>,
     recent: Vec<Recent>,
-    /// The wake-ups for publishes that are more than a few seconds old, merged into a few sets. Each set accepts
-    /// further ones only for [`MAX_AGE`], so that they expire under steady traffic too.
+    /// The wake-ups for publishes that are more than a few seconds old, merged into a few sets. A set expires by the
+    /// age of its newest publish. It therefore accepts publishes only for [`MAX_AGE`], or steady traffic would keep it
+    /// from ever expiring.
     old: Vec<Old>,
 }
 
@@ -41,7 +42,7 @@ struct Old {
     targets: WakeTargets,
     /// When the oldest publish whose wake-up is merged into this set took place.
     began: Instant,
-    /// When the newest publish whose wake-up is merged into this set took place. The set is repeated each time that age
+    /// When the newest publish in this set took place. The set's wake-up is repeated each time the age of that publish
     /// has doubled.
     since: Instant,
     due: Instant,
@@ -65,8 +66,9 @@ impl Repeats {
     }
 
     /// Returns the handlers and lanes to wake now, because their publishing transactions may have committed.
-    /// `uncommitted` adds those of new publishes. `is_new` is `true` if a publish caused this call, and `false` if the
-    /// time from [`Self::wait`] has elapsed.
+    ///
+    /// `uncommitted` has the handlers and lanes of the publishes since the last call, which are tracked from now on.
+    /// `is_new` is `true` if a publish caused this call, and `false` if the time from [`Self::wait`] has elapsed.
     pub(crate) fn take(
         &mut self,
         uncommitted: WakeTargets,
@@ -91,8 +93,8 @@ impl Repeats {
                 one.sent = now;
             }
         }
-        // `old` holds the wake-ups for older publishes, which are repeated each time their age has doubled. Repeat them
-        // now if they would become due before the next call.
+        // A set in `old` is repeated each time its age has doubled. While `recent` has entries, they determine the time
+        // of the next call. So repeat a set early if it would become due before that call.
         let next: Instant = now + self.wait.unwrap_or_default();
         self.old.retain_mut(|old| {
             if old.due > next {

@@ -15,8 +15,8 @@
 //! - *A completion matches no delivery*, because the session was taken over or an earlier result was lost. The whole
 //!   transaction is rolled back, and the completions are repeated one at a time to find the result of each.
 //! - *A delivery is inserted between a head and its followers after the claim.* The run continues with the followers
-//!   that it has, because each completion promotes the next one by its sequence number, which the claim recorded. The
-//!   new delivery runs afterwards.
+//!   that it claimed. Each completion names the run's next delivery by its sequence number, and makes that delivery the
+//!   key's head. The new delivery runs afterwards.
 //! - *Another worker has begun a takeover, and marked the session as ended.* The cycle claims nothing. Its completions
 //!   still apply to the rows that the session still owns.
 
@@ -89,9 +89,9 @@ impl Inner {
                 turn.more = true;
                 break;
             }
-            // A cycle with nothing to write first checks with a plain read (`is_due`) whether anything is due. Skip
-            // even that read if the dispatcher only asked which priority or tenant queues have deliveries, there is no
-            // handler to claim for, and the paused handlers, which that read would load, are known.
+            // A cycle with nothing to write first checks with a plain read (`is_due`) whether anything is due. That
+            // read also loads the paused handlers. It is unnecessary if the pauses are already loaded and the cycle
+            // claims for no handler, but only searches for priority or tenant queues that have deliveries.
             let only_searches =
                 handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
             if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {

@@ -1,9 +1,9 @@
 //! Claims deliveries for *scheduled* handlers: those whose deliveries are divided into queues by priority and tenant.
 //! The dispatcher chooses the queues.
 //!
-//! A claim from queues is an ordinary dispatch cycle whose candidates come from the table `queued`. That table also
-//! contains the heads of keys, so it covers all claimable deliveries of a scheduled handler, and other claims leave
-//! such handlers out.
+//! A claim from queues is an ordinary dispatch cycle whose candidates come from the table `queued`. That table lists
+//! all claimable deliveries of a scheduled handler: those without a key, and the head of each key. A claim that does
+//! not use queues therefore skips scheduled handlers.
 
 use relaybus::event::Priority;
 use relaybus::store::Run;
