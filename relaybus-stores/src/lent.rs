@@ -1,9 +1,12 @@
 //! Recognizes the connections of the stores' own transactions when application code publishes through them.
 //!
-//! A handler gets the database client's plain connection type, which does not show who began its transaction. The store
-//! must know, because a handler can end the store's transaction early. A nested `begin` then opens a new top-level
-//! transaction, and an event published there would commit without the handler's earlier writes. A connection is
-//! recognized by its address, which a box keeps stable.
+//! A handler gets the database client's plain connection type, which does not show whether the store or the application
+//! began the transaction. A publish must know that, because for the store's transactions it is not enough that some
+//! transaction is open. A handler can end the store's transaction early, and its next `begin` then opens a new
+//! top-level transaction instead of a nested one. An event published in that new transaction would commit without the
+//! handler's earlier writes.
+//!
+//! The stores recognize their connections by memory address. Each transaction is boxed, so the address does not change.
 
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};

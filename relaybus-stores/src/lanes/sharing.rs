@@ -25,8 +25,9 @@
 //!   yields.
 //! - *A slot is free for a moment between two calls.* A worker reports a spare slot only when two consecutive checks
 //!   find one.
-//! - *A worker that has yielded gets a free slot.* It asks for its share of the lanes, but the others do not count its
-//!   slot as spare until its next check with that share. By then the backlog has filled its slots.
+//! - *A worker that has yielded gets a free slot.* It asks for its share of the lanes. The others count its slot as
+//!   spare only if it is still free at the first check after the worker has received that share. Under a backlog, the
+//!   new lanes have filled the slot before that check.
 //! - *One worker has a spare slot, and many are full.* The full workers wait longer before they yield, so those with
 //!   the longest calls yield first.
 //! - *A worker of release 0.4.0 does not report its slots.* The others assume that it has a spare slot only while it
@@ -45,13 +46,12 @@ const YIELD_DELAY: Duration = Duration::from_millis(1_500);
 /// The longest time between two checks of the lanes, whatever the poll interval, for a worker that has given its idle
 /// lanes away or expects to get lanes.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Occupied slots make a worker count as full only once all of them have been occupied for this long, or if they were
-/// also occupied when it last checked the lanes. One brief handler call therefore does not count. A worker can also
-/// report that it has no slot to spare for other reasons, such as a shutdown.
+/// Keeps one brief handler call from making a worker count as full. A worker whose slots are all occupied counts as
+/// full only if they have been occupied for this long, or if its previous check also found them all occupied.
 const MIN_FULL: Duration = Duration::from_millis(250);
-/// A worker with no free slot waits for [`YIELD_DELAY`] before it gives its idle lanes away. The wait is multiplied by
-/// the ratio of such workers to those with a spare slot, up to this factor, so that not all give their lanes away at
-/// once.
+/// The maximum factor by which [`YIELD_DELAY`] is multiplied. The factor is the number of full peers divided by the
+/// number of peers with a spare slot, and at least 1. The longer delay keeps many full workers from all giving their
+/// idle lanes to a few spare slots at once.
 const MAX_YIELD_DELAY_FACTOR: usize = 4;
 
 /// The ownership of one handler's lanes, as a worker has read it from the store.
@@ -105,8 +105,8 @@ impl Slots {
 pub(crate) struct Load {
     pub(crate) is_draining: bool,
     pub(crate) full_for: Option<Duration>,
-    /// The lanes in which this worker has recently postponed a delivery because it cannot handle it, but a newer or
-    /// healthier worker may. The worker gives these lanes away.
+    /// The lanes in which this worker has recently postponed a delivery that it cannot handle. Another worker, such as
+    /// one with newer code, may be able to handle the delivery, so this worker gives these lanes away.
     pub(crate) declined: LaneSet,
 }
 
@@ -153,8 +153,9 @@ pub(crate) struct OwnedLanes<const ALL: usize = LANES> {
     /// How many times in a row the worker has read the lane owners and found `epoch` unchanged, which means that no
     /// lane changed its owner.
     unchanged: u8,
-    /// Whether all slots were occupied when the worker last read the lane owners. `was_full` is whether the worker then
-    /// had no slot to offer, which ignores brief calls but includes a shutdown.
+    /// Two results of the worker's previous check. `was_occupied` is whether all slots were occupied, however briefly.
+    /// `was_full` is whether the worker had no slot to offer to its peers: it counted as full (see [`MIN_FULL`]), was
+    /// shutting down, or had given away declined lanes.
     was_occupied: bool,
     was_full: bool,
 }
@@ -175,9 +176,9 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         busy: impl Fn() -> LaneSet,
     ) -> Decision {
         let has_new: bool = self.sync_with_store(ownership);
-        // Another worker's free slot normally counts as spare only once that worker owns an equal share of the lanes.
-        // If no lane has changed its owner in the last two calls, it will not reach that share, so its slot counts
-        // anyway.
+        // Another worker's free slot normally counts as spare only once that worker owns its share of the lanes. If two
+        // checks in a row have found the lane owners unchanged, no more lanes are moving to that worker, so its free
+        // slot counts even below its share.
         let totals: PeerTotals = PeerTotals::of(ownership, ALL, self.unchanged >= 2);
         let left: Option<Duration> = (totals.yield_delay().zip(load.full_for))
             .map(|(yield_delay, full_for)| yield_delay.saturating_sub(full_for));
@@ -220,8 +221,9 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         };
         let wants: bool = has_slot && active + self.releasing.count() + take < totals.share;
         let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
-        // A wake-up for a lane without an owner reaches no worker. A worker that expects lanes therefore checks again
-        // soon, so that they do not stay free for a long poll interval.
+        // A wake-up for a lane without an owner reaches no worker. If this worker wants lanes and a peer has more than
+        // its share, that peer is likely to release some. Check again soon, so that the released lanes do not stay
+        // without an owner for a long poll interval.
         let expects_lanes: bool =
             wants && ownership.peers.iter().any(|peer| peer.lanes > totals.share);
         Decision {
@@ -256,8 +258,8 @@ impl<const ALL: usize> OwnedLanes<ALL> {
 
     /// Stops claiming from up to `count` of `lanes`, idle ones first.
     fn start_releasing(&mut self, lanes: LaneSet, count: usize, busy: LaneSet) {
-        // Give away the highest lanes first. Workers take the lowest free lanes first, so this keeps those taken
-        // earliest.
+        // Among the idle lanes, and then among the busy ones, give away the highest numbers first. Workers take free
+        // lanes in ascending order, so a worker tends to keep the lanes that it took first.
         let mut lanes: Vec<u8> = lanes.lanes().rev().collect();
         lanes.sort_by_key(|&lane| busy.has(lane));
         for lane in lanes.into_iter().take(count) {
@@ -291,12 +293,13 @@ impl<const ALL: usize> OwnedLanes<ALL> {
 #[derive(Debug, Default)]
 struct PeerTotals {
     share: usize,
-    /// The number of lanes that each worker with a free slot owns once the free lanes are divided evenly.
+    /// The number of lanes up to which a worker with a free slot takes free lanes. It is the number of lanes that full
+    /// peers do not own, divided evenly among the remaining workers and rounded up.
     level: usize,
     /// The total number of lanes that the other workers which ask for lanes still need to reach an equal share.
     wanted: usize,
-    /// The total number of lanes that the workers with a spare slot can accept. Each may own up to twice an equal
-    /// share, plus one lane.
+    /// How many more lanes the other workers with a spare slot can accept in total, if each may own up to
+    /// `2 * share + 1`. It limits how many of its declined lanes (`Load::declined`) this worker gives away.
     room: usize,
     spare: usize,
     full: usize,

@@ -31,8 +31,8 @@ struct Worker<const ALL: usize> {
     release: Release,
     owned: OwnedLanes<ALL>,
     reported: Decision,
-    /// Only for a simulated worker of release 0.4.0: the value of `Fleet::epoch`, which counts changes of lane
-    /// ownership, when the worker last read the lane owners, if it found free lanes then.
+    /// Lets a simulated worker of release 0.4.0 detect lanes that stay free between two checks. If the previous check
+    /// found free lanes, this is the value that `Fleet::epoch`, the count of ownership changes, had at that check.
     free_since: Option<i64>,
     call: Option<Call>,
     is_draining: bool,

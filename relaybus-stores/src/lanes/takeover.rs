@@ -7,8 +7,9 @@ use std::hash::Hash;
 /// count an attempt for it. That holds for every delivery without a key, and for the first delivery of each key.
 ///
 /// A later delivery of a run may have started too, because the worker can crash before it has stored the completions of
-/// the earlier ones. No attempt is counted for it, but the takeover must still end its claim. It then runs alone, so a
-/// poison message is found if it crashes a worker again.
+/// the earlier ones. The takeover counts no attempt for such a delivery, but must still end its claim. The delivery is
+/// then next claimed alone instead of in a run. If it is a poison message, it is the first of its key at the next
+/// crash, and so counts as started.
 ///
 /// `claimed` holds the ordering key and the sequence number of each claimed delivery that is not completed.
 pub(crate) fn may_have_started<K: Eq + Hash>(claimed: &[(Option<K>, i64)]) -> Vec<bool> {

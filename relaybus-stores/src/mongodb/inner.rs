@@ -47,8 +47,9 @@ pub(super) struct Inner {
     /// The time of the last heartbeat of each of this store's sessions that was taken over and has not been replaced
     /// yet. The replacement session uses it to tell whether missed heartbeats caused the takeover.
     pub(super) lost_heartbeats: Mutex<Vec<relaybus::clock::Timestamp>>,
-    /// Whether the query that pages through the head of every ordering key (`heads_query` in `claim::scan`) must sort
-    /// its results. It relies on the index order instead, until the server has once returned a page out of key order.
+    /// Whether `heads_query` in `claim::scan`, which pages through the head of every ordering key, needs an explicit
+    /// sort. At first the query relies on the server returning the keys in index order. The flag is set permanently
+    /// when a full page arrives out of order.
     pub(super) heads_need_sort: AtomicBool,
     pub(super) insert_batcher: Arc<InsertBatcher>,
     pub(super) admin_query_permits: Semaphore,

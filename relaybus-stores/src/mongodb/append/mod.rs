@@ -141,7 +141,8 @@ impl Inner {
         loop {
             let mut transaction = self.begin_internal(None).await?;
             let appended = match self.append(&mut transaction, batch).await {
-                // This transaction is rolled back, so the error must not list any event as stored.
+                // The error from `append` may list events that it has written. Returning here rolls those writes back,
+                // so replace it with an error that lists no stored events.
                 Err(Error::SubscriptionsChanged { .. }) => {
                     return Err(Error::subscriptions_changed(Vec::new()));
                 }
@@ -212,10 +213,12 @@ impl Inner {
         batch: &AppendBatch,
         now: Timestamp,
     ) -> Result<Appended> {
-        // After a conflict, the loop restarts the transaction only if this publish is its first command, because
-        // earlier work would be lost. Every server response sets the `ClientSession`'s operation time, so `None` means
-        // that nothing was sent yet. A `ClientSession` that is reused from an earlier handler call already has an
-        // operation time, so its transaction is never restarted here.
+        // After a conflict, the loop may restart the transaction only if this publish is the transaction's first
+        // command. A restart would lose any earlier work.
+        //
+        // A `ClientSession` has no operation time until it gets its first response, so `None` shows that no command
+        // came before. A `ClientSession` that is reused from an earlier handler call always has an operation time, so
+        // its transaction is never restarted here.
         let is_first = session.operation_time().is_none();
         let mut backoff = Backoff::new(state.budget.unwrap_or(TIMEOUT));
         let mut check = DuplicateCheck::SuppliedIds;
@@ -256,9 +259,9 @@ impl Inner {
         let mut plan = Plan::new(batch, known, now)?;
         self.assign_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;
-        // If an event was already stored and has now gained deliveries, add their handlers to its list of handlers. A
-        // concurrent purge deletes an event only if that list has not grown, so it cannot delete one that the new
-        // deliveries need.
+        // If an event was already stored and has now gained deliveries, append the new handlers to the event's list of
+        // handlers. That also protects the event from a concurrent purge, whose delete matches only if the list has not
+        // grown since the purge read it.
         commands.update(plan.added_handlers()).await?;
         Ok(Appended {
             outcomes: plan.outcomes,

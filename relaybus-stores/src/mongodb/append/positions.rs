@@ -34,9 +34,10 @@ impl Inner {
         plan: &mut Plan<'_>,
         now: Timestamp,
     ) -> Result<()> {
-        // Each ordering key has a counter document, which this transaction locks by updating it. The map sorts the
-        // keys, so that of two concurrent batches with the same keys, one gets all the locks. On a sharded cluster, the
-        // two can still each lock a counter on a different shard. Both then fail, and retry after random delays.
+        // Each ordering key has a counter document, which this transaction locks by updating it. The `BTreeMap` makes
+        // all batches update the counters in the same order. If two concurrent batches have the same keys, the batch
+        // that locks the first counter therefore gets the others too. On a sharded cluster, each of the two batches can
+        // still lock a counter on a different shard. Both then fail, and retry after random delays.
         let mut spans = BTreeMap::new();
         let first = self.reserve(plan.events.len(), now);
         for (position, event) in (first..)

@@ -5,8 +5,8 @@
 //! own earlier clock readings. If either is in the future, the session makes the unclaimed deliveries in its own
 //! buckets due now, unless they were delayed on purpose.
 //!
-//! A session that was running during the jump also resets retries, and delayed deliveries that were already due before
-//! the jump. Other delayed deliveries keep their due time.
+//! If the session was running during the jump, it makes two more kinds of delivery due now: deliveries that wait for a
+//! retry, and delayed deliveries that were already due before the jump. Other delayed deliveries keep their due time.
 
 use std::time::Duration;
 

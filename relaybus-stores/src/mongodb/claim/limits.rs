@@ -14,8 +14,8 @@ const MAX_HELD: usize = 4_000;
 pub(super) struct ClaimLimits<'r> {
     pub(super) now: i64,
     pub(super) sweeps: bool,
-    /// `slots` is the maximum number of runs for each handler that may claim any. `runs` is the maximum for all
-    /// together.
+    /// For each handler that may claim, the maximum number of runs. The next field, `runs`, limits the total over all
+    /// handlers.
     pub(super) slots: BTreeMap<&'r HandlerId, usize>,
     pub(super) runs: usize,
     pub(super) run_length: usize,

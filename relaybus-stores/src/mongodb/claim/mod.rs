@@ -125,9 +125,9 @@ impl Inner {
         let renew: Option<Timestamp> = request
             .renew
             .or(beats.then(|| request.steady.after(session.lease)));
-        // A cycle that follows a failed one renews the lease at its start if the dispatcher asked for a renewal
-        // (`has_renewed`). Do not write again only to renew it: the failure may have been the election of a new
-        // primary, after which writes are slow.
+        // `has_renewed` means that the previous cycle failed, and that `turn` has therefore already renewed the lease
+        // at the start of this cycle. Avoid a second write that would only renew it again: the failure may have been
+        // the election of a new primary, after which writes are slow.
         let must_renew = renew.is_some() && !has_renewed;
         if !held.is_empty() || session.document.is_dirty || must_renew || is_bare {
             self.write_session(session, &held, Vec::new(), renew)

@@ -36,9 +36,9 @@ struct RunQuery<'w> {
 }
 
 impl Inner {
-    /// Takes ordering keys from the session's in-memory queues of keys that may have due deliveries, and reads a run
-    /// for each. Keys that became due after `before` stay queued, because the claim has already found enough older
-    /// deliveries without a key.
+    /// Reads a run for each of the next candidate keys, which it takes from the handlers' in-memory queues. It stops at
+    /// the first key whose due time is later than `before`. The caller has already found enough deliveries without a
+    /// key that were due by `before`, and older deliveries are claimed first.
     pub(super) async fn read_runs(
         &self,
         session: &mut MongoSession,
@@ -104,9 +104,10 @@ impl Inner {
 /// Returns how many of a key's deliveries form the run. A run ends before a delivery that is not due or has been
 /// claimed a different number of times than the head.
 ///
-/// A delivery that was claimed before runs alone, so that no other delivery uses up an attempt if it crashes its worker
-/// again. Deliveries that were released from a run without a crash may form a run again, if no attempt was counted for
-/// them. They are recognized by `rejoins_at`, which then equals their number of claims.
+/// A delivery that was claimed before runs alone: if it crashes its worker again, no other delivery loses an attempt.
+/// The exception is a delivery that was released from a run without a crash, and has no counted attempt. Such a release
+/// stores the new claim counter in `rejoins_at`, so `claims == rejoins_at` holds until another claim ends. For a
+/// delivery that was never claimed, both are 0.
 fn run_length(rows: &[Row], limits: &ClaimLimits<'_>) -> usize {
     let fresh = rows.iter().take_while(|row| {
         let may_join = row.claims == row.rejoins_at && row.attempts == 0;
@@ -150,8 +151,9 @@ fn next_keys<'w>(
     next
 }
 
-/// Groups the ordering keys whose runs are about to be read into queries. Planning each query costs the server time, so
-/// keys that probably have few deliveries share one. A key that may have more than one run (`is_long`) gets its own.
+/// Distributes the ordering keys in `next` over the queries that will read their runs. The server spends time on
+/// planning each query, so keys that probably have few deliveries share a query. A key that may have more deliveries
+/// than fit in one run (`is_long`) gets its own query, because it could use up the row limit of a shared one.
 fn run_queries<'w>(
     next: BTreeMap<&'w HandlerId, Vec<Candidate>>,
     limits: &ClaimLimits<'_>,

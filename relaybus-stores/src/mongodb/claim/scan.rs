@@ -29,15 +29,16 @@ use crate::mongodb::lease::session::{MongoSession, SessionHandler};
 use crate::mongodb::scan::state::{Candidate, Scanner};
 use crate::mongodb::settle::rate_limits::rate_limit_in;
 
-/// A scan finds the ordering keys that have work by reading the `WINDOW` oldest due deliveries. If it gets that many,
-/// they may hide other keys, so the session also reads the head of every key, `PAGE` keys per query.
+/// A scan finds the ordering keys that have work by reading the `WINDOW` oldest due deliveries. If the result is full,
+/// further keys may have due deliveries beyond it. The session then also reads the head of every key, `PAGE` keys per
+/// query.
 const WINDOW: usize = 256;
 const PAGE: usize = 1_000;
 /// The maximum number of handlers that share one query. Each adds an index range, and the server merges at most 200
 /// ranges without an in-memory sort.
 const MAX_HANDLERS_PER_QUERY: usize = 64;
-/// After a scan has read all due deliveries, the next one starts at a due time this many microseconds before that scan.
-/// The overlap finds deliveries that committed late and that no change stream reported.
+/// A scan that has read all due deliveries lets the next scan start at the due time `now - SCAN_OVERLAP`, in
+/// microseconds. Starting before `now` finds deliveries that committed late and that no change stream reported.
 const SCAN_OVERLAP: i64 = 1_000_000;
 
 #[derive(Debug, Default)]
@@ -49,8 +50,9 @@ pub(super) struct Scanned {
     pub(super) server_time: Option<Timestamp>,
     /// When the newest event was stored, if that time is in the future. It indicates that the clock jumped backwards.
     pub(super) ahead: Option<Timestamp>,
-    /// One list for each of the dispatcher's searches for priority and tenant queues that have work. It holds the
-    /// handler's oldest due deliveries, or stays empty if the search goes by queue name, which needs its own command.
+    /// The results of the dispatcher's searches for priority and tenant queues that have work, one list per
+    /// `QueueSearch`. The scan only fills the lists of searches that ask for a handler's oldest due deliveries. A
+    /// search by queue name needs its own command, so `claim` fills its list afterwards.
     pub(super) found: Vec<Vec<QueueEntry>>,
     paused: PauseSet,
     rate_limits: Vec<RateLimit>,
@@ -81,8 +83,8 @@ impl Inner {
             session.paused.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
         }
         if reads_pauses && scanned.paused != session.paused.set {
-            // The pauses have changed, but the deliveries in the same response were selected under the old ones. Scan
-            // again.
+            // The pauses have changed. The same command read them and the deliveries, so its queries for deliveries
+            // were built from the outdated pauses. Scan again with the new pauses.
             session.paused.set = std::mem::take(&mut scanned.paused);
             for handler in session.handlers.values_mut() {
                 handler.scanner = Scanner::default();
@@ -216,8 +218,8 @@ impl Inner {
     }
 
     /// Builds the query that reads the oldest due deliveries with a key, at most `WINDOW` of them, and groups them by
-    /// key. It does not filter by bucket or key, so that the limit bounds the number of index entries that the server
-    /// examines.
+    /// key. The query does not filter out other sessions' buckets or blocked keys; `offer` does that afterwards. With
+    /// such a filter, the server could examine any number of index entries before it has found `WINDOW` matches.
     fn keyed_query(&self, session: &MongoSession, ids: &[&HandlerId], now: i64) -> Query<'_> {
         let from = ids
             .iter()
@@ -257,9 +259,11 @@ fn any_of(ids: &[&HandlerId]) -> Document {
     doc! { "$in": ids.iter().map(|id| id.as_str()).collect::<Vec<_>>() }
 }
 
-/// Returns the groups of handlers that share a query for deliveries without a key, and the handlers for which the scan
-/// must also look for ordering keys with due deliveries. A handler with fewer free slots than the claim's total gets
-/// its own query, because otherwise its backlog could fill the shared result and hide the other handlers' deliveries.
+/// Plans a scan's queries. Returns the groups of handlers that each share a query for deliveries without a key, and the
+/// handlers whose ordering keys must be scanned too.
+///
+/// A handler that may claim fewer runs than the claim's total gets its own query. In a shared query, its backlog could
+/// fill the result with deliveries that it has no slots for, and leave no room for the other handlers' deliveries.
 fn groups<'w>(
     session: &mut MongoSession,
     limits: &ClaimLimits<'w>,
@@ -329,10 +333,12 @@ fn advance_keyed(
         let Some(handler) = session.handlers.get_mut(*id) else {
             continue;
         };
-        // Choose the due time at which the next query for due deliveries starts, which is normally just before now. If
-        // this query reached its row limit (`is_full`), the session also starts paging through the heads of all keys
-        // (`head_cursor`). That can take long, and misses new deliveries of keys that it has passed. To find those, a
-        // full query during that paging makes the next query continue after `end`, the last due time that was read.
+        // Choose the due time at which the next `keyed_query` starts. Normally that is `recent`, just before now.
+        //
+        // If this query reached its row limit (`is_full`), the session starts paging through the heads of all keys
+        // (`head_cursor`). The paging can take long, and misses new deliveries of keys that it has already passed.
+        // `keyed_query` has to find those deliveries. So if it is full again during the paging, the next query
+        // continues after `end`, the last due time that was read, unless `recent` is earlier.
         let recent = limits.now.saturating_sub(SCAN_OVERLAP);
         let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
         handler.scanner.keyed_low_water_mark =
@@ -344,8 +350,8 @@ fn advance_keyed(
     }
 }
 
-/// What a scan has found out about one ordering key, either from those of its deliveries that are among the handler's
-/// oldest due ones, or from its head alone.
+/// What a scan has found out about one ordering key. The values summarize the key's deliveries in the result of
+/// `keyed_query`, or describe only the key's head if they come from `heads_query`.
 struct ScannedKey {
     key: OrderingKey,
     bucket: u8,

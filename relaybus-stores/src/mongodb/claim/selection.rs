@@ -20,9 +20,10 @@ const UNREADABLE: &str = "the event of this delivery cannot be read, because ano
 
 type Events = HashMap<EventId, (Arc<Envelope<RawPayload>>, Timestamp)>;
 
-/// Keeps in `found` the runs that fit the limits in `left`, earliest due time first. A claim from priority and tenant
-/// queues is not sorted, because the dispatcher has chosen the order of those queues. The next claim finds the dropped
-/// runs again.
+/// Removes from `found` the runs that do not fit the limits in `left`. The next claim finds the removed runs again.
+///
+/// Runs with earlier due times are preferred. In a claim from priority and tenant queues, the runs keep their order
+/// instead, because the dispatcher has chosen the order of those queues.
 pub(super) fn choose(
     session: &mut MongoSession,
     left: &mut ClaimLimits<'_>,
@@ -72,9 +73,11 @@ pub(super) fn choose(
 }
 
 impl Inner {
-    /// Loads the events of the chosen runs. Returns the runs twice: for the dispatcher, and as the session tracks them.
-    /// If a run's first delivery has a missing or incomplete event, it is dead-lettered, because every later claim
-    /// would find it first again.
+    /// Loads the events of the chosen runs. Returns each run in two forms: a `Run` with the events for the dispatcher,
+    /// and a `HeldRun` with which the session tracks the claim.
+    ///
+    /// If the event of a run's first delivery is missing or incomplete, that delivery is dead-lettered. It can never
+    /// run, and every later claim would otherwise select it again.
     pub(super) async fn load_events(
         &self,
         session: &mut MongoSession,

@@ -15,8 +15,8 @@ use super::lock;
 use super::server::Server;
 
 /// The maximum number of `ClientSession` ids that a worker records, so that a takeover can abort its handlers' open
-/// transactions. `ClientSession`s are reused, so only those discarded after errors can make the list this long, and the
-/// oldest ids are dropped.
+/// transactions. Beyond this number, the oldest ids are dropped. Handlers reuse their `ClientSession`s, so the list
+/// only gets this long if many were discarded after errors and had to be replaced.
 const MAX_REGISTERED: usize = 10_000;
 
 #[derive(Debug, Default)]

@@ -98,7 +98,8 @@ impl Server {
         let (sent, hello): (Instant, Document) = retry_read(|| async {
             let sent: Instant = instant();
             let hello = self.command(doc! { "hello": 1 }).into_future();
-            // Wait longer than the driver's server selection timeout, because its error lists the hosts that it tried.
+            // If the server is unreachable, let the driver's server selection time out before this call does. The
+            // driver's error is more helpful, because it lists the hosts that it tried.
             Ok((sent, self.call("reach MongoDB", TIMEOUT * 2, hello).await?))
         })
         .await?;

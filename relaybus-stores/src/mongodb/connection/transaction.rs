@@ -99,8 +99,9 @@ pub(crate) struct TransactionState {
     options: TransactionOptions,
     /// Whether this is a handler's transaction, whose driver session returns to [`HandlerSessions`] afterwards.
     is_of_handler: bool,
-    /// The driver session's operation time before the transaction began. While it is unchanged, no command of the
-    /// transaction has received a response.
+    /// The driver session's operation time before the transaction began. Each response updates that time. If it still
+    /// equals this value at a rollback, the transaction's first command may be on its way, and the abort could overtake
+    /// it.
     began_after: Option<mongodb::bson::Timestamp>,
     /// The driver's transaction number (`txnNumber`). It changes if application code starts another transaction on the
     /// session.
@@ -310,8 +311,9 @@ impl EndingTransaction {
             let is_unknown = error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT);
             if is_transient(&error) && !is_unknown {
                 return Err(CommitError::RolledBack(match overrun {
-                    // An earlier try of this commit exceeded the transaction's timeout, so report that. Omit the
-                    // driver's error, because its `TransientTransactionError` label would cause a retry.
+                    // The transaction was rolled back after an earlier try of this commit had exceeded the
+                    // transaction's timeout, so report the timeout as the cause. Do not attach the driver's error: its
+                    // label `TransientTransactionError` would make the caller run the transaction again.
                     Some(budget) => Error::TransactionTimeout {
                         budget,
                         source: None,
@@ -354,8 +356,9 @@ impl EndingTransaction {
         if self.state.start(&mut self.session).await.is_ok() {
             let server = &self.all.server;
             let nothing = server.command(match server.is_sharded() {
-                // This query matches nothing. It only starts a new transaction, which makes the server abort or reject
-                // the previous one of this `ClientSession`. It has no shard key, so that it reaches every shard.
+                // This query matches nothing. It only starts a new transaction on the server, which then aborts or
+                // rejects the previous transaction of this `ClientSession`. That must happen on every shard, so the
+                // filter does not use the shard key.
                 true => doc! { "find": server.outbox.name(), "filter": { "at": i64::MIN } },
                 false => doc! { "find": &server.keys, "filter": { "_id": 0 } },
             });

@@ -29,8 +29,8 @@ pub(crate) fn error_of(url: &str, error: DriverError) -> Error {
     }
 }
 
-/// Returns the name of the first URL option that the driver rejects. The URL parses up to that option, so the name
-/// cannot be part of a password and is safe to show.
+/// Returns the name of the first URL option that the driver rejects. The name is safe to show, and is not a piece of a
+/// password that contains `?`: the URL is valid up to that option, and no `@` follows the `?`.
 fn rejected_option(url: &str) -> Option<&str> {
     let (base, query) = url
         .split_once('?')

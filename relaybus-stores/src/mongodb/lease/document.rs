@@ -30,8 +30,8 @@ pub(crate) fn bucket_id(handler: &HandlerId, bucket: u8) -> i64 {
     ((stable_hash(handler.as_str()) & !31) | u64::from(bucket)).cast_signed()
 }
 
-/// Derives the number that identifies a session in its fencing tokens. Fencing does not check it: only the claim
-/// counter decides.
+/// Derives the number that identifies a session in its fencing tokens (`LeaseToken::epoch`). This store's writes do not
+/// compare that number: they detect an outdated token by the delivery's claim counter alone.
 pub(crate) fn epoch_of(owner: &str) -> i64 {
     (stable_hash(owner) >> 32).cast_signed()
 }
@@ -104,8 +104,9 @@ impl SessionDocument {
                 .ids
                 .iter()
                 .filter_map(|id| rows.remove(&format!("{id:?}")));
-            // Only the first unfinished delivery of a run can have started. Number the deliveries before dropping those
-            // whose claim has ended: if the first was rescheduled or released, the ones after it never started.
+            // Only the first unfinished delivery of a run can have started. `index` must also count the deliveries
+            // whose claim has ended. Otherwise, if the first delivery was rescheduled or released, the second would get
+            // index 0 although it never started.
             for (index, row) in unfinished.enumerate() {
                 if row.claims == group.claims && self.owns(&row) {
                     held.push(InFlight {

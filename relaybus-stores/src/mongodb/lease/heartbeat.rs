@@ -56,8 +56,8 @@ impl Heartbeat {
             request.sweep_interval?.saturating_mul(HEARTBEATS) <= limit && limit < request.lease;
         fits.then(|| Self {
             limit,
-            // How long this session ignores missed heartbeats after a suspected outage. A command times out after a
-            // third of the lease, so this lets the other sessions' commands time out and be retried.
+            // A command that hangs during an outage times out after a third of the lease. Waiting twice that long gives
+            // the other sessions time to notice the timeout and to send a new heartbeat.
             takeover_backoff: request.lease / 3 * 2,
             takeovers_resume_at: request.steady,
             probation_ends: None,
@@ -87,9 +87,9 @@ impl Heartbeat {
         }
     }
 
-    /// Returns how many microseconds without a heartbeat allow other workers to take this session over, for its
-    /// document. Returns `None` during a probation: the period after such a takeover in which they must wait for the
-    /// lease instead.
+    /// Returns the silence limit to write into the session's document, in microseconds: how long the session may miss
+    /// its heartbeats before peers take it over. Returns `None` during a probation, so that peers find no limit and
+    /// wait for the lease to expire.
     pub(crate) fn stated_limit(&self) -> Option<i64> {
         let micros: i64 = Timestamp::EPOCH.after(self.limit).as_micros();
         self.probation_ends.is_none().then_some(micros)
@@ -107,9 +107,9 @@ impl Heartbeat {
         self.sent_at
     }
 
-    /// Records that a dispatch cycle of this session failed or was late. The cause may be a database outage, so the
-    /// session stops taking over others for missed heartbeats for a while. If it is on probation (exempt from such
-    /// takeovers until it has swept on time for long enough), that period restarts.
+    /// Records that a dispatch cycle of this session failed or was late. The cause may be a database outage, which
+    /// would also stop the peers' heartbeats, so the session ignores missed heartbeats for `takeover_backoff`. If the
+    /// session is on probation (see `probation_ends`), the probation starts again.
     pub(crate) fn record_failure(&mut self, now: Timestamp) {
         self.takeovers_resume_at = now.after(self.takeover_backoff);
         self.probation_ends = self.probation_ends.map(|_| now.after(PROBATION));
@@ -124,8 +124,9 @@ impl Heartbeat {
         read_at: Timestamp,
     ) {
         let limits = peers.iter().filter_map(|peer| peer.silence_limit);
-        // Each limit is how long a session may miss its heartbeats. If this session itself has not swept for 5/6 of the
-        // shortest, whatever stalled it may have stalled the others too, so it suspends takeovers as after a failure.
+        // Check whether this sweep is late: whether the time since the previous sweep exceeds 5/6 of the shortest
+        // silence limit of any session. Whatever stalled this session may also have stalled its peers, so their missed
+        // heartbeats must not cause a takeover yet.
         let longest_gap: Duration = limits.fold(self.limit, Duration::min) / 6 * 5;
         if now.since(std::mem::replace(&mut self.swept_at, now)) > longest_gap {
             self.record_failure(now);

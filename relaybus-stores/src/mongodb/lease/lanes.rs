@@ -61,7 +61,8 @@ impl Inner {
                 (handler.wants, handler.is_full) != (decision.wants, decision.is_full);
             (handler.wants, handler.is_full) = (decision.wants, decision.is_full);
             *look_again = look_again.iter().copied().chain(decision.recheck_in).min();
-            // Take the lowest free buckets for every handler, because handlers with the same buckets can share a query.
+            // Always take the free buckets with the lowest numbers. The session then tends to own the same buckets for
+            // all its handlers, which lets a scan read their deliveries with one query.
             let take: LaneSet = free.lanes().take(decision.take).collect();
             taken.extend(take.lanes().map(|bucket| Bson::from(bucket_id(id, bucket))));
             let owned_after: LaneSet = handler
@@ -75,8 +76,9 @@ impl Inner {
             return Ok(false);
         }
         match self.write_session(session, &[], taken, None).await {
-            // Another session took one of the buckets first, so the unique index rejected the whole write. The failed
-            // write leaves `session.document.is_dirty` set, which tells the sweep to try again soon.
+            // Another session took one of the buckets first, so the unique index rejected the whole write. A failed
+            // `write_session` leaves `session.document.is_dirty` set. When `sweep` gets `true` and finds that flag set,
+            // it schedules another try after `RECHECK_AFTER_RACE`.
             Err(error) if code_in(&error) == Some(DUPLICATE) => return Ok(true),
             result => result?,
         }

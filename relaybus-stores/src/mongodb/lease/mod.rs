@@ -122,8 +122,9 @@ impl Inner {
         });
         let mut fields =
             doc! { "t": session.document.statement_number, "f": session.in_flight(runs) };
-        // Write the buckets only if they may have changed, because their array `own` is indexed, and each write of it
-        // makes the server compare the index entries of all its elements.
+        // Write the array of buckets, `own`, only if it may have changed. The array is indexed, so each write makes the
+        // server compare the index entries of all its elements. Setting `is_dirty` until the write has succeeded makes
+        // the next write include the array if this one fails.
         if std::mem::replace(&mut session.document.is_dirty, true) || !taken.is_empty() {
             if let Some(limit) = session.heartbeat.as_ref().and_then(Heartbeat::stated_limit) {
                 fields.insert("sl", limit);

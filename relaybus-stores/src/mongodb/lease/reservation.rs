@@ -18,7 +18,8 @@
 //!   worker repeats it as a write to a reserved delivery.
 //! - *The worker completes the head of a run and starts the next delivery.* The whole run is reserved, so the lane's
 //!   new owner cannot start that delivery too. The dispatch cycle that writes the completion counts the next attempt.
-//! - *An attempt fails, or the delivery is released.* That outcome replaces the attempt that was counted in advance.
+//! - *An attempt fails, or the delivery is released.* The write recomputes the attempt count from its value before the
+//!   takeover. A failure is therefore counted once, and a release undoes the attempt that was counted in advance.
 //! - *Extending a reservation matches nothing,* for example because an operator made the delivery due, *or is
 //!   acknowledged after the lease expired.* The session is lost, which cancels its handlers.
 //! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost immediately.
@@ -67,9 +68,9 @@ impl Inner {
         Ok(!session.reserved.is_empty())
     }
 
-    /// Repeats updates that matched nothing because a takeover had invalidated their fencing tokens. It repeats them
-    /// only for the deliveries that the takeover *reserved* for this session, so that a worker that had only stalled
-    /// can still record their outcome. Returns how many matched.
+    /// Lets a worker that had only stalled record its outcomes after a takeover. `changes` are updates that the caller
+    /// has already sent with the original fencing tokens, which the takeover has invalidated. This function resends the
+    /// updates of the deliveries that the takeover *reserved* for this session. Returns how many matched.
     pub(crate) async fn write_reserved(
         &self,
         session: &mut MongoSession,
@@ -91,12 +92,12 @@ impl Inner {
             .await
     }
 
-    /// Replaces the lease renewal for a session that was taken over during a stall. The takeover *reserved* some
-    /// deliveries for that session to finish, by moving their due times into the future. This call postpones them
-    /// further, so that no other worker claims them, and claims nothing new.
+    /// The end of a dispatch cycle for a session that was taken over during a stall. The session claims nothing new,
+    /// and has no document in which to renew its lease. Instead, this function moves the due times of the session's
+    /// *reserved* deliveries further into the future, so that no other worker claims them while it finishes them.
     ///
-    /// It also counts an attempt in advance for the first delivery of each run. If this worker crashed now, no session
-    /// would be left to take over, so the attempt would never be counted.
+    /// It also counts an attempt in advance for the first delivery of each run. Normally a takeover counts the attempt
+    /// after a crash, but this session cannot be taken over a second time.
     pub(crate) async fn extend_reservations(
         &self,
         session: &mut MongoSession,
@@ -122,9 +123,9 @@ impl Inner {
         let sent: usize = changes.len();
         let matched: usize = self.commands(session, FINISHING).update(changes).await?;
         let is_late: bool = request.steady.after(elapsed_since(began)) >= session.expires_at;
-        // This session was taken over, and lasts only while it can postpone all its remaining deliveries in time. If
-        // none is left (`sent == 0`) but this cycle has completions, return their results first. The next cycle then
-        // reports the session as lost.
+        // The session is lost if a reservation could not be extended (`matched < sent`), if the response came after the
+        // lease had expired (`is_late`), or if no reservation is left (`sent == 0`). In the last case, a cycle that has
+        // completions first returns their results, and the next cycle reports the loss.
         if matched < sent || is_late || (sent == 0 && completed.is_empty()) {
             return Err(Error::SessionLost);
         }

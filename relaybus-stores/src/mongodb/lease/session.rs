@@ -42,16 +42,18 @@ pub struct MongoSession {
     /// to give the others time to renew their leases.
     pub(crate) takeover_backoff: Option<Timestamp>,
     pub(crate) handlers: BTreeMap<HandlerId, SessionHandler>,
-    /// A takeover for missed heartbeats *reserves* the deliveries of non-transactional handlers, so that a worker that
-    /// had only stalled can still finish them. These are this session's reserved deliveries, each with its attempt
-    /// count before the takeover. Empty until the session discovers such a takeover.
+    /// The deliveries that this session may still finish although it was taken over for missed heartbeats (see
+    /// `reservation`). Empty until the session discovers such a takeover. Each value is the delivery's attempt count
+    /// before the takeover. The stored count may include an attempt that was counted in advance, so the session
+    /// computes new counts from this value instead.
     pub(crate) reserved: HashMap<DeliveryId, i64>,
     pub(crate) document: DocumentState,
     pub(crate) paused: Paused,
     /// The handlers whose deliveries without a key are claimed only through priority and tenant queues.
     pub(crate) scheduled: Vec<HandlerId>,
-    /// Whether the previous dispatch cycle failed or was cancelled. It is set when a cycle starts and cleared when its
-    /// claim succeeds, so it stays set while a session that was taken over only finishes its remaining deliveries.
+    /// Whether the previous dispatch cycle failed or was cancelled, in which case the next cycle sweeps and scans from
+    /// the beginning. Each cycle sets the flag at its start, and clears it at the end of `claim`. A session that only
+    /// finishes its `reserved` deliveries skips `claim`, so its flag stays set.
     pub(crate) was_interrupted: bool,
     pub(crate) earliest_notified: Arc<AtomicI64>,
     pub(crate) listener: Option<Arc<Listener>>,
@@ -71,10 +73,11 @@ pub(crate) struct DocumentState {
 /// The wall-clock times that a session has observed, with which it detects a backward clock jump.
 #[derive(Debug)]
 pub(crate) struct ClockWatch {
-    /// The time of the last dispatch cycle. After a backward jump, it keeps its value from before the jump, until the
-    /// session has reset the due times that the jump left in the future.
+    /// The time of the last dispatch cycle. A cycle whose time is earlier than this has detected a backward jump. The
+    /// field then keeps the time from before the jump, until `handle_clock_jump` has corrected the due times.
     pub(crate) last: Timestamp,
-    /// The highest time of any dispatch cycle.
+    /// The highest time that any dispatch cycle has seen. Unlike `last`, it is never lowered. Sweeps keep correcting
+    /// due times until the clock has caught up with it, because a publisher may not have noticed the jump yet.
     pub(crate) latest: Timestamp,
 }
 

@@ -163,8 +163,9 @@ impl Inner {
             if ids.is_empty() {
                 return Ok(());
             }
-            // `ids` are the `ClientSession`s of the dead session's handlers. All dispatchers of one store share them,
-            // so do not kill them if a session that is not dead lists them too: its handlers may be using them.
+            // `ids` are the `ClientSession`s of the dead session's handlers. All dispatchers of one store share their
+            // `ClientSession`s, so a live dispatcher's handlers may be using the same ones. Kill nothing if the
+            // document of a session that is not dead lists them too.
             let sharing = doc! { "_id": { "$nin": dead }, "ss": &ids[0] };
             let sharing =
                 Query::on(&self.server.sessions, sharing).then(doc! { "$project": { "_id": 1 } });

@@ -1,6 +1,8 @@
-//! The changes that admin actions make to deliveries. Each runs in a transaction (a *step*), which reads the delivery
-//! and then writes it by its `_id` alone, because a concurrent change causes a write conflict. Each action returns the
-//! number of affected deliveries.
+//! The changes that admin actions make to deliveries. Each action returns the number of affected deliveries.
+//!
+//! Each change runs in a transaction (a *step*) that first reads and checks the delivery. The write then filters only
+//! by `_id`, and need not repeat the checks: if the delivery has changed since the read, the write fails with a write
+//! conflict.
 
 use std::collections::HashMap;
 

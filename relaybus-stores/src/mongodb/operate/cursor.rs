@@ -13,9 +13,10 @@ use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 
-/// The number of extra documents that are read for each page. Processes that publish in the same microsecond may give
-/// their events the same position (the number that orders stored events), and the index does not order such ties. The
-/// extra documents cover ties at the page boundaries, and a hash of the event id then orders them.
+/// The number of extra documents that are read for each page, because the index order can have ties. Processes that
+/// publish in the same microsecond may give their events the same position (the number that orders stored events). The
+/// store orders tied documents in memory, by a hash of the event id. For that it must read all of them, even if a page
+/// begins or ends among them.
 const MAX_POSITION_TIES: usize = 8;
 
 /// A range of an outbox index to page through, with its sort order.
@@ -33,8 +34,9 @@ pub(super) struct IndexRange {
 type PageCursor = Vec<i64>;
 
 impl Inner {
-    /// Reads the page that follows the cursor `after`, merged from index ranges whose sort orders are comparable. The
-    /// fields in `hidden` are omitted from the documents.
+    /// Reads the page that follows the cursor `after`. The documents of all `index_ranges` are merged by their sort
+    /// keys, so the ranges' sort fields must correspond one to one. The fields in `hidden` are omitted from the
+    /// documents.
     pub(super) async fn page_of(
         &self,
         index_ranges: Vec<IndexRange>,

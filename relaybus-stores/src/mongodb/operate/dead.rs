@@ -1,5 +1,7 @@
-//! Lists dead letters by error group (`error_id` in identifiers). The server skips from group to group in the index:
-//! forwards to find each group's oldest dead letter, and backwards to find its newest.
+//! Lists dead letters by error group. The code identifies a group by its `error_id`.
+//!
+//! To find each group's oldest and newest dead letter, the server need not read the whole group. One query skips
+//! forwards through the index to each group's first entry, and another skips backwards to each group's last entry.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +14,12 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
 use crate::mongodb::inner::Inner;
 
-/// How many error groups (dead letters with the same kind of error) are counted in one query. Planning a query costs
-/// the server as much as reading a hundred index entries, and if there are many groups, most are small. Counts stop at
-/// a maximum, and the combined query reads at most twice that maximum times its number of groups. A group that it could
-/// not count completely gets its own query.
+/// How many error groups (dead letters with the same kind of error) are counted in one query. Sharing a query is
+/// cheaper, because planning a query costs the server as much as reading a hundred index entries, and if there are many
+/// groups, most are small.
+///
+/// Each group is counted only up to the caller's `max`, so a shared query stops after `2 * max` index entries times its
+/// number of groups. Each group that it has not finished at that point is counted with its own query.
 const GROUPS_PER_QUERY: usize = 25;
 
 impl Inner {

@@ -11,8 +11,8 @@ use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{Row, event_id};
 use crate::mongodb::inner::Inner;
 
-/// How often `char::MAX` is appended to a prefix to form the upper bound of a prefix search. It exceeds the length of
-/// any event id.
+/// The number of `char::MAX` characters that are appended to a prefix to form the upper bound of a prefix search. No
+/// event id is this long, so every id that starts with the prefix sorts below the bound.
 const MAX_ID_LENGTH: usize = 257;
 
 impl Inner {

@@ -3,13 +3,15 @@
 //! The first delivery of an event is normally stored in the event's document, and is updated in place. Any other has
 //! its own document with the handler in its `_id`, so it is copied and then deleted.
 //!
-//! Each hand-over increments the event's counter `g`, so that a concurrent purge notices the change and keeps the
-//! event. The list of handlers would not be enough, because a second hand-over can change it back.
+//! A concurrent purge must notice a hand-over and keep the event. Each hand-over therefore increments the event's
+//! counter `g`, which the purge compares. Comparing the event's list of handlers would not be enough, because a second
+//! hand-over can restore the original list.
 //!
-//! No worker may claim the deliveries meanwhile, but a claim does not write them, so it would cause no write conflict.
-//! The transaction therefore takes all buckets of the old handler itself: it inserts and deletes a dummy session
-//! document that owns them, and a unique index allows only one owner per bucket. If a session has acquired one of them
-//! since the snapshot, the transaction conflicts and is retried. A session that tries later waits for the commit.
+//! No worker may claim the deliveries during the hand-over. A claim does not write a delivery, so no write conflict
+//! would reveal it. The hand-over's transaction therefore locks all buckets of the old handler: it inserts and deletes
+//! a dummy session document that owns them, and a unique index allows only one owner per bucket. If a session has
+//! acquired one of the buckets since the transaction's snapshot, the transaction conflicts and is retried. A session
+//! that tries to acquire one after the insert waits for the commit.
 
 use std::collections::HashSet;
 
@@ -46,8 +48,8 @@ impl Inner {
         self.hold_buckets(commands, from).await?;
         let next = self.next_to_hand_over(commands, from, limit.max(1)).await?;
         // Find out which of these events the new handler `to` already has. The event's document lists its handlers, but
-        // another program may have deleted it, so also look for a delivery of `to` in its own document. The reassigned
-        // delivery would otherwise be inserted under the same `_id`.
+        // another program may have deleted that document. So also look for a separate delivery document of `to`. If one
+        // existed unnoticed, inserting the reassigned delivery would fail, because both have the same `_id`.
         let events = next.iter().filter_map(|(row, _)| row.event_id.as_ref());
         let ids = events
             .flat_map(|event| [event_id(event), separate_id(event, to)])

@@ -24,9 +24,12 @@ const LISTING: &str = "list what is stored";
 
 type Processing = HashMap<DeliveryId, Lease>;
 
-/// Returns a filter for the deliveries that have the numeric field named by `time`: `u` or `d` (the due time without or
-/// with an ordering key), `x` (time of dead-lettering), `z` (time of completion) or `e` (error group). The conditions
-/// are ranges that match every value, so that one partial index can serve the filter.
+/// Returns a filter for the deliveries that have a certain numeric field. `time` is the field's name: `u` or `d` (the
+/// due time without or with an ordering key), `x` (time of dead-lettering), `z` (time of completion) or `e` (error
+/// group).
+///
+/// The ranges exclude no handler and no value. They only serve to let the server answer the query from the partial
+/// index on that field.
 pub(crate) fn with_field(time: &str) -> Document {
     doc! { "h": { "$gte": "" }, time: { "$gte": i64::MIN } }
 }

@@ -16,7 +16,8 @@
 //!   step is retried and finds the delivery changed. A write that comes after the step's write either waits for the
 //!   commit and then matches nothing, or is part of a transaction, which is retried.
 //! - *A purge or a publish of the same id runs while the step adds a handler to an event.* All three write the event's
-//!   document, and a purge deletes it only if its numbers of handlers and hand-overs are unchanged.
+//!   document. The purge deletes the event only if the length of its list of handlers and its hand-over counter are
+//!   still what the purge has read.
 //! - *A publish uses the same key.* The key's order is unaffected, because a step never renumbers an event or its
 //!   deliveries.
 //! - *The same step runs twice concurrently.* Both update the same audit log entry, or both insert it, which a unique

@@ -80,8 +80,9 @@ impl Inner {
         Ok(queue)
     }
 
-    /// Counts the handler's retries that are due after `after`. Only retries with a key have their own index. Those
-    /// without a key are found by reading the documents of the deliveries that are due after that time.
+    /// Counts the handler's retries that are due after `after`. Retries with a key are counted in the index `failing`.
+    /// No index singles out retries without a key, so the query reads the deliveries without a key that are due after
+    /// `after`, and counts those that have had an attempt.
     pub(super) async fn read_retries(
         &self,
         handler: &HandlerId,
@@ -115,9 +116,9 @@ impl Inner {
             })
     }
 
-    /// Returns each handler that has a delivery with one of these `fields`, together with the fields that occur. A
-    /// field indicates a delivery's state: `u` and `d` are the due time without and with an ordering key, and `e` is a
-    /// dead letter's error group.
+    /// Finds the handlers that have deliveries in certain states. Each of `fields` names a document field that exists
+    /// only in some states: `u` or `d` while a delivery has a due time (`u` without an ordering key, `d` with one), and
+    /// `e` for a dead letter. Returns each handler with those of `fields` that its deliveries have.
     pub(super) async fn handlers_with(
         &self,
         fields: &[&str],

@@ -1,9 +1,10 @@
 //! Runs one *step* of an admin action, which is one transaction. The audit log is the collection `actions`, in which an
 //! entry's `_id` is its number.
 //!
-//! A step reads its audit log entry first, but writes it last, so that its changes follow the start of the transaction
-//! quickly. That matters for a step that ends a session: the worker rewrites the session's document in every dispatch
-//! cycle, so a slower step would always get a write conflict.
+//! A step reads its audit log entry first, but writes the entry only after its other changes. That keeps the time
+//! between the transaction's snapshot and those changes short, which matters for a step that ends a session. The step
+//! gets a write conflict if the worker has rewritten the session's document since the snapshot, and a busy worker does
+//! that in every dispatch cycle.
 
 use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};
@@ -172,7 +173,8 @@ impl Inner {
     }
 }
 
-/// Reads an audit log entry. An empty document gives an empty entry with the number 0.
+/// Reads an audit log entry. For an action that has no entry yet, `try_step` passes an empty document. The result then
+/// has the number 0, which tells `write_record` to insert the entry.
 fn record_in(document: &RawDocument) -> Record {
     Record {
         number: number_at(document, "_id").unwrap_or(0),

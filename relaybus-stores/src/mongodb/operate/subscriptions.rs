@@ -124,9 +124,9 @@ impl Inner {
         })
     }
 
-    /// Describes each open transaction, in all databases. A new subscription waits for them, because they may publish
-    /// events without its deliveries. The server does not report what an idle transaction has written, so the list
-    /// cannot be narrowed to publishers.
+    /// Describes each open transaction, in all databases. Registering a subscription waits for these transactions,
+    /// because they may publish events that have no delivery for the newly subscribed handler. The server does not
+    /// report what an idle transaction has written, so the list cannot be narrowed to publishers.
     async fn all_transactions(&self, all_users: bool) -> Result<Vec<String>> {
         let pipeline = [
             doc! { "$currentOp": { "allUsers": all_users, "idleSessions": true } },

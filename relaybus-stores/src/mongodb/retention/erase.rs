@@ -2,11 +2,13 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! An event can gain a delivery after its deliveries were read. Adding or reassigning a delivery changes the event's
-//! number of handlers or its counter of reassignments, so the update skips an event if either has changed.
+//! An event can gain a delivery between the read of its deliveries and the update that erases it. Adding a delivery
+//! lengthens the event's list of handlers, and reassigning one increments its hand-over counter. The update skips the
+//! event if either value differs from what was read.
 //!
-//! A concurrent requeue changes neither. If the caller erases events with dead letters too, the requeued delivery can
-//! therefore lose its payload, as if the requeue had come just after the erasure.
+//! A concurrent requeue changes neither value. If the request also erases events that have dead letters (`keeps_dead`
+//! is `false`), a dead letter that is requeued meanwhile can therefore lose its payload. The result is the same as for
+//! a requeue just after the erasure.
 
 use std::collections::{BTreeMap, HashSet};
 

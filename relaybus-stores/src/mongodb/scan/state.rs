@@ -12,8 +12,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use relaybus::event::OrderingKey;
 
-/// A sweep normally scans for ordering keys with due deliveries, and queues them in memory for later claims. It does
-/// not force that scan while this many keys are already queued.
+/// Limits the growth of the in-memory queue of candidate keys. A sweep normally scans for more keys even if enough are
+/// queued for the next claim. It does not force that scan while the queue holds at least this many keys.
 const MAX_KEYS: usize = 10_000;
 
 #[derive(Debug)]
@@ -77,9 +77,9 @@ impl Scanner {
 
     pub(crate) fn sweep(&mut self) {
         self.unkeyed_low_water_mark = i64::MIN;
-        // Restart the scan by due time for deliveries with a key too, unless a paged scan over the heads of all keys is
-        // in progress (`head_cursor`). That scan finds the overlooked deliveries of the keys that it has yet to visit,
-        // and the first sweep after its end finds the others.
+        // Scan the deliveries with a key from the beginning too, to find any that were overlooked. Skip that while the
+        // session is paging through the heads of all keys (`head_cursor`). The paging finds overlooked deliveries of
+        // the keys that are still ahead of it. For the keys that it has passed, the first sweep after the paging does.
         if self.head_cursor.is_none() {
             self.keyed_low_water_mark = i64::MIN;
         }
@@ -88,8 +88,8 @@ impl Scanner {
     }
 
     /// Whether a claim of up to `limit` runs should scan for more ordering keys with due deliveries: at a sweep, or if
-    /// fewer than `limit` are queued. Keys that were queued again after a run do not count, because otherwise a few hot
-    /// keys would starve all others.
+    /// fewer than `limit` keys are queued. Keys that were queued again after a run do not count. Otherwise a few hot
+    /// keys would keep the queue filled, and only sweeps would discover other keys.
     pub(crate) fn needs_keys(&mut self, limit: usize) -> bool {
         let new = self
             .queue

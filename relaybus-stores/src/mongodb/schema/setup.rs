@@ -202,9 +202,10 @@ impl Inner {
             outbox.push(partial("history", &["z", "h"], &["z", "h"]));
         }
         if self.options.scheduling {
-            // Every delivery has the field `n`, but requiring it in this partial index restricts the index to queries
-            // with a condition on `n`. Claims that do not use priority or tenant queues have none, so the query planner
-            // cannot choose this index for them by mistake.
+            // Only claims from priority and tenant queues should use this index. The server considers a partial index
+            // only for queries whose filter implies the index's condition. Every delivery has the field `n`, so
+            // requiring `n` excludes no delivery, but it excludes the other claims' queries, which do not filter on
+            // `n`.
             outbox.push(partial("queued", &["h", "q", "u", "l", "n"], &["u", "n"]));
         }
         let idle =

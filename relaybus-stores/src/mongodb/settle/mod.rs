@@ -13,10 +13,11 @@
 //!   transaction.
 //! - *The outcome of a handler's commit is unknown.* A read would return the state from before a transaction that is
 //!   still open. `inspect` therefore writes the delivery, which waits until that transaction has ended.
-//! - *Another session claims a run that was released.* A delivery that was claimed before normally runs alone, but
-//!   these did not crash their worker, so they may form a run again. The release records that by copying the new claim
-//!   counter into the field `rj`. A later takeover or admin action, by any relaybus release, increments the counter, so
-//!   the two differ and the delivery runs alone again.
+//! - *Another session claims a run that was released.* A delivery that was claimed before normally runs alone, in case
+//!   it crashed its worker. Released deliveries did not, so they may form a run again. The release marks them by
+//!   copying the new claim counter into the field `rj`, and the mark is valid while the two are equal. A later takeover
+//!   or admin action increments the claim counter, even in a relaybus version that does not know `rj`. The delivery
+//!   then runs alone again.
 
 pub(super) mod rate_limits;
 
@@ -43,9 +44,11 @@ use crate::mongodb::encoding::documents::{
     PARKED, Row, due_field, fence, id_of, is_separate, is_stored_before, long,
 };
 
-/// If a delivery has its own document and completes within this time after its event was stored, the document is
-/// deleted, unless the completion history is kept. A purge then cannot know when the delivery completed, so it assumes
-/// the latest possible time: an event's retention period starts no earlier than this long after it was stored.
+/// The time by which a purge extends every event's retention period, because some completion times are not stored.
+///
+/// If a delivery with its own document completes within this time after its event was stored, the document is deleted,
+/// unless the completion history is kept. A purge then cannot know when the delivery completed. It assumes the latest
+/// possible time, and deletes no event before its storage time plus this slack plus the retention period.
 pub(super) const COMPLETION_SLACK: Duration = Duration::from_secs(3_600);
 
 const COMPLETING: &str = "complete deliveries";

@@ -177,8 +177,9 @@ impl Wakeups {
         self.is_stream_slow
             .store(server.is_sharded(), Ordering::Relaxed);
         self.is_listening.store(true, Ordering::Relaxed);
-        // Deliveries may have been inserted while no stream was open, so wake all sessions. That is unnecessary if a
-        // starting dispatcher is still waiting on `opened`, because it claims afterwards anyway.
+        // Deliveries may have been inserted while no stream was open, so wake all sessions. The wake-up is unnecessary
+        // if `opened.send` succeeds: a starting dispatcher was then still waiting for the stream to open, and its first
+        // claim finds those deliveries.
         if opened.is_none_or(|opened| opened.send(()).is_err()) {
             self.notify_all(RESCAN_ALL);
         }
@@ -193,9 +194,10 @@ impl Wakeups {
             let commit = change.get_timestamp("clusterTime").ok();
             let due = change.get_i64("due").unwrap_or(RESCAN_ALL);
             let targets = targets_of(&change).unwrap_or_else(WakeTargets::everything);
-            // A transaction's inserts arrive as separate changes. `notify` makes every session restart its scan at
-            // `due`, so call it only for a transaction's first change, or for an earlier due time. For the other
-            // changes, it is enough to wake the sessions that own their buckets.
+            // A transaction's inserts arrive as separate changes. `notify` moves every session's scan back to `due`,
+            // which need not be repeated for each insert. So call it for a transaction's first change, and again only
+            // for a change whose due time is the earliest so far in that transaction. For any other change, only wake
+            // the sessions that own its bucket.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
                 last = Some((commit, due));
                 self.notify(due, &targets);

@@ -17,9 +17,10 @@ impl Inner {
     /// Handles events that were published again: gives each stored event a delivery for every handler that never had
     /// one, unless its payload is erased. `known` holds the indexes of those events in `rows`.
     ///
-    /// An event's entry in `outcomes` stays `None` if the caller must try it again. That happens if the event was
-    /// deleted meanwhile, or if another publish has added one of the same handlers to it. The lock on the event's row
-    /// normally excludes other publishes, but is lost if the transaction ends without its client's knowledge.
+    /// An event's entry in `outcomes` stays `None` if the caller must try that event again. That happens if the event
+    /// was deleted meanwhile, or if another publish has added one of the same handlers to it. This function locks the
+    /// event's row to exclude other publishes. They can only interfere if the caller's transaction ends unnoticed by
+    /// the database client, which releases the lock between this function's two statements.
     pub(super) async fn add_handlers(
         &self,
         handle: &mut PgHandle<'_>,

@@ -4,10 +4,13 @@
 //! sent as SQL, and sqlx rolls back the outer transaction when a nested `begin` is cancelled or fails. So the statement
 //! that stores events checks for itself (`in_transaction` in `sql/append.sql`), and fails before it writes an event.
 //!
-//! Behind a connection pooler such as PgBouncer, that check is not enough, for two reasons. Some clients parse a
-//! statement in one round trip and run it in a second. Outside a transaction, the pooler can send the second to another
-//! server connection, which may then run another client's unnamed statement. Also, a pooler that prepares statements
-//! itself begins a transaction to do so, which hides that the real one has ended.
+//! Behind a connection pooler such as PgBouncer, that check is not enough, for two reasons:
+//!
+//! - Some clients parse a statement in one round trip and execute it in a second. Outside a transaction, the pooler can
+//!   route the second round trip to another server connection. That connection may then execute the unnamed statement
+//!   that another client has parsed there, instead of the statement with the check.
+//! - A pooler that prepares statements itself begins a transaction to do so. The check would mistake that transaction
+//!   for the caller's.
 //!
 //! So a publish through a pooler first checks for an open transaction in a single round trip. If there is one, the
 //! pooler keeps the same server connection for the statements that follow.
@@ -28,9 +31,9 @@ use crate::rejections::without_transaction;
 /// Checks that a transaction is open: `SAVEPOINT` fails outside one.
 const PROBE: &str = "SAVEPOINT relaybus_probe; RELEASE relaybus_probe";
 
-/// What the statement that stores events checks about its transaction, which may have ended without the client's
-/// knowledge. The events would then commit without the caller's data. The numbers are the values of the parameter
-/// `required` in `sql/append.sql`.
+/// The check with which the statement that stores events makes sure that the caller's transaction is still open. A
+/// transaction can end without the client's knowledge, and without a check the events would commit separately from the
+/// caller's data. The numbers are the values of the parameter `required` in `sql/append.sql`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Required {
     /// No check: the statement may run in autocommit mode.
@@ -51,8 +54,9 @@ impl Inner {
         handle: &mut PgHandle<'_>,
         first: &NewEvent,
     ) -> Result<Required> {
-        // Whether no connection pooler can be in the way. If prepared statements are turned off, the application's pool
-        // may go through a pooler even though the store's own connections do not.
+        // Whether a connection pooler in transaction mode can be ruled out. `listens` shows that the store's own
+        // connections do not use one. The application's connections still might, and the store assumes so if prepared
+        // statements are turned off.
         let is_direct = self.link.features().listens && self.prepared();
         let (required, probe): (Required, &str) = match &mut handle.0 {
             Kind::Detached(_) => return Ok(Required::Nothing),

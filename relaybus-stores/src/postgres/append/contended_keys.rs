@@ -27,8 +27,8 @@ const PRUNE_THRESHOLD: usize = 64;
 pub(crate) struct ContendedKeys(Mutex<HashMap<i32, Timestamp>>);
 
 impl ContendedKeys {
-    /// Records the batch's ordering keys as contended, after a statement has timed out waiting for a lock. That
-    /// statement must have carried no other publisher's batch, whose keys could have been the cause.
+    /// Records the batch's ordering keys as contended, after a statement has timed out waiting for a lock. Call this
+    /// only if the statement carried this batch alone. Otherwise another publisher's key may have caused the timeout.
     pub(crate) fn add(&self, batch: &AppendBatch) {
         let mut held = lock(&self.0);
         if held.len() >= PRUNE_THRESHOLD {

@@ -69,8 +69,8 @@ impl Inner {
         if !matches!(sent, Sent::Stored) && may_wait(batch) {
             share = Some(self.shares.publish().await?);
             if matches!(sent, Sent::Unsent) {
-                // The line above waited for a permit to use a pool connection. Meanwhile the key's lock or one of the
-                // dedicated publishing connections may have become free, so try those connections again.
+                // Waiting for the permit to use a pool connection may have taken a while. Whatever kept the batch off
+                // the shared connections, such as a contended ordering key, may have ended since, so try them again.
                 sent = self.append_by_shared(batch).await?;
             }
         }
@@ -99,9 +99,9 @@ impl Inner {
         new: bool,
     ) -> Result<Appended> {
         let events: Vec<&NewEvent> = batch.events.iter().collect();
-        // Look up and cache the numbers that stand for the handlers in the tables before the transaction begins,
-        // because that may need a second connection. Behind a pooler, each open transaction occupies a server
-        // connection, so they would deadlock if all of them waited for another one.
+        // Cache the handlers' numbers (the integers that stand for them in the tables) before the transaction begins,
+        // because the lookup may need a second connection. Behind a pooler, each open transaction occupies a server
+        // connection. If such transactions occupied all of them and each waited for a second one, they would deadlock.
         self.stored_ids_of(&events, None).await?;
         // Override the role's default isolation level. At a stricter level, the transaction could not add deliveries to
         // an event that was committed after its snapshot.
@@ -114,9 +114,9 @@ impl Inner {
             .insert_or_extend(&mut handle, &Row::all(batch, &names), new)
             .await?;
         tx.commit().await.map_err(Error::from)?;
-        // Unless the batch is `new`, an earlier statement with an unknown outcome may have stored it without waking any
-        // dispatcher, and the outcomes then list its events as duplicates. Passing no outcomes wakes the dispatchers
-        // for all events of the batch.
+        // If `new` is `false`, an earlier statement with an unknown outcome may have stored the batch without waking
+        // any dispatcher. `stored.outcomes` then lists the events as duplicates, which would cause no wake-up either.
+        // So pass no outcomes, which wakes the dispatchers for every due event of the batch.
         let outcomes = if new { &stored.outcomes[..] } else { &[] };
         self.wakeups.committed(&WakeTargets::of(batch, outcomes));
         Ok(stored)
@@ -129,8 +129,8 @@ impl Inner {
     async fn append_by_shared(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let mut fresh = batch.events.iter().all(|event| event.fresh_id);
         let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;
-        // Behind a connection pooler (`settings` is `false`), a statement needs an explicit transaction. `Unsent` makes
-        // the caller fall back to one.
+        // `features().settings` is `false` behind a connection pooler, where a statement needs an explicit transaction.
+        // `Unsent` makes the caller try its other paths: the pool for a large batch, and finally a transaction.
         if !is_small || !self.link.features().settings {
             return Ok(Sent::Unsent);
         }
@@ -160,9 +160,8 @@ impl Inner {
         Ok(sent)
     }
 
-    /// Sends a batch on one of the connections that publishes without a transaction share. If its ids are newly
-    /// generated (`fresh`), the same statement also carries the batches of the publishers that are waiting for a
-    /// connection.
+    /// Sends a batch on the shared publishing connection that `permit` grants. If the batch's ids are newly generated
+    /// (`fresh`), the same statement also carries the batches of the publishers that are waiting for a connection.
     async fn send(
         self: &Arc<Self>,
         mut permit: ConnectionPermit,
@@ -181,9 +180,10 @@ impl Inner {
         } else {
             Vec::new()
         };
-        // `others` are the batches of waiting publishers, to be sent in the same statement. Leave out any that would
-        // probably wait for a key's lock, and any with another subscriptions version, because a statement checks only
-        // one. Dropping such a batch makes its publisher send it alone.
+        // `others` are the batches of waiting publishers, to be sent in the same statement. Leave out a batch that
+        // would probably wait for a key's lock. Also leave out a batch whose subscriptions version differs from that of
+        // `batch`, because a statement checks only one version. Dropping a batch here wakes its publisher, which then
+        // sends the batch itself.
         others.retain(|other| {
             let other = &other.queued.batch;
             !self.contended_keys.overlaps(other)
@@ -233,9 +233,10 @@ impl Inner {
     /// Tries to store a batch with one autocommit statement on a pool connection.
     async fn append_by_pool(self: &Arc<Self>, batch: &AppendBatch) -> Result<Sent> {
         let fresh = batch.events.iter().all(|event| event.fresh_id);
-        // Leave two cases to the caller's fallback, an explicit transaction: several events that may already exist,
-        // whose missing deliveries take further statements, and any batch behind a connection pooler (`settings` is
-        // `false`).
+        // In two cases, return `Unsent` so that the caller falls back to an explicit transaction:
+        // - The batch has several events that may already exist. Adding their missing deliveries takes further
+        //   statements, which must commit together with the insert.
+        // - The connections go through a pooler, which `features().settings == false` indicates.
         if (batch.events.len() > 1 && !fresh) || !self.link.features().settings {
             return Ok(Sent::Unsent);
         }
@@ -254,8 +255,9 @@ impl Inner {
                     return Ok(Sent::Stored);
                 }
                 Ok(_) => return Ok(Sent::InDoubt),
-                // A pool connection uses the role's default isolation level, so a concurrent insert of the same id can
-                // also cause a serialization failure.
+                // An event with the same id may exist. If a concurrent transaction has inserted it, the error can be a
+                // serialization failure instead of a duplicate key, because a pool connection uses the role's default
+                // isolation level, which may be stricter than `read committed`.
                 Err(error) if error.is_duplicate() || error.is_conflict() => {
                     return Ok(Sent::InDoubt);
                 }

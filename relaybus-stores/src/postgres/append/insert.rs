@@ -1,8 +1,9 @@
 //! Inserts events and their deliveries with one statement, choosing the cheapest statement that fits the batch.
 //!
-//! Ordering keys are normally locked with advisory locks, but a transaction with too many keys for that locks table
-//! rows instead (*many-keys mode*, see `key_locks`). While any transaction is in that mode, the ordinary statements
-//! store nothing, and the insert is repeated with a slower statement that also locks those rows.
+//! Ordering keys are normally locked with advisory locks. A transaction that has too many keys uses row locks instead
+//! (*many-keys mode*, see `key_locks`). The ordinary statements for keyed events do not check those row locks, so they
+//! store nothing while any transaction is in that mode. The insert is then repeated with a slower statement that takes
+//! the row locks too.
 
 use std::collections::HashSet;
 
@@ -25,8 +26,8 @@ impl Inner {
         if rows.is_empty() {
             return Ok(Stored::All(0));
         }
-        // The faster statements for newly generated (`fresh`) ids only report how many deliveries they inserted, so
-        // they cannot show whether a batch without deliveries was stored.
+        // The faster statements for newly generated (`fresh`) ids report only how many deliveries they inserted. For a
+        // batch without deliveries, that count is 0 whether or not the events were stored, so use the other statements.
         let fresh = fresh && rows.iter().any(|row| !row.handlers.is_empty());
         let slots = key_lock_ids(rows);
         let locks = KeyLocks::of(handle, slots.len());
@@ -89,7 +90,8 @@ impl Inner {
             .await
     }
 
-    /// Runs a statement that stores either all its events or none. It has stored them if it inserted any delivery.
+    /// Runs a statement that stores either all its events or none. The statement's row count is the number of inserted
+    /// deliveries, so any count above 0 means that all events were stored.
     async fn insert_all_or_none(
         &self,
         handle: &mut PgHandle<'_>,

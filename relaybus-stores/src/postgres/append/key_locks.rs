@@ -11,8 +11,9 @@
 //!
 //! - *Few keys*: take the key's advisory lock, then check whether any transaction holds the many-keys marker. If
 //!   so, also lock the key's row.
-//! - *Many keys*: take the marker in shared mode. Unless this transaction already owns the key's row, wait until
-//!   the key's advisory lock is free, and keep that lock only if it had to be waited for. Then lock the row.
+//! - *Many keys*: take the marker in shared mode. Unless this transaction already owns the key's row, try the key's
+//!   advisory lock. If the lock is free, release it again at once, so that it uses no entry in the lock table.
+//!   Otherwise wait for the lock, and hold it until the transaction ends. Then lock the row.
 //!
 //! Each side first announces itself and then checks for the other, so at least one of them sees the other under any
 //! interleaving. A few-keys transaction holds the advisory lock while it waits for the row, but a many-keys
@@ -42,9 +43,9 @@ pub(crate) enum KeyLocks {
 }
 
 impl KeyLocks {
-    /// Chooses how the handle's transaction locks `more` ordering keys, in addition to those that it already holds:
-    /// with advisory locks (`Few`), with row locks (`Many`), or as the statement decides from its own count
-    /// (`Counted`).
+    /// Chooses how the next statement in the handle's transaction locks its ordering keys. `more` is the number of keys
+    /// in that statement. The choice depends on the transaction's total number of keys. If the store does not know that
+    /// total, it returns `Counted`, which leaves the choice to the SQL statement.
     pub(crate) fn of(handle: &PgHandle<'_>, more: usize) -> Self {
         match &handle.0 {
             _ if more > MAX_KEY_LOCKS => Self::Many,

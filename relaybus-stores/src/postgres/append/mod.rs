@@ -83,9 +83,10 @@ impl Inner {
         first: &NewEvent,
     ) -> Result<Appended> {
         let required: Required = self.require_open(handle, first).await?;
-        // Reject a publish that would wait forever for a key or id that a transaction around the caller has locked.
-        // This is checked only for a transaction that the store opened. A plain connection may belong to that very
-        // enclosing transaction, and would then hold the locks itself.
+        // Reject a publish that would wait forever, because it is called from inside another transaction that has
+        // locked one of its keys or ids. The check needs to know which transaction is publishing, so it runs only if
+        // the handle has the store's transaction state. A plain connection could be the enclosing transaction's own
+        // connection, which already holds the locks and would not wait.
         if let Some(state) = handle.state() {
             self.own_locks
                 .reject_self_deadlock(Some(&state.holder.transaction), batch)?;
@@ -147,9 +148,9 @@ impl Inner {
     /// Returns each event's identifiers as the tables store them: its id, its alias (the id to use if its own belongs
     /// to a different event), and the small integers that stand for its handlers.
     ///
-    /// Without a `transaction`, acquire the connection for the insert before calling this. The database may have been
-    /// restored from a backup in which the handlers have other numbers, and opening a connection is what clears the
-    /// cached ones.
+    /// If `transaction` is `None`, acquire the connection for the insert before calling this function. The store caches
+    /// the handlers' numbers, and a database that was restored from a backup may use different ones. Opening a
+    /// connection clears the cache, so numbers that were looked up earlier could be outdated.
     pub(crate) async fn stored_ids_of(
         self: &Arc<Self>,
         events: &[&NewEvent],
@@ -192,10 +193,11 @@ impl Inner {
         Ok(all)
     }
 
-    /// Stores a batch in the caller's transaction, and undoes all of it if one event is rejected.
+    /// Stores a batch in the caller's transaction, and undoes the whole batch if one event is rejected.
     ///
-    /// That takes a savepoint, except in two cases: newly generated ids cannot conflict, and a single rejected event
-    /// has written nothing.
+    /// Undoing needs a savepoint, which is skipped in two cases. If all ids are newly generated, no event can be
+    /// rejected for conflicting with a stored one. If the batch has only one event, its rejection leaves nothing to
+    /// undo.
     async fn append_atomically(
         &self,
         handle: &mut PgHandle<'_>,

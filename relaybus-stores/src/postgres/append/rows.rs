@@ -61,9 +61,10 @@ pub(crate) struct Row<'e> {
     /// How the inserting statement checks that the caller's transaction is still open. It is the same for all rows of a
     /// statement.
     pub(crate) required: Required,
-    /// The payload of the `NOTIFY` that wakes the dispatchers for these events. The inserting statement sends it only
-    /// if an earlier publish has already added a `NOTIFY` to the same transaction, which saves a separate statement. It
-    /// is the same for all rows of a statement.
+    /// The payload of the `NOTIFY` that wakes the dispatchers for these events. It is the same for all rows of a
+    /// statement. Only a few transactions may notify at a time (see `notify` in `sql/append.sql`). If an earlier
+    /// publish has made this transaction one of them, the inserting statement sends the `NOTIFY` itself, which saves a
+    /// round trip.
     pub(crate) wake: Option<&'e str>,
     pub(crate) handlers: &'e Numbers,
     pub(crate) now: Timestamp,
@@ -318,8 +319,9 @@ struct Handlers {
     lasts: Vec<i32>,
 }
 
-/// Concatenates the events' lists of handlers into one array parameter, with the bounds of each event's slice. If all
-/// events have the same handlers, the second value is that common list, and the bounds are left empty.
+/// Builds the parameters for the events' lists of handlers. The first value holds all lists concatenated, with the
+/// bounds of each event's slice, and the second value is normally empty. If all events have the same handlers, the
+/// second value is that common list instead, and the bounds are omitted.
 fn handlers_of(rows: &[Row<'_>]) -> (Handlers, Vec<i16>) {
     let mut handlers = Handlers::default();
     for row in rows {

@@ -14,10 +14,12 @@ use crate::mongodb::encoding::documents::{
 };
 use crate::mongodb::options::MongoOptions;
 
-/// Keeps the order of events that are migrated from the TypeScript implementation, which numbered them within each key.
-/// This store orders events by a *position*, which for a migrated event with a key is
-/// `old number * SPREAD + a tie-breaker`. New events get much higher positions, derived from the clock, so they sort
-/// after all migrated ones, and the old per-key counters need not be migrated.
+/// The factor that converts the TypeScript implementation's per-key sequence numbers into *positions*, the numbers by
+/// which this store orders events. A migrated event with a key gets the position `sequence * SPREAD + tie-breaker`. The
+/// tie-breaker is less than `SPREAD`, so each key keeps its order.
+///
+/// New events get much higher positions, derived from the clock. They sort after all migrated events, so the old
+/// per-key counters need not be migrated.
 const SPREAD: i64 = 1 << 22;
 
 /// Converts one event that the TypeScript implementation of relaybus stored, and returns its id and the documents to
