@@ -73,8 +73,9 @@ pub(crate) struct DocumentState {
 /// The wall-clock times that a session has observed, with which it detects a backward clock jump.
 #[derive(Debug)]
 pub(crate) struct ClockWatch {
-    /// The time of the last dispatch cycle. A cycle whose time is earlier than this has detected a backward jump. The
-    /// field then keeps the time from before the jump, until `handle_clock_jump` has corrected the due times.
+    /// The time of the last dispatch cycle. A cycle whose time is earlier than this by more than `JUMP_TOLERANCE` has
+    /// detected a backward jump. The field then keeps the time from before the jump, until `handle_clock_jump` has
+    /// corrected the due times.
     pub(crate) last: Timestamp,
     /// The highest time that any dispatch cycle has seen. Unlike `last`, it is never lowered. Sweeps keep correcting
     /// due times until the clock has caught up with it, because a publisher may not have noticed the jump yet.

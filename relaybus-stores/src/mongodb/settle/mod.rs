@@ -44,7 +44,8 @@ use crate::mongodb::encoding::documents::{
     PARKED, Row, due_field, fence, id_of, is_separate, is_stored_before, long,
 };
 
-/// The time by which a purge extends every event's retention period, because some completion times are not stored.
+/// An event's retention period starts at its last completion, but no earlier than this long after the event was stored,
+/// because some completion times are not stored.
 ///
 /// If a delivery with its own document completes within this time after its event was stored, the document is deleted,
 /// unless the completion history is kept. A purge then cannot know when the delivery completed. It assumes the latest

@@ -26,8 +26,8 @@
         {#unindexed}d.handler = :handler::smallint AND NOT d.dead AND d.key IS NULL{/unindexed} AND {>due_after_cursor}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
-  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so only the
-  -- last event can exceed that limit.
+  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so the last
+  -- event may cross that limit. Events of at most 4096 bytes have no stored `size`, and do not count toward the total.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},

@@ -5,7 +5,8 @@
 -- id and fencing counter of each completed delivery, and `late` has the ids of those whose completion time must be
 -- recorded for purges. `always` updates the session's row even if nothing is claimed. `row_at` is the ctid at which the
 -- session's row was last written, so that the statement can go straight to the row. A lookup by owner would visit every
--- dead version of the row, and those pile up while an old snapshot exists.
+-- dead version of the row, and those pile up while an old snapshot exists. Without such a snapshot, `row_at` is
+-- normally an invalid ctid, which makes the statement look the row up by owner (see `lease/row_location.rs`).
 
 -- name: delete_done
 DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
@@ -194,8 +195,8 @@ LIMIT :keyed_limit::int
     SELECT c.rn, r.pos, r.id, r.event_id, r.handler, r.key, r.sequence, r.lane, r.attempts, r.claims, r.available_at, r.size, r.tid
     FROM chosen c JOIN runs r ON r.handler = c.handler AND r.key = c.key) p
 ), picked AS MATERIALIZED (
-  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so only the
-  -- last event can exceed that limit.
+  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so the last
+  -- event may cross that limit. Events of at most 4096 bytes have no stored `size`, and do not count toward the total.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint ORDER BY rn, pos
 ), {>recorded}
 SELECT (SELECT array_agg(id) FROM done) AS done, {>outcome}, (SELECT count(*) FROM unkeyed) AS unkeyed, {>is_heavy},
@@ -235,8 +236,8 @@ WITH done AS (
       {>due_unkeyed_rows}) x
     LIMIT :limit::int) c
 ), picked AS MATERIALIZED (
-  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so only the
-  -- last event can exceed that limit.
+  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so the last
+  -- event may cross that limit. Events of at most 4096 bytes have no stored `size`, and do not count toward the total.
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
