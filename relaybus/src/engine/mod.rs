@@ -21,6 +21,7 @@ mod sealing;
 mod store_answers;
 mod store_time;
 mod subscribers;
+mod timer_body;
 mod wake;
 
 pub(crate) use appending::Appending;
@@ -44,6 +45,7 @@ pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;
 pub(crate) use subscribers::{Known, Origin};
+pub(crate) use timer_body::TimerBody;
 pub(crate) use wake::Wake;
 
 use std::collections::{BTreeMap, HashSet};

@@ -49,10 +49,10 @@ impl Inner {
     /// Makes sure that a publish cannot commit outside the caller's transaction. Returns the check that the inserting
     /// statement must make for that. If the client does not know of an open transaction, or a connection pooler may be
     /// in use, this first sends a probe statement that fails if no transaction is open.
-    pub(super) async fn require_open(
+    pub(crate) async fn require_open(
         &self,
         handle: &mut PgHandle<'_>,
-        first: &NewEvent,
+        first: Option<&NewEvent>,
     ) -> Result<Required> {
         // Whether a connection pooler in transaction mode can be ruled out. `listens` shows that the store's own
         // connections do not use one. The application's connections still might, and the store assumes so if prepared
@@ -86,10 +86,16 @@ impl Inner {
         match run_in_one_exchange(handle, probe).await {
             Ok(()) => Ok(required),
             Err(error) if error.code().as_deref() == Some("25P01") => {
-                Err(without_transaction(first))
+                Err(first.map_or_else(cancel_without_transaction, without_transaction))
             }
             Err(error) => Err(error.into_error(STORING)),
         }
+    }
+}
+
+fn cancel_without_transaction() -> Error {
+    Error::TransactionRequired {
+        message: "cannot cancel a timer, because the connection has no open transaction: begin one on it; if you began one, it has ended, for example because a nested transaction was cancelled or failed".to_owned(),
     }
 }
 
@@ -111,7 +117,7 @@ async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<()
 /// The store makes the connections of its own pool read-only outside its transactions (see
 /// `connection/pooled_transaction`). If the application has ended such a transaction, the server rejects a publish as
 /// read-only before the statement can check for an open transaction. This function makes that check separately.
-pub(super) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
+pub(crate) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
     if let Error::Store {
         source: Some(source),
         ..

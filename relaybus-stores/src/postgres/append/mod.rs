@@ -21,14 +21,14 @@
 //!   that the row lists the handler.
 
 mod add_handlers;
-mod atomicity;
+pub(super) mod atomicity;
 pub(super) mod contended_keys;
 mod detached;
 mod insert;
 mod key_locks;
 pub(super) mod limits;
 pub(super) mod own_locks;
-mod rows;
+pub(super) mod rows;
 pub(super) mod shared_connections;
 mod subscriptions;
 
@@ -82,7 +82,7 @@ impl Inner {
         batch: &AppendBatch,
         first: &NewEvent,
     ) -> Result<Appended> {
-        let required: Required = self.require_open(handle, first).await?;
+        let required: Required = self.require_open(handle, Some(first)).await?;
         // Reject a publish that would wait forever, because it is called from inside another transaction that has
         // locked one of its keys or ids. The check needs to know which transaction is publishing, so it runs only if
         // the handle has the store's transaction state. A plain connection could be the enclosing transaction's own
