@@ -55,8 +55,8 @@ impl Inner {
         first: Option<&NewEvent>,
     ) -> Result<Required> {
         // Whether a connection pooler in transaction mode can be ruled out. `listens` shows that the store's own
-        // connections do not use one. The application's connections still might, and the store assumes so if prepared
-        // statements are turned off.
+        // connections use no such pooler. The application's connections might still use one, and the store takes
+        // disabled prepared statements as a sign that they do.
         let is_direct = self.link.features().listens && self.prepared();
         let (required, probe): (Required, &str) = match &mut handle.0 {
             Kind::Detached(_) => return Ok(Required::Nothing),

@@ -72,7 +72,8 @@ impl Inner {
             last = Some(key);
             let is_owned = u8::try_from(lane).is_ok_and(|lane| own.lanes.active().has(lane));
             let is_paused = paused.contains(&(own.id, key));
-            // Exclude keys that stay in flight. Counting them as found would make the dispatcher claim in a busy loop.
+            // Exclude a key whose run is in flight and does not end in this cycle, because the key cannot be claimed
+            // yet. Counting it as found would make the dispatcher claim in a busy loop.
             let run = (own.id, key);
             let stays = session.in_flight.runs.contains_key(&run)
                 && !ended.keys.iter().any(|ends| (ends.0, ends.1) == run);
@@ -101,9 +102,9 @@ fn first_of_key(row: &PgRow) -> sqlx::Result<(i64, Time, i16)> {
 /// Returns the ordering keys whose run ends in this cycle, in lanes that the session still claims from. The next run of
 /// such a key normally starts after the last completed sequence number.
 ///
-/// The result is empty for a sweep, which reads each key from its first delivery in order to find requeued deliveries
-/// too. A sweep has to skip the keys that are in flight, and notes them in `unswept`. The next run of such a key is
-/// therefore searched from the key's first delivery.
+/// The result is empty for a sweep. A requeued delivery can precede the last completed one, so a sweep reads each key
+/// from its first delivery instead. The sweep has to skip the keys that are in flight, and notes them in `unswept`.
+/// When the run of an unswept key ends, this function starts the key's next run at its first delivery too.
 fn ended_keys(
     session: &PostgresSession,
     ended: &Completions,

@@ -85,8 +85,9 @@ impl Inner {
                 .ok()
                 .and_then(|at| reads.get(at));
             one.claimed.queue = read.map(|read| read.queue.clone());
-            // Here the statement uses the column `run` for the position of the delivery's queue. Replace it with a
-            // unique value, because the caller groups deliveries with equal `run` into one run, and these have no key.
+            // In a claim from queues, the column `run` holds the queue's position in `reads`, counted from 1. The
+            // caller would group deliveries with equal `run` into one run, but deliveries without a key are
+            // independent. So give each delivery a unique value.
             one.run = one.id;
         }
         Ok(TurnResult {
@@ -114,8 +115,9 @@ impl Inner {
                 .bind("limit", int(SEARCH_STEP))
                 .bind("mark", Time::from(mark))
         };
-        // An index lookup in each queue would step over all index entries that vacuum has not removed yet. So read the
-        // handler's oldest due deliveries first: if there are only a few, they already show every queue that is due.
+        // Avoid `first_of_queues` if possible: its index lookup in each queue steps over the dead index entries that
+        // vacuum has not removed yet. Read the handler's oldest due deliveries first. If there are fewer than
+        // `SEARCH_STEP`, no due delivery was left out, so the result shows every queue that is due.
         if search.after.is_none() || mark != NO_MARK {
             let binds: Binds = binds().bind("now", Time::from(now));
             let rows: Vec<PgRow> = session.query(TURN, &self.sql.oldest_queued, binds).await?;

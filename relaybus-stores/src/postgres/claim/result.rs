@@ -50,7 +50,8 @@ pub(crate) struct TurnResult {
 
 impl Completions {
     /// Whether the completions only need their rows deleted: no key's run ends, and no completion time must be stored
-    /// for purges. The cheaper statement that claims only unkeyed deliveries handles neither case.
+    /// for purges. Only then may the cycle use the cheaper statement `turn_unkeyed`, which can neither end a run nor
+    /// store a completion time.
     pub(crate) fn is_plain(&self) -> bool {
         self.keys.is_empty() && self.late.is_empty()
     }
@@ -65,7 +66,8 @@ pub(crate) struct Summary {
     pub(crate) statement_number: Option<i64>,
     /// The new `ctid` of the session's row, if the statement updated it.
     pub(crate) recorded: Option<Tid>,
-    /// The number of deliveries that the statement selected, including any for which it returned no row.
+    /// The number of deliveries that the statement selected. It can exceed the number of returned rows, for example if
+    /// a delivery's event is missing.
     pub(crate) picks: usize,
     /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
     pub(crate) unkeyed: usize,

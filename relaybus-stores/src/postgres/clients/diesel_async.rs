@@ -37,8 +37,8 @@ fn depth_of(connection: &mut AsyncPgConnection) -> u32 {
 /// Whether a nested transaction was cancelled while it began or ended. Diesel's next transaction call would then panic
 /// in a debug build.
 fn was_cancelled(connection: &mut AsyncPgConnection) -> bool {
-    // Diesel reports any connection with an open transaction as broken, so the transaction status is removed during the
-    // check.
+    // Diesel's check for a broken connection detects the cancellation, but also reports every open transaction as
+    // broken. So hide the transaction status during the check, and restore it afterwards.
     let status = std::mem::take(Manager::transaction_manager_status_mut(connection));
     let is_broken: bool = Manager::is_broken_transaction_manager(connection);
     *Manager::transaction_manager_status_mut(connection) = status;

@@ -73,8 +73,8 @@ WITH changed AS (
 {>note_change}
 
 -- name: open_transactions
--- Lists the open transactions that may have published events, by their lock on the events table. Every role can read
--- `pg_locks`. A prepared transaction has no pid.
+-- Lists the open transactions that may have published events, by their lock on the events table. The query needs no
+-- privilege, because every role can read `pg_locks`. `pid` is null for a prepared (two-phase) transaction.
 SELECT virtualtransaction, pid FROM pg_locks
 WHERE locktype = 'relation' AND relation = to_regclass('{events}') AND mode = 'RowExclusiveLock'
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())

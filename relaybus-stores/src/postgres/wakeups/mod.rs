@@ -58,9 +58,9 @@ const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The wait between two tries to reopen the connection that listens for notifications and holds the liveness lock.
 ///
-/// The first `QUICK_TRIES` use the shorter `QUICK_RECONNECT`. A worker that has lost its liveness lock may soon have to
-/// cancel its handlers, but not if a server restart was the cause, because a restart leads to no takeover. The quick
-/// tries let the worker detect a restart in time.
+/// The first `QUICK_TRIES` use the shorter `QUICK_RECONNECT`, to detect a server restart early. A worker that has lost
+/// its liveness lock may soon have to cancel its handlers, because other workers could take over. A restart causes no
+/// takeover, so a worker that detects the restart in time keeps its handlers running.
 const RECONNECT: Duration = Duration::from_secs(1);
 const QUICK_RECONNECT: Duration = Duration::from_millis(50);
 const QUICK_TRIES: u32 = 20;

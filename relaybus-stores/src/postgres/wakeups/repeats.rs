@@ -14,8 +14,9 @@ use crate::waking::WakeTargets;
 /// The longest wait between two repeated wake-ups for a recent publish, whose transaction may not have committed yet.
 /// Once a publish is twice as old as this wait, it moves from `recent` to `old`, where it is repeated less often.
 const MAX_RECENT_WAIT: Duration = Duration::from_millis(2_560);
-/// Limits how often new publishes cause the wake-up of an earlier publish to be repeated. The time since its last
-/// wake-up must be at least the earlier publish's age divided by this number: 100 ms at an age of 800 ms.
+/// Each new publish causes a notification, which can also repeat the wake-ups of earlier publishes. To limit those
+/// repeats, an earlier publish is included only if the time since its last wake-up is at least its age divided by this
+/// number: 100 ms at an age of 800 ms.
 const REPEATS_PER_AGE: u32 = 8;
 const MAX_AGE: Duration = Duration::from_secs(60);
 
@@ -26,9 +27,9 @@ pub(crate) struct Repeats {
     /// is published.
     wait: Option<Duration>,
     recent: Vec<Recent>,
-    /// The wake-ups for publishes that are more than a few seconds old, merged into a few sets. A set expires by the
-    /// age of its newest publish. It therefore accepts publishes only for [`MAX_AGE`], or steady traffic would keep it
-    /// from ever expiring.
+    /// The wake-ups for publishes that are more than a few seconds old, merged into a few sets. A set is dropped once
+    /// its newest publish is older than [`MAX_AGE`]. Steady traffic would keep one set alive forever, so a set accepts
+    /// only publishes within [`MAX_AGE`] of its first, and later publishes start a new set.
     old: Vec<Old>,
 }
 
@@ -93,8 +94,8 @@ impl Repeats {
                 one.sent = now;
             }
         }
-        // A set in `old` is repeated each time its age has doubled. While `recent` has entries, they determine the time
-        // of the next call. So repeat a set early if it would become due before that call.
+        // A set in `old` is due each time its age has doubled. But while `self.wait` is set, the next call may come
+        // only after that wait, regardless of `old`. So repeat a set now if it would become due during the wait.
         let next: Instant = now + self.wait.unwrap_or_default();
         self.old.retain_mut(|old| {
             if old.due > next {

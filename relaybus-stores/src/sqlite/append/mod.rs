@@ -78,8 +78,8 @@ pub(super) fn needs_savepoint(batch: &AppendBatch) -> bool {
     batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
 }
 
-/// Builds the SQL scripts that write a batch in its own transaction. They cannot undo part of the batch, so it must be
-/// one that an id conflict cannot reject halfway ([`needs_savepoint`] is false).
+/// Builds the SQL scripts that write a batch in its own transaction. The scripts cannot undo events that they have
+/// written before an id conflict rejects the batch, so [`needs_savepoint`] must be false for the batch.
 fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
     let chunks: Vec<Chunk<'_>> = chunks(&batch.events).collect();
     let mut calls = Vec::with_capacity(chunks.len());
@@ -109,7 +109,8 @@ impl Inner {
         Err(without_transaction(first))
     }
 
-    /// Whether a write on `connection` cannot commit on its own.
+    /// Whether `connection` is in a transaction, so that a write does not autocommit. A transaction of the store needs
+    /// no check: see [`Self::require_open`].
     pub(super) async fn has_transaction(
         &self,
         connection: &mut SqliteConnection,
@@ -179,9 +180,10 @@ impl Inner {
         }
     }
 
-    /// Writes a batch in its own transaction on the store's write connection. The batch must be one that an id conflict
-    /// cannot reject halfway ([`needs_savepoint`] is false). Returns `None`, with nothing written, if the event is a
-    /// duplicate whose missing deliveries need a second statement. The caller then uses [`Self::append_in`].
+    /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false, so the
+    /// batch is either a single event or has only newly generated ids. Returns `None`, with nothing written, if the
+    /// single event is a duplicate whose missing deliveries need a second statement. The caller then uses
+    /// [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
         let calls = calls_alone(&self.sql, batch);
         let results = self.writer.run(Role::Foreground, calls).await;

@@ -138,7 +138,8 @@ impl Inner {
         let role: Role = if options.completes {
             Role::Handler
         } else if options.lock_timeout.is_some() {
-            // A firing of timers. A backlog of those must take breaks, or it would starve the application's connections.
+            // Only a transaction that fires timers sets `lock_timeout`. The background role makes a backlog of timers
+            // take breaks (see `breaks`), so that the application's connections can still get the write lock.
             Role::Background
         } else {
             Role::Foreground

@@ -49,7 +49,8 @@ impl RowToRelease {
                 row.is_charged = after_crash.counts(&handler, attempts, row.claims, held);
                 let due_at = after_crash.due_at(&handler, attempts.saturating_add(1), now);
                 row.free_at = due_at.filter(|_| row.is_charged).map(Timestamp::as_micros);
-                // A head that was claimed before runs alone, so none of its followers can have started.
+                // Only a head on its first claim (`claims == 0`) can have followers that started. A head that was
+                // claimed before runs alone.
                 if row.claims == 0 && row.key.is_some() {
                     row.followers =
                         i64::try_from(after_crash.followers(&handler, held)).unwrap_or(i64::MAX);

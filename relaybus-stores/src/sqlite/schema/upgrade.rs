@@ -23,7 +23,7 @@ use crate::statements::Statement;
 const UPGRADING: &str = "upgrade the tables";
 
 /// Reads the schema version from `meta`, or returns `None` if the store's tables do not exist. It also returns `None`
-/// for another application's table with that name, which the module `tables` then rejects.
+/// if the table with the name of `meta` belongs to another application. The module `tables` rejects such a table.
 pub(crate) async fn marker_of(
     connection: &mut SqliteConnection,
     sql: &Sql,
