@@ -35,8 +35,9 @@ pub(crate) struct SchemaVersion {
 }
 
 impl SchemaVersion {
-    /// Interprets the stored settings `version`, the oldest revision of the code that may start on the store, and
-    /// `revision`, the schema's own revision. Releases up to 0.2.0 store only `version`, which then serves as both.
+    /// Builds the value from two stored settings. `version` is the oldest revision of the code that may start on the
+    /// store, and `revision` is the schema's revision. Releases up to 0.2.0 store only `version`, so a missing
+    /// `revision` defaults to `version`.
     pub(crate) fn new(version: i64, revision: Option<i64>) -> Self {
         let revision = revision.filter(|_| version >= MINIMUM_READER);
         Self {

@@ -212,7 +212,8 @@ pub(super) fn path_of_url(url: &str) -> Result<PathBuf> {
         .strip_prefix("sqlite://")
         .or_else(|| url.strip_prefix("sqlite:"));
     match path {
-        // For backward compatibility, an existing file with exactly this name wins, even if the name has `?` or `%`.
+        // For backward compatibility, use the path literally if that file exists. A `?` or `%` is then part of the file
+        // name, and does not start URL parameters or a percent-escape.
         Some(path) if Path::new(path).is_file() => Ok(PathBuf::from(path)),
         Some(path) if !path.is_empty() && !path.starts_with('?') => decoded_path(path),
         _ => Err(Error::configuration(format!(
@@ -222,7 +223,8 @@ pub(super) fn path_of_url(url: &str) -> Result<PathBuf> {
     }
 }
 
-/// Reads a path with parameters as sqlx does. Only parameters that make no difference to the store are accepted.
+/// Returns the file path in `text`, a URL without its scheme, and decodes percent-escapes as sqlx does. Rejects URL
+/// parameters, except those that make no difference to the store.
 fn decoded_path(text: &str) -> Result<PathBuf> {
     const HARMLESS: [&str; 5] = ["", "mode=rw", "mode=rwc", "cache=private", "cache=shared"];
     let (path, parameters) = text.split_once('?').unwrap_or((text, ""));

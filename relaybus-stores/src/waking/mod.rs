@@ -49,9 +49,9 @@ impl Listeners {
         Some(listener)
     }
 
-    /// Wakes the sessions that own lanes in `targets`, and calls the plain wake-up callbacks (`watchers`), which know
-    /// no lanes. A bus's callback is skipped if the bus has a session registered here, because that bus is woken by
-    /// lane.
+    /// Wakes the sessions that own lanes in `targets`. Also calls the wake-up callbacks (`watchers`), which cannot
+    /// filter by lane. It skips the callback of a bus that has a session registered here, so that such a bus wakes only
+    /// for its own lanes.
     ///
     /// If `targets` is everything, lanes do not matter, so this calls every callback and wakes no session directly.
     pub(crate) fn wake(&self, targets: &WakeTargets) {

@@ -71,8 +71,8 @@ impl WakeTargets {
             };
             targets.add_event(event);
             if let Some(key) = event.envelope.key.as_ref().filter(|_| is_known) {
-                // The event may be a duplicate. Its stored copy then determines whether the deliveries are ordered by
-                // key, and thus their lane, so target both possible lanes.
+                // The event may duplicate a stored event. New deliveries then get their lane from the stored event:
+                // from its key if it is ordered, and otherwise from its id. Target both lanes.
                 targets.lanes.add(lane_of(key.as_str()));
                 targets.lanes.add(lane_of(event.envelope.id.as_str()));
             }

@@ -29,8 +29,9 @@ pub(crate) fn error_of(url: &str, error: DriverError) -> Error {
     }
 }
 
-/// Returns the name of the first URL option that the driver rejects. The name is safe to show, and is not a piece of a
-/// password that contains `?`: the URL is valid up to that option, and no `@` follows the `?`.
+/// Returns the name of the first URL option that the driver rejects, for an error message. If a password contains `?`,
+/// the rest of that password looks like an option and must not be shown. So this returns a name only if no `@` follows
+/// the `?` and the URL is valid up to that option.
 fn rejected_option(url: &str) -> Option<&str> {
     let (base, query) = url
         .split_once('?')

@@ -34,9 +34,9 @@ pub(super) struct IndexRange {
 type PageCursor = Vec<i64>;
 
 impl Inner {
-    /// Reads the page that follows the cursor `after`. The documents of all `index_ranges` are merged by their sort
-    /// keys, so the ranges' sort fields must correspond one to one. The fields in `hidden` are omitted from the
-    /// documents.
+    /// Reads the page that follows the cursor `after`. The page merges the documents of all `index_ranges` by their
+    /// sort keys. Every range must therefore have the same number of sort fields, with comparable values at each
+    /// position. The fields in `hidden` are omitted from the documents.
     pub(super) async fn page_of(
         &self,
         index_ranges: Vec<IndexRange>,

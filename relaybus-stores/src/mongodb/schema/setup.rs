@@ -59,8 +59,8 @@ impl Inner {
         }
         if marker.is_some_and(|marker| marker.revision < REVISION) {
             match self.raise_marker(MINIMUM_READER).await {
-                // The database user may not write the collection `meta`, which records the schema revision. Continue,
-                // because the store also works without that record.
+                // The database user may lack the privilege to write to `meta`, which records the schema revision.
+                // Continue, because the store also works without that record.
                 Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {}
                 raised => raised?,
             }

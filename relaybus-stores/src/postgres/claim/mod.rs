@@ -80,7 +80,8 @@ impl Inner {
         self.rename_if_due(session).await?;
         session.finish(request.finished);
         self.handle_clock_jump(session, request).await?;
-        // Read the queues and rate limits before claiming, so that a failed read cannot lose the claim's result.
+        // Read the queues and rate limits before claiming. If one of these reads failed after the claim, this call
+        // would return an error, and the dispatcher would not receive the claimed deliveries.
         let mut found = Vec::new();
         for search in request.searches {
             found.push(self.search_queues(session, search, request.now).await?);

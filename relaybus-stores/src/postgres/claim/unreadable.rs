@@ -1,5 +1,5 @@
-//! Dead-letters claimed deliveries whose events are missing or cannot be read. No handler can run them, and every claim
-//! would find them first.
+//! Dead-letters claimed deliveries whose events are missing or cannot be read. No handler can run these deliveries. If
+//! they stayed pending, claims would keep finding them ahead of newer deliveries.
 
 use relaybus::store::operate::ErrorId;
 use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo};

@@ -138,8 +138,9 @@ impl PgClientPool for Pool {
     }
 
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
-        // A wrapper such as `anyhow::Error` prevents a downcast to the client's error type. But this function is also
-        // called for each `source` of an error, and so receives the server's `DbError` directly.
+        // Accept the server's `DbError` as well as the client's error type. A wrapper such as `anyhow::Error` hides the
+        // client's error from a downcast. The caller also passes each `source` of an error to this function, and that
+        // chain still leads to the `DbError`.
         let of_server: Option<&str> = error
             .downcast_ref()
             .map(|error: &DbError| error.code().code());

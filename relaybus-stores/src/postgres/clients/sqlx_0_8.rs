@@ -155,8 +155,9 @@ impl PgClientPool for PgPool {
     }
 
     fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {
-        // A wrapper such as `anyhow::Error` prevents a downcast to sqlx's `Error`. But this function is also called for
-        // each `source` of an error, and so receives the server's error directly.
+        // Accept the server's error as well as sqlx's `Error`. A wrapper such as `anyhow::Error` hides sqlx's `Error`
+        // from a downcast. The caller also passes each `source` of an error to this function, and that chain still
+        // leads to the server's error.
         if let Some(error) = error.downcast_ref::<Box<dyn DatabaseError>>() {
             return error.code().map(Into::into);
         }

@@ -16,8 +16,9 @@ use super::checkout::Checkout;
 use super::pooled_transaction::PooledTransaction;
 use crate::postgres::background::{detach, elapsed_since, instant, sleep};
 
-/// How long the store keeps a connection after a commit for the next transaction, which saves sqlx's ping on its return
-/// to the pool. An unused connection returns after this time, or at the latest after twice this time.
+/// How long the store keeps a connection after a commit, so that the next transaction can reuse it. Reuse avoids the
+/// ping that sqlx sends whenever a connection returns to the pool. An unused connection returns to the pool after one
+/// to two times this duration.
 const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
@@ -47,8 +48,8 @@ impl ReusableConnections {
     /// Takes the most recently used connection.
     pub(crate) fn take(&self) -> Option<Checkout<PooledTransaction>> {
         let (pooled, since) = self.idle().as_mut()?.pop()?;
-        // Check the idle time here too, because the task that returns idle connections cannot run while the application
-        // blocks the runtime.
+        // Do not reuse a connection that has been idle for too long. A background task normally returns it to the pool
+        // earlier, but that task cannot run while the application blocks the runtime.
         (elapsed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(pooled)
     }
 
@@ -70,8 +71,8 @@ impl ReusableConnections {
     }
 }
 
-/// The task that returns to the pool the connections that were kept after a commit and not reused. If the task is
-/// dropped, as at a runtime shutdown, it returns all kept connections immediately, because sqlx needs the runtime to
+/// The background task that returns unused kept connections to the pool. If the task is dropped, as at a runtime
+/// shutdown, it returns all kept connections immediately. Later would be too late, because sqlx needs the runtime to
 /// return a connection.
 struct Returning(Arc<ReusableConnections>);
 

@@ -61,8 +61,9 @@ const WINDOW: usize = 64;
 /// After a claim that reached its limit, the next claim scans only as many handlers as are expected to fill it, plus
 /// this many.
 const SPARE_HANDLERS: usize = 4;
-/// The smallest share of a claim that a handler gets when several handlers have a backlog. Deliveries that were
-/// published together are then read together, and no handler waits for the whole backlog of another.
+/// When several handlers have a backlog, a claim's limit is divided among them, so that no handler waits for the whole
+/// backlog of another. Each share is at least this many rows, so that deliveries that were published together are still
+/// read together.
 const FAIR_ROWS: usize = 20;
 /// While claims are filled by unkeyed deliveries alone, only one claim in this many checks for due keyed deliveries.
 const KEYED_CHECK_EVERY: u8 = 8;
@@ -73,8 +74,8 @@ const MAX_FREED: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct Scanner {
     handlers: Vec<Cursors>,
-    /// Cycles take the handlers in rotation. This is the position at which the next cycle starts: one for normal
-    /// cycles, and one for the cycles of a sweep.
+    /// A cycle may scan only some handlers, so the handlers take turns. These are the positions in the handler list at
+    /// which the next normal cycle and the next sweep cycle start, indexed by `Pass`.
     first: [usize; 2],
     /// How many handlers normal (non-sweep) cycles still have to scan before each handler has been visited once.
     unseen: usize,
@@ -90,7 +91,8 @@ pub(crate) struct Scanner {
     /// Whether the keys whose runs have just ended are likely to have enough further deliveries to fill a claim. A
     /// claim can then skip the scan for other keys (rule 6).
     keys_run_deep: bool,
-    /// The number of claims that have skipped the check for keyed deliveries since the last one that made it.
+    /// How many claims have skipped the check for due keyed deliveries. The count wraps to 0 at `KEYED_CHECK_EVERY`,
+    /// and that claim runs the check (rule 4).
     keyed_checks_skipped: u8,
     /// The start of the oldest transaction that was open at the last sweep, minus a safety margin. `None` if unknown.
     open_since: Option<Timestamp>,

@@ -149,8 +149,8 @@ impl Inner {
                 };
                 if let Some(lock) = self.try_lock(class).await? {
                     let applied = self.apply_pending(stage).await;
-                    // `lock` is a transaction that only holds the upgrade's advisory lock. A failed commit means a lost
-                    // connection, which releases that lock too.
+                    // Release the upgrade's advisory lock by ending the transaction that holds it. Ignore a failed
+                    // commit: it means that the connection is lost, which releases the lock too.
                     let _ = lock.commit().await;
                     return applied;
                 }
@@ -210,7 +210,7 @@ impl Inner {
     /// settings.
     async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
-        // Detached, so that the settings below never return to the pool.
+        // Detach the connection from the pool, so that no other statement gets it with its timeouts disabled.
         let pool = self.internal_pool().await?;
         let mut connection = pool.acquire().await.map_err(failed)?.detach();
         if self.link.features().settings {

@@ -78,9 +78,9 @@ CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', tru
   ELSE current_setting('relaybus.transaction_has_ended') IS NULL END
 
 -- name: notifies_again
--- Always true, and evaluated only to send a wake-up (`NOTIFY`) for the events being stored. Only a few transactions may
--- notify at a time, because their commits take a server-wide lock. `relaybus.notifies` is on if this transaction
--- already got that permission at an earlier publish (see `notify`). Notifying here then saves a separate round trip.
+-- Sends a wake-up (`NOTIFY`) as part of the insert, which saves a round trip. The expression is always true. Only a few
+-- transactions may notify at a time, because their commits take a server-wide lock. So it notifies only if an earlier
+-- publish in this transaction got that permission: `notify` then set `relaybus.notifies` to on.
 CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true) = 'on'
   THEN pg_notify({channel_literal}, :wake::text)::text IS NOT NULL ELSE true END
 
@@ -186,9 +186,9 @@ many AS MATERIALIZED (
   FROM (SELECT pg_advisory_xact_lock_shared(:lock_class::int, -1), set_config('relaybus.keys', '1000000000', true) FROM many WHERE many) y
 ), passed AS MATERIALIZED (
   -- passed: waits until no other transaction holds a key's advisory lock. A transaction with few keys takes each lock
-  -- and keeps it. A transaction with too many keys (`many`) releases a free lock again at once. If the lock is taken,
-  -- the transaction waits for it and keeps it until the end. It skips the keys whose row in `busy_keys` it already
-  -- owns.
+  -- and keeps it. A transaction with too many keys (`many`) must not fill the server's lock table, so it only tests
+  -- each lock, by taking and releasing it. Only if another transaction holds the lock does it wait for the lock and
+  -- keep it until the end. It skips the keys whose row in `busy_keys` it already owns.
   SELECT slot, CASE
     WHEN many AND EXISTS (SELECT 1 FROM {busy_keys} h WHERE h.slot = s.slot AND h.owner = pg_current_xact_id()) THEN ''
     WHEN many AND pg_try_advisory_lock(:lock_class::int, slot) THEN pg_advisory_unlock(:lock_class::int, slot)::text

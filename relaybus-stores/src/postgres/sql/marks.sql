@@ -49,8 +49,9 @@ WITH actions AS MATERIALIZED (
     SELECT coalesce(:first_action::bigint,
       (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (
-  -- s: whether the old low-water marks must be ignored because an admin action has run or the server has changed
-  -- (`is_full`), the last delivery id that was allocated (`number`), and the open transactions (`writers`).
+  -- s: the state that this survey sees. `is_full` is true if the old low-water marks must be ignored, because an admin
+  -- action has run a step or the server has changed. `number` is the last delivery id that was allocated. `writers`
+  -- lists the ids of the open transactions.
   SELECT a.*, {>server} AS server, (a.steps, {>server}) IS DISTINCT FROM (:steps::bigint, :server::text) AS is_full,
     coalesce(pg_sequence_last_value({numbers_literal}), 0) AS number,
     ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(pg_current_snapshot()) x
@@ -98,9 +99,10 @@ coalesce((SELECT least(m.mark, (
       ->> (u.handler || ' ' || u.key))::bigint AS mark OFFSET 0) m), -1)
 
 -- name: rename_session
--- Renames a session to keep its claims fast while vacuum is held back. The row gets a new value of `owner` and the next
--- free session number, and the session's lanes move to that number. The unique indexes on both columns check every dead
--- version of the row that has the same value, and new values have no dead versions yet.
+-- Renames a session to keep its claims fast while vacuum is held back. Claims update the session's row, so its dead
+-- versions pile up. The unique indexes on `owner` and `no` (the session number) check every dead version that has the
+-- same value. The row therefore gets a new `owner` and the next free number, which have no such versions yet. The
+-- session's lanes move to the new number.
 -- binds: owner turn no renamed
 WITH free AS MATERIALIZED (
   SELECT n.no FROM (SELECT ((:no::smallint + g - 1) % 255 + 1)::smallint AS no FROM generate_series(1, 254) g) n

@@ -11,7 +11,8 @@ DO $$
 DECLARE granted record;
 BEGIN
   PERFORM nextval({subscriptions_version_literal});
-  -- Running services use the new objects at once, so these get the privileges of their older counterparts.
+  -- Running services use the new table and sequence at once, so their roles need privileges on both. Copy the
+  -- privileges of the events table to the new table, and those of the `numbers` sequence to the new sequence.
   FOR granted IN
     SELECT o.target, o.kind, a.privilege_type, CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS grantee
     FROM (VALUES ('{events}', 'TABLE {subscriptions}', 'r'), ('{numbers}', 'SEQUENCE {subscriptions_version}', 's')) o (origin, target, kind)

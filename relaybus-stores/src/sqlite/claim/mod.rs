@@ -89,9 +89,10 @@ impl Inner {
                 turn.more = true;
                 break;
             }
-            // A cycle with nothing to write first checks with a plain read (`is_due`) whether anything is due. That
-            // read also loads the paused handlers. It is unnecessary if the pauses are already loaded and the cycle
-            // claims for no handler, but only searches for priority or tenant queues that have deliveries.
+            // To avoid the write lock, a cycle with no completions or renewal first checks with a plain read (`is_due`)
+            // whether anything is due. `only_searches` skips even that read: the cycle claims nothing and only looks
+            // for priority or tenant queues that have deliveries. The pauses must be loaded already, because `is_due`
+            // would otherwise load them.
             let only_searches =
                 handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
             if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {

@@ -46,7 +46,8 @@ pub(super) async fn hand_over(
     let call = |statement, limit| Call::new(statement, up_to(limit).with("to", to.as_str()));
     let counted = run(connection, Call::new(&sql.count_heads, up_to(limit))).await?;
     let heads: u64 = first_row(&counted).map_or(Ok(0), |row| row.try_get(0))?;
-    // The statement finds followers through their heads, so the followers must move before the heads do.
+    // Move the followers (the deliveries behind each key's head) first. `hand_over_followers` finds them through their
+    // heads, so the heads must still belong to `from`.
     let followers = run(connection, call(&sql.hand_over_followers, limit - heads)).await?;
     let moved = run(connection, call(&sql.hand_over_heads, heads)).await?;
     let mut headless = Vec::new();

@@ -30,8 +30,9 @@ FROM {events} e LEFT JOIN {event_completions} c ON c.seq = e.seq
 WHERE e.seq > :after ORDER BY e.seq LIMIT :limit + 0;
 
 -- name: purge_skip_recent
--- Lets a purge skip events that are too recent to delete, by sampling every 2,000th one. Stops at the first sample that
--- was stored before the retention cutoff `before`, and returns the previous sample's `seq`, where the purge continues.
+-- Lets a purge skip events that are too recent to delete. It checks every 2,000th event after the position `after`,
+-- until it finds one that was stored before the retention cutoff `before`. Returns the `seq` of the last checked event
+-- that was too recent, or `after` if there was none. The purge continues from there.
 WITH RECURSIVE recent (seq) AS (
   SELECT :after UNION ALL
   SELECT (SELECT CASE WHEN e.created_at >= :before THEN e.seq END FROM {events} e WHERE e.seq >= recent.seq + 2000 ORDER BY e.seq LIMIT 1)
