@@ -293,8 +293,8 @@ impl<const ALL: usize> OwnedLanes<ALL> {
 #[derive(Debug, Default)]
 struct PeerTotals {
     share: usize,
-    /// The number of lanes up to which a worker with a free slot takes free lanes. It is the number of lanes that full
-    /// peers do not own, divided evenly among the remaining workers and rounded up.
+    /// A worker with a free slot takes free lanes until it owns this many. To compute the number, subtract the lanes of
+    /// full peers from all lanes, divide by the number of the remaining workers, and round up.
     level: usize,
     /// The total number of lanes that the other workers which ask for lanes still need to reach an equal share.
     wanted: usize,

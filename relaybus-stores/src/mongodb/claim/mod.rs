@@ -185,8 +185,9 @@ impl Inner {
         if took && session.document.is_dirty {
             turn.look_again = Some(RECHECK_AFTER_RACE);
         }
-        // `scanned.ahead` is the newest event's storage time, if that is later than `request.now`. It suggests that the
-        // clock jumped back, unless the event was simply stored during this cycle, so allow for the elapsed time.
+        // `scanned.ahead` is the newest event's storage time, if that is later than `request.now`. Such a time suggests
+        // that the clock jumped back, but the event may also have been stored during this cycle. Assume a jump only if
+        // the time is later than the present: `request.now` plus the cycle's duration so far and a tolerance.
         let present = request.now.after(elapsed_since(began) + JUMP_TOLERANCE);
         let ahead = scanned.ahead.filter(|&stored| stored > present);
         let corrected = self.handle_clock_jump(session, ahead, request.now).await?;

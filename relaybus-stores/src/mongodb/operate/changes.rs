@@ -195,7 +195,8 @@ fn requeue_update(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp)
     doc! { "$set": pending, "$unset": unset, "$inc": { "c": 1_i64 } }
 }
 
-/// Deletes deliveries but keeps their events: a delivery inside its event's document only loses its fields.
+/// Deletes deliveries but keeps their events. If a delivery has its own document, that document is deleted. If it is
+/// embedded in its event's document, only the delivery's fields are removed.
 pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Result<usize> {
     let filters = |rows: Vec<Row>| -> Vec<Document> {
         let parts = id_parts(rows.into_iter().map(|row| row.id).collect());

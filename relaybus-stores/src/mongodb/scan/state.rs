@@ -12,8 +12,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use relaybus::event::OrderingKey;
 
-/// Limits the growth of the in-memory queue of candidate keys. A sweep normally scans for more keys even if enough are
-/// queued for the next claim. It does not force that scan while the queue holds at least this many keys.
+/// Limits the growth of the in-memory queue of candidate keys. A sweep normally scans for more keys even if the queue
+/// has enough for the next claim. Once the queue holds this many keys, a sweep scans only if a claim needs more keys.
 const MAX_KEYS: usize = 10_000;
 
 #[derive(Debug)]
@@ -77,9 +77,9 @@ impl Scanner {
 
     pub(crate) fn sweep(&mut self) {
         self.unkeyed_low_water_mark = i64::MIN;
-        // Scan the deliveries with a key from the beginning too, to find any that were overlooked. Skip that while the
-        // session is paging through the heads of all keys (`head_cursor`). The paging finds overlooked deliveries of
-        // the keys that are still ahead of it. For the keys that it has passed, the first sweep after the paging does.
+        // Scan the deliveries with a key from the beginning too, to find any that were overlooked. Skip that during a
+        // walk over the heads of all keys (`head_cursor` is set). The walk itself finds overlooked deliveries of the
+        // keys that it has yet to visit. The first sweep after the walk finds those of the other keys.
         if self.head_cursor.is_none() {
             self.keyed_low_water_mark = i64::MIN;
         }

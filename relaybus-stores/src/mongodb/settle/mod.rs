@@ -44,12 +44,12 @@ use crate::mongodb::encoding::documents::{
     PARKED, Row, due_field, fence, id_of, is_separate, is_stored_before, long,
 };
 
-/// An event's retention period starts at its last completion, but no earlier than this long after the event was stored,
-/// because some completion times are not stored.
+/// Keeps a purge from deleting an event too early when the event's completion time is unknown.
 ///
-/// If a delivery with its own document completes within this time after its event was stored, the document is deleted,
-/// unless the completion history is kept. A purge then cannot know when the delivery completed. It assumes the latest
-/// possible time, and deletes no event before its storage time plus this slack plus the retention period.
+/// Retention counts from an event's last completion. But if a delivery with its own document completes within this time
+/// after its event was stored, the document is deleted, unless the completion history is kept. A purge then cannot know
+/// when the delivery completed. It assumes the latest possible time, and deletes no event before its storage time plus
+/// this slack plus the retention period.
 pub(super) const COMPLETION_SLACK: Duration = Duration::from_secs(3_600);
 
 const COMPLETING: &str = "complete deliveries";

@@ -233,7 +233,8 @@ impl Inner {
 
     /// Inserts a batch in the handle's open transaction, and adds missing deliveries to the events that already exist.
     ///
-    /// Pass `false` for `new` if an earlier try may have stored the batch, so that even newly generated ids may exist.
+    /// `new` is whether newly generated event ids can be assumed not to exist in the store. Pass `false` on a retry, if
+    /// the earlier try may have stored the batch.
     pub(crate) async fn insert_or_extend(
         &self,
         handle: &mut PgHandle<'_>,

@@ -24,10 +24,11 @@ impl Inner {
         session: &mut PostgresSession,
         request: &TurnRequest<'_>,
     ) {
-        // Drop the low-water marks in two cases, in which they could hide pending deliveries. After a claim with an
-        // unknown outcome, sweeps must find that claim's keys again, but with marks they skip the keyed deliveries that
-        // they have already seen. And a new connection may lead to a server on which a crash or failover has undone
-        // completions, so that deliveries before the marks are pending again.
+        // Drop the low-water marks in two cases, in which they could hide pending deliveries:
+        // - The outcome of a claim is unknown. Sweeps must then find that claim's keys again, but while marks are set,
+        //   sweeps skip the keyed deliveries that they have already seen.
+        // - The connection is new. A server crash or failover may have undone completions, so that deliveries before
+        //   the marks are pending again.
         let are_doubtful: bool =
             std::mem::take(&mut session.connection.is_new) || session.in_flight.uncertain;
         if are_doubtful || !session.vacuum.horizon.is_held_back {

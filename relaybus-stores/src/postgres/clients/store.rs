@@ -67,8 +67,9 @@ impl<P> ClientStore<P> {
 }
 
 impl<P: PgClientPool> ClientStore<P> {
-    /// Fails if the pool leads to another database, where events would never be handled. It holds one connection
-    /// at a time, because a pooler may have no second one.
+    /// Fails if the application's pool connects to a different database than the store, because events published there
+    /// would never be handled. The check queries the store's connection and the application's connection one after the
+    /// other, because a pooler may have only one server connection for both.
     async fn require_same_database(&self) -> Result<()> {
         const CHECKING: &str = "check the pool that was passed to `transactions_on`";
         let identity = &self.store.inner.sql.database_identity;

@@ -72,7 +72,8 @@ impl Time {
     }
 }
 
-/// Writes a literal with a Julian day, which covers the server's whole range and does not depend on `DateStyle`.
+/// Formats the time as `timestamptz` input text. The date is a Julian day number, such as `J2451545`, because that
+/// notation covers all dates that PostgreSQL supports and does not depend on the `DateStyle` setting.
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const DAY: i64 = 86_400_000_000;

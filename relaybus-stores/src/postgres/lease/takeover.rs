@@ -43,8 +43,8 @@ use crate::statements::Statement;
 const TAKING_OVER: &str = "take over a session";
 /// The most dead sessions that one sweep takes over.
 const MAX_TAKEOVERS_PER_SWEEP: usize = 32;
-/// A sweep starts no further takeover or halt once it has spent this long on them. Each may scan all due deliveries,
-/// and the session's own lease must not expire meanwhile.
+/// Limits the time that a sweep spends on takeovers or halts: after this long, it starts no further one. Each takeover
+/// or halt may scan all due deliveries, so a long series could let the sweeping session's own lease expire.
 pub(super) const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a failure, takeovers pause for this many times the duration of the failed round, to leave time for
 /// dispatching.
@@ -101,7 +101,8 @@ impl HeldRow {
         })
     }
 
-    /// Returns the delivery's handler and key, if it has a key, and its sequence number.
+    /// Returns the input that `may_have_started` needs for this delivery: the pair of handler and ordering key (`None`
+    /// without a key), and the sequence number.
     fn in_its_key(&self) -> (Option<(i16, i64)>, i64) {
         (self.key.map(|key| (self.handler, key)), self.sequence)
     }
@@ -229,8 +230,9 @@ impl Inner {
     ) -> sqlx::Result<bool> {
         connection.run(BEGIN).await?;
         let rows = connection.rows(lock, binds).await?;
-        // All sessions of a process share one liveness lock, so there may be several rows. Pick one pseudo-randomly by
-        // the time, so that a session with a locked delivery cannot block the takeover of the others.
+        // A search by liveness lock can return several sessions, because all sessions of a process share one lock. Pick
+        // one pseudo-randomly, using the current time. If the first were always picked, a locked delivery of that
+        // session would block the takeover of the other sessions.
         let any = usize::from(reason.now.as_micros().to_le_bytes()[0]) % rows.len().max(1);
         let freed = match rows.get(any) {
             Some(row) => {

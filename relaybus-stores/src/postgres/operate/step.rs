@@ -100,8 +100,9 @@ struct PreparedStep<'a> {
     edits: Edits<'a>,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
-    /// Set only if the step is a purge. Workers record a completion time only for old events, so a purge assumes that
-    /// an event without one was completed within this many seconds of being stored. See `retention/purge`.
+    /// Set only if the step is a purge. Workers do not record the time of a completion that comes soon after the event
+    /// was stored. A purge treats an event without a recorded time as completed this many seconds after it was stored.
+    /// See `retention/purge`.
     slack: Option<f64>,
 }
 
@@ -125,9 +126,9 @@ impl<'a> PreparedStep<'a> {
             }
         }
         if !named.is_empty() || resumes {
-            // Another process may have added the schema objects for queues and rate limits since this process started.
-            // If so, new deliveries must be assigned to their queues, and a resume may have to end rate limits. So
-            // check for those objects again.
+            // Check again whether the schema supports queues and rate limits, because another process may have added
+            // that support since this process started. With it, new deliveries must be assigned to their queues, and
+            // resuming a handler may also have to end its rate limits.
             store.detect_queues().await?;
         }
         if !named.is_empty() {

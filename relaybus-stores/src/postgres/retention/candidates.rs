@@ -59,8 +59,8 @@ impl Candidates {
         self.events.is_empty()
     }
 
-    /// Whether the purge should continue. It does not search again if none of these events could be deleted, because it
-    /// would find the same locked rows.
+    /// Whether the purge should continue: candidates are left, or another search could find more. The purge does not
+    /// search again if it could delete none of the candidates, because the search would find the same locked rows.
     pub(crate) fn has_more(&self) -> bool {
         !self.is_empty() || (self.is_partial && self.has_deleted)
     }

@@ -9,9 +9,9 @@ use super::plan::{
     ScanRange,
 };
 
-/// While a handler's ordering keys are found by reading one head after another from the index on keys (a *key lookup*),
-/// the usual scan of its keyed deliveries by due time reads only this many rows. A scan of 0 rows would count as
-/// skipped, so each cycle would report that more deliveries may be due.
+/// The row limit of the keyed scan by due time in the mode `FindKeys::OneByOne`. That mode finds keys through the index
+/// on keys, so the scan should be as small as possible. The limit cannot be 0: `record_keyed` would treat the scan as
+/// skipped, and every cycle would report that more deliveries may be due.
 const ROWS_BESIDE_KEYS: usize = 1;
 /// A key lookup, which reads one head after another from the index on keys, also visits the keys in other sessions'
 /// lanes (*foreign* keys). That pays off only if those keys are few. So the lookup replaces the scan by due time only
@@ -38,7 +38,8 @@ pub(crate) struct Cursors {
     /// Whether the handler's unkeyed deliveries are claimed through scheduling queues, so that no scan reads them.
     pub(crate) is_scheduled: bool,
     pub(crate) keyed: Cursor,
-    /// The sweep's cursors in the unkeyed and the keyed deliveries. Each is `None` once the sweep has reached its end.
+    /// Where the current sweep continues in the unkeyed and in the keyed deliveries. A cursor is `None` if the sweep
+    /// has nothing left to scan in those deliveries.
     swept_unkeyed: Option<Cursor>,
     pub(crate) swept_keyed: Option<Cursor>,
     /// Whether the handler has an unkeyed backlog: its last scan claimed deliveries and hit a limit. Initially true.
@@ -111,7 +112,8 @@ impl Cursors {
     ) -> HandlerScan {
         let min_rows = limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1 / 2);
         self.keyed_rows = self.keyed_rows.max(min_rows);
-        // A keyed scan also reads rows in other sessions' lanes, so it grows as this session's share shrinks.
+        // A keyed scan also reads rows in other sessions' lanes, which this session cannot claim. To compensate,
+        // multiply the row limit by the ratio of all lanes to this session's lanes.
         let others = LANES.div_ceil(free.lanes.max(1));
         let (keyed_rows, after) = match self.find_keys {
             FindKeys::ByDueTime => (
@@ -217,8 +219,8 @@ impl Cursors {
                 && foreign_keys * ROWS_PER_FOREIGN_KEY < range.rows
             {
                 self.find_keys = FindKeys::OneByOne;
-                // Continue after the last ordering key whose head was read. Restarting at the first key each time could
-                // starve the keys that sort last.
+                // Start at the first ordering key only if no earlier lookup has left a position to continue from.
+                // Restarting at the first key each time could starve the keys that sort last.
                 self.next_keys.after.get_or_insert(i64::MIN);
                 self.swept_keyed = None;
                 return true;

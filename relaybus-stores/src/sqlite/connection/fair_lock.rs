@@ -244,9 +244,10 @@ impl FairLock {
                 let is_queued = files.queue.try_lock().is_ok();
                 let is_free = is_queued && files.gate.try_lock().is_ok();
                 self.is_contended.store(!is_free, Ordering::Relaxed);
-                // Unlock the queue file even if the gate was not free, and let the helper thread queue again.
-                // `try_lock` may have taken the queue file just before a waiting process that the kernel had woken to
-                // lock it. Keeping the lock would overtake that process.
+                // Unlock the queue file even if the gate was not free; the helper thread then waits for the queue file
+                // again. This keeps the order fair. Another process may have been waiting for the queue file, and
+                // `try_lock` may have taken it before that process woke up. Keeping the lock would overtake that
+                // process.
                 if is_queued {
                     let _ = files.queue.unlock();
                 }

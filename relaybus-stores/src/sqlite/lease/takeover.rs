@@ -194,8 +194,9 @@ impl Inner {
                 return Ok(Some(DeadSession {
                     id,
                     owner,
-                    // The takeover proceeds only if the stored expiry is still below this limit, so it spares an
-                    // expired session that has renewed its lease since the read.
+                    // The takeover proceeds only if the stored expiry is still below this limit. If the reason is an
+                    // expired lease, a renewal since the read therefore prevents the takeover. If the lease is not the
+                    // reason, any expiry passes.
                     limit: if has_expired {
                         expires_at + 1
                     } else {

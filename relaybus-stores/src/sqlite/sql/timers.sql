@@ -1,16 +1,18 @@
 -- The table and statements for timers. Only `timers(true)` creates the table.
 
 -- name: timers_schema
--- A cancelled timer has no `body`. `replaced` records whether the last write found a pending timer, because `RETURNING`
--- cannot read the old row. `body` comes last, so that the other columns never lie in an overflow page.
+-- A cancelled timer has no `body`. `put_timer` must return whether it replaced a pending timer, but `RETURNING` cannot
+-- read the old row, so the statement stores that fact in `replaced`. `body` can be large and comes last, so that the
+-- other columns never lie in an overflow page.
 
 CREATE TABLE IF NOT EXISTS {timers} (
   name TEXT NOT NULL PRIMARY KEY, due_at INTEGER NOT NULL, first_set_at INTEGER NOT NULL, replaced INTEGER NOT NULL, body TEXT) STRICT;
 CREATE INDEX IF NOT EXISTS {timers_due} ON {timers} (due_at, name);
 
 -- name: put_timer
--- Returns whether a timer was pending, and whether `max_wait`, which may be null, has passed. A sum that overflows
--- becomes a real number above every integer, so it is never stored.
+-- Sets or replaces a timer. A replacement is due no later than `first_set_at + max_wait`, unless `max_wait` is null.
+-- Returns whether a pending timer was replaced, and whether that deadline has passed. If the sum overflows, SQLite
+-- makes it a real number above every integer, so the comparison with `due_at` fails and the sum is never stored.
 INSERT INTO {timers} (name, due_at, first_set_at, replaced, body) VALUES (:name, :due_at, :now, 0, :body)
 ON CONFLICT (name) DO UPDATE SET replaced = body IS NOT NULL, body = excluded.body,
   first_set_at = CASE WHEN body IS NULL THEN :now ELSE first_set_at END,
