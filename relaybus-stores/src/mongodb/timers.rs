@@ -6,9 +6,11 @@
 //! | `b`, `f` | the body, and the time of the first write since the timer was last empty; a cancel removes both |
 //! | `w` | the number of writes |
 //!
-//! Two transactions that write or take one name conflict on its document. The server skips an update that changes
-//! nothing, and then detects no conflict, so every write increments `w`. A write takes an in-process lock and restarts a
-//! transaction as a publish on an ordering key does: see `append`.
+//! Two transactions that write or take the same timer conflict on its document. The server skips an update that changes
+//! nothing, and then detects no conflict, so every write increments `w`. In a transaction that the store opened, a
+//! write first acquires an in-process lock for the timer's name. If the write conflicts and was the transaction's first
+//! command, the store restarts the transaction and writes again. A publish with an ordering key works the same way: see
+//! `append`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -85,7 +87,9 @@ impl Inner {
         let max_wait: Option<i64> = timer
             .max_wait
             .map(|wait| wait.as_micros().try_into().unwrap_or(i64::MAX));
-        // `$min` ignores the sum if `f` or `max_wait` is missing. A sum that overflows becomes a double above `due_at`.
+        // The due time `d` is `due_at`, but at most `max_wait` after the timer's first write (`f`). If `f` or
+        // `max_wait` is missing, their sum is null and `$min` ignores it. A sum that overflows becomes a double above
+        // `due_at`.
         let mut fields: Document = doc! {
             "d": { "$min": [due_at, { "$add": ["$f", max_wait] }] }, "b": "$$REMOVE", "f": "$$REMOVE",
             "w": { "$add": [{ "$ifNull": ["$w", 0] }, 1] },
@@ -113,7 +117,8 @@ impl Inner {
         })
     }
 
-    /// The read and the delete share a snapshot, so the delete conflicts if a timer has changed since the read.
+    /// Deletes and returns the timers among `names` that are due. The read and the delete share the transaction's
+    /// snapshot, so the delete fails with a write conflict if a timer has changed since the read.
     pub(super) async fn take_timers(
         &self,
         session: &mut ClientSession,

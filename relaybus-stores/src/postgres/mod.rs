@@ -400,8 +400,8 @@ impl EventStore for PostgresStore {
         self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.shared.force_close();
-        // Calling `close` marks a pool as closed immediately. The future is dropped, so running statements are not
-        // awaited.
+        // sqlx marks a pool as closed as soon as `close` is called. The returned future would wait for the connections
+        // that are in use, so drop it.
         if self.inner.owns_pool {
             drop(self.inner.pool.close());
         }

@@ -1,7 +1,8 @@
 //! Writes, takes and lists timers. `relaybus::store::timers` has the contract.
 //!
-//! The write lock orders all writes and takes. Each is a single statement, so a dropped future cannot leave half of one
-//! in a transaction that the caller commits anyway.
+//! To *take* a timer is to delete it and return it, so that the bus can publish its event. SQLite's write lock
+//! serializes all writes and takes. Each write or take is a single statement, so it cannot be left half done if the
+//! caller drops the future and then commits.
 
 use relaybus::store::AppendBatch;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};

@@ -87,8 +87,9 @@ pub(crate) struct TransactionState {
     pub(crate) budget: Option<Duration>,
     pub(crate) lock_timeout: Option<Duration>,
     pub(crate) key_locks: Mutex<Vec<KeyLockGuard>>,
-    /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can retry the
-    /// transaction.
+    /// Whether the caller asked for an isolation level above `read committed`. Such a caller expects conflicts and can
+    /// retry the transaction. A publish that cannot get a key's in-process lock therefore fails with a serialization
+    /// failure.
     pub(crate) may_rerun: bool,
     /// The hashes of the ordering keys and event ids of a publish that conflicted with another transaction. A retry of
     /// this transaction first acquires the in-process lock for each, so that it waits instead of conflicting again.
@@ -100,9 +101,9 @@ pub(crate) struct TransactionState {
     options: TransactionOptions,
     /// Whether this is a handler's transaction, whose driver session returns to [`HandlerSessions`] afterwards.
     is_of_handler: bool,
-    /// The driver session's operation time before the transaction began. Each response updates that time. If it still
-    /// equals this value at a rollback, the transaction's first command may be on its way, and the abort could overtake
-    /// it.
+    /// The driver session's operation time before the transaction began. Each response from the server updates the
+    /// session's time, so an unchanged time at a rollback means that the transaction has had no response. Its first
+    /// command may then still be on its way, and could reach the server after the abort.
     began_after: Option<mongodb::bson::Timestamp>,
     /// The driver's transaction number (`txnNumber`). It changes if application code starts another transaction on the
     /// session.

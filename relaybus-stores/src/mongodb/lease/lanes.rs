@@ -76,9 +76,9 @@ impl Inner {
             return Ok(false);
         }
         match self.write_session(session, &[], taken, None).await {
-            // Another session took one of the buckets first, so the unique index rejected the whole write. A failed
-            // `write_session` leaves `session.document.is_dirty` set. When `sweep` gets `true` and finds that flag set,
-            // it schedules another try after `RECHECK_AFTER_RACE`.
+            // Another session took one of the buckets first, so the unique index rejected the whole write. The caller
+            // `sweep` recognizes this case because the result is `true` and the failed write has left
+            // `session.document.is_dirty` set. It then schedules another try after `RECHECK_AFTER_RACE`.
             Err(error) if code_in(&error) == Some(DUPLICATE) => return Ok(true),
             result => result?,
         }

@@ -93,8 +93,9 @@ impl Inner {
         Ok(session)
     }
 
-    /// Returns the result of a dispatch cycle unchanged. If the session was taken over, it first stores the time of the
-    /// last heartbeat, from which the replacement session can tell whether missed heartbeats were the cause.
+    /// Remembers when `session` sent its last heartbeat, if `result` says that the session was taken over. The session
+    /// that replaces it uses that time to tell whether missed heartbeats caused the takeover. Returns `result`
+    /// unchanged.
     pub(super) fn track_session_loss<T>(
         &self,
         session: &MongoSession,

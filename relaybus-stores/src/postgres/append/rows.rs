@@ -319,9 +319,9 @@ struct Handlers {
     lasts: Vec<i32>,
 }
 
-/// Builds the parameters for the events' lists of handlers. The first value holds all lists concatenated, with the
-/// bounds of each event's slice, and the second value is normally empty. If all events have the same handlers, the
-/// second value is that common list instead, and the bounds are omitted.
+/// Builds the parameters that tell the statement each event's handlers. Returns all events' lists concatenated, and the
+/// list that all events have in common. If the events' lists differ, the common list is empty. If they are all equal,
+/// the slice bounds (`firsts` and `lasts`) are left empty instead.
 fn handlers_of(rows: &[Row<'_>]) -> (Handlers, Vec<i16>) {
     let mut handlers = Handlers::default();
     for row in rows {

@@ -46,7 +46,8 @@ impl QueryFragment<Pg> for Sql {
         if !self.prepared {
             out.unsafe_to_cache_prepared();
         }
-        // Diesel writes a `$n` for each parameter. The text already has those, so Diesel's go into a comment.
+        // Diesel appends a placeholder (`$n`) to the SQL for each parameter that it binds. `self.text` already contains
+        // the placeholders, so wrap Diesel's copies in an SQL comment.
         out.push_sql("/*");
         for parameter in &self.parameters {
             parameter.walk_ast(out.reborrow())?;

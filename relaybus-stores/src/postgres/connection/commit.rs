@@ -43,9 +43,9 @@ const LEASE_LOST: &str = "RB002";
 /// that does not exist.
 pub(crate) const CHECK_MARKER: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
     THEN current_setting('relaybus.transaction_has_ended') END";
-/// Fails with [`IN_SAVEPOINT`] while a savepoint exists, because PostgreSQL cannot export a snapshot there. When
-/// several events share a transaction, this detects a handler that has rolled back to an earlier event's savepoint,
-/// because `ROLLBACK TO` keeps its savepoint.
+/// Detects a handler that has rolled back to an earlier event's savepoint, when several events share a transaction.
+/// `ROLLBACK TO` does not remove the savepoint, so the transaction is then still inside it. PostgreSQL cannot export a
+/// snapshot inside a savepoint, so this statement fails with [`IN_SAVEPOINT`].
 const NO_SAVEPOINT: &str = "SELECT pg_export_snapshot()";
 const IN_SAVEPOINT: &str = "25001";
 /// Makes a handler's own `COMMIT` fail while several events share a transaction. That `COMMIT` would store the earlier
@@ -181,9 +181,10 @@ pub(crate) async fn commit_after<T: Commits>(
         (state.is_guarded && chain.is_none()).then_some(UNGUARD),
     ];
     let before: Vec<&str> = checks.into_iter().flatten().collect();
-    // The client library still considers a transaction open, so another one must follow the commit. `AND CHAIN` passes
-    // this transaction's isolation level on to the next one, which is harmless only if that one stays empty. A guarded
-    // connection may be kept for another user (see `reuse`), so it gets a plain `BEGIN`.
+    // The client library does not notice this `COMMIT` and still expects an open transaction, so begin a new one.
+    // `AND CHAIN` gives the new transaction the old one's isolation level, which is harmless only if the new
+    // transaction stays empty. A guarded connection may be kept for another caller (see `reuse`), so it gets a plain
+    // `BEGIN`.
     let from_commit: &[&str] = match &chain {
         Some(begin) => &["COMMIT", begin],
         None if state.is_guarded => &["COMMIT", "BEGIN"],
@@ -196,7 +197,8 @@ pub(crate) async fn commit_after<T: Commits>(
         CommitOutcome::Failed { error, is_in_doubt } => {
             let what = completion.map_or("commit a transaction", |_| COMPLETING);
             let error = failure(error, what, &state.flags);
-            // The caller may inspect or update the deliveries next, so roll back now to release their row locks.
+            // The failed transaction may still lock the deliveries that it tried to complete. Roll back now, because
+            // the caller may inspect or update those deliveries next.
             drop(transaction.rollback().await);
             return Err(match is_in_doubt {
                 true => CommitError::InDoubt(error),

@@ -140,10 +140,14 @@ pub trait PgClient: Send {
     /// Sends `statement` ahead of the next query without waiting for its result, and returns whether it did.
     ///
     /// Implement this if the client parses and runs a query in one round trip and also implements
-    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open). The store's query must fail if the caller's
-    /// transaction has ended, and its usual check for autocommit mode is not reliable with such a client. So
-    /// `statement` changes a setting that lasts only as long as the transaction, and the query fails unless it finds
-    /// that setting. `prepared` is whether the store will call `query` rather than `query_unprepared`.
+    /// [`knows_transaction_is_open`](Self::knows_transaction_is_open).
+    ///
+    /// A publish must fail if the caller's transaction has ended, because the event would otherwise commit by itself.
+    /// The store's query normally detects that, but its check is not reliable with such a client. The store therefore
+    /// sends `statement` first, which changes a setting for the current transaction only. The query then fails unless
+    /// it finds that setting.
+    ///
+    /// `prepared` is whether the store will call `query` rather than `query_unprepared`.
     fn send_ahead(&mut self, _statement: &str, _prepared: bool) -> bool {
         false
     }

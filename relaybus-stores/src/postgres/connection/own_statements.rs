@@ -176,7 +176,7 @@ pub(crate) async fn trim(pool: PgPool) {
         while pool.num_idle() > 1
             && let Some(connection) = pool.try_acquire()
         {
-            // A failure drops the connection, which closes it too.
+            // Ignore the result. After an error or a timeout the connection is dropped, which also closes it.
             let _ = timeout(SERVER_TIMEOUT, connection.close()).await;
         }
     }

@@ -132,8 +132,8 @@ impl Inner {
         }
         self.move_lanes(session, moves).await?;
         full.sort_unstable();
-        // A session asks other workers for lanes only once it has begun its first dispatch cycle. It might never start
-        // dispatching, and the deliveries in its lanes would then wait.
+        // Do not ask other workers for lanes before the session's first dispatch cycle. A session that was opened might
+        // never start dispatching, and no worker would then claim the deliveries in the lanes that it was given.
         if (wants != session.lanes.wants || full != session.lanes.full) && session.has_turned {
             session.lanes.full = full;
             self.write_status(session, wants).await?;

@@ -1,7 +1,8 @@
 //! Runs an admin query in a transaction with a timeout, on one of a few connections.
 //!
-//! Admin queries may use half of the internal pool that workers use for lookups, and no other connections. They are
-//! not prepared, because the server would keep using a plan that it made while the tables were empty.
+//! Admin queries run only on the store's internal pool. Workers need that pool for their lookups, so admin queries may
+//! use at most half of its connections. The queries are not prepared, because the server would keep using a plan that
+//! it made while the tables were empty.
 
 use std::sync::Arc;
 use std::time::Duration;

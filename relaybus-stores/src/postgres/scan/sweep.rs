@@ -19,11 +19,12 @@ pub(super) struct SweepSchedule {
     /// handlers.
     swept_at: Option<Timestamp>,
     all_swept_at: Option<Timestamp>,
-    /// The longer interval between sweeps that applies from a failure until a sweep has finished.
+    /// Replaces `SWEEP_INTERVAL` after a sweep has failed, and doubles with each further failure. It is cleared when a
+    /// sweep finishes.
     backoff: Option<Duration>,
     pub(super) is_running: bool,
-    /// Whether the last cycle was part of a sweep and has not returned a result. The next cycle treats that as a
-    /// failure.
+    /// Set when a dispatch cycle plans a scan for the sweep, and cleared when the scan's result is recorded. If it is
+    /// still set at the next cycle, the sweep has failed.
     pub(super) awaits_result: bool,
 }
 

@@ -1,6 +1,7 @@
 -- Parked keys. A parked dead letter is a row in which both `dead` and `parked` are true. That row alone blocks the key:
--- claims skip all deliveries of the key with a higher sequence number. Every statement that dead-letters a delivery
--- sets or clears `parked`, because a requeue by release 0.2.0 leaves the old value in place.
+-- claims skip all deliveries of the key with a higher sequence number. Release 0.2.0 does not clear `parked` when it
+-- requeues a delivery, so a pending row can have a stale value. Every statement that dead-letters a delivery therefore
+-- sets or clears `parked`.
 
 -- name: is_parked
 -- Whether the row `p` is a dead letter that parks its key. The cast keeps the planner from using the indexes that cover
@@ -17,9 +18,9 @@ p.parked AND p.dead::int = 1
 
 -- name: first_parked
 -- Selects the first dead letter that parks its key. This runs with sorts disabled, so the planner uses the index of
--- parked dead letters, the only one with this order. While that index is being built, the planner falls back to an
--- index of all dead letters. The fallback works only with the plain condition `p.dead`. With the cast that `is_parked`
--- uses, each claim would scan the table during the build.
+-- parked dead letters, the only one with this order. Unlike `is_parked`, this condition does not cast `p.dead`, so that
+-- the planner can fall back to an index of all dead letters while the index of parked ones is being built. With the
+-- cast, each claim would scan the table during the build.
 p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 
 -- name: parked_at

@@ -86,9 +86,10 @@ SELECT pg_relation_size('{deliveries}') > 1000000
 -- Whether the index lookups of `erase_by_lookup` can find every delivery. If they missed a delivery, its payload would
 -- be erased too early.
 --
--- The lookups find every delivery that has `updated_at`. Any other delivery must not be dead, its event must list its
--- handler, and it must have its event's sequence number. If it has no key, it must also be due at its event's
--- `created_at`. Release 0.1.0 or a manual update can leave rows that break these conditions.
+-- A delivery that has `updated_at` is always found, by its event id. Any other delivery is found through the columns of
+-- its event, so it must meet these conditions: it is not dead, its event lists its handler, and it has its event's
+-- sequence number. If it has no key, it must also be due at its event's `created_at`. Release 0.1.0 or a manual update
+-- can leave rows that break these conditions.
 SELECT count(*) = 0 FROM {deliveries} d JOIN {events} e ON e.id = d.event_id
 WHERE d.updated_at IS NULL AND (d.dead OR d.handler <> ALL(e.handlers) OR d.sequence IS DISTINCT FROM e.sequence
   OR d.key IS NULL AND d.available_at <> e.created_at)

@@ -24,9 +24,10 @@ SELECT EXISTS (SELECT 1 FROM me) AS alive, (SELECT array_agg(id) FROM u) AS appl
 d.key IS {#keyed}NOT {/keyed}NULL
 
 -- name: complete
--- Deletes one completed delivery, found through the index by due time. If its event was stored before `late_before`, it
--- also records the completion time, from which a purge counts the retention period. It copies the delivery to the
--- history table if that is enabled.
+-- Deletes one completed delivery, found through the index by due time, and copies it to the history table if that is
+-- enabled. A purge counts the retention period from the event's last completion, and assumes that this was soon after
+-- the event was stored (see `retention/purge.rs`). The statement therefore records the completion time only for an
+-- older event: one that was stored before `late_before`.
 WITH done AS (
   DELETE FROM {deliveries} d
   WHERE d.handler = :handler AND d.available_at = :due_at::timestamptz AND d.id = :id AND d.claims = :claims AND NOT d.dead

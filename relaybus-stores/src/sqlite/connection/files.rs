@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use relaybus::store::stable_hash;
 
-/// The path of a file whose name is that of the database with a suffix.
+/// Returns the path of a file next to the database: the database's path with `suffix` appended.
 pub(crate) fn beside(database: &Path, suffix: &str) -> PathBuf {
     let mut name = database.as_os_str().to_owned();
     name.push(suffix);

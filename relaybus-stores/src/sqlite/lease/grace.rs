@@ -20,8 +20,9 @@ use crate::sqlite::connection::writer::SlowWrites;
 #[derive(Debug)]
 pub(crate) struct Grace {
     lease: Duration,
-    /// The total duration and the failures of the store's writes that probably waited for the write lock, as of the
-    /// previous dispatch cycle. If they grow, other workers may have been unable to renew their leases.
+    /// How long this store's writes have probably waited for the write lock in total, and how many of those writes
+    /// failed, as of the previous dispatch cycle. If either number has grown since, the lock may also have kept other
+    /// workers from renewing their leases.
     blocked: SlowWrites,
     until: Option<Timestamp>,
 }
@@ -42,9 +43,10 @@ impl Grace {
     /// Returns `true` if this store could hardly have renewed a lease itself: a waiting write failed, or the waits
     /// added up to two thirds of a lease.
     ///
-    /// The threshold of a sixth is low enough. Workers renew after every third of a lease, so a transaction must hold
-    /// the lock for at least two thirds to make a lease expire. This session's own renewal comes due within the first
-    /// of those thirds, and so waits for at least a third of a lease.
+    /// The threshold of a sixth catches every transaction that is long enough to make a lease expire. Workers renew
+    /// after every third of a lease, so such a transaction holds the lock for at least two thirds of a lease. This
+    /// session also tries to renew at most one third after the transaction began. Its renewal therefore waits for at
+    /// least the remaining third, which is above the threshold.
     pub(super) fn note(&mut self, total: SlowWrites, now: Timestamp) -> bool {
         let before: SlowWrites = std::mem::replace(&mut self.blocked, total);
         let waited: Duration = total.time.saturating_sub(before.time);

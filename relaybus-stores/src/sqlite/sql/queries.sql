@@ -34,8 +34,9 @@ l CROSS JOIN {events} e ON e.seq = l.seq
 
 -- name: page_unfinished
 -- A page of a handler's unfinished deliveries. The list starts with heads and deliveries without a key (`ready`),
--- ordered by (`due_at`, `seq`), and continues with followers (`waiting`), ordered by (`key`, `seq`). Those parameters
--- hold the position of the previous page's last row, and a non-empty `key` means that it was a follower.
+-- ordered by (`due_at`, `seq`), and continues with followers (`waiting`), ordered by (`key`, `seq`). The parameters
+-- `due_at`, `key` and `seq` hold the position of the previous page's last row. The parameter `key` is empty unless that
+-- row was a follower.
 -- binds: handler due_at key seq limit
 SELECT {>delivery} FROM (
   SELECT * FROM ({>from_ready} {ready} d WHERE :key = '' AND handler = :handler AND (due_at, seq) > (:due_at, :seq)
@@ -93,8 +94,9 @@ SELECT error_id, place = :most FROM kinds k
 WHERE error_id IS NOT NULL AND (place = :most OR EXISTS (SELECT 1 FROM {>of_error_group})) LIMIT :limit + 0;
 
 -- name: count_dead
--- Counts a handler's dead letters in a range of times and error groups, up to `most`. Also returns how many groups it
--- scanned: that scan stops at `most` too, and the count is then only a lower bound.
+-- Counts up to `most` of a handler's dead letters in a range of times and error groups. The second column is the number
+-- of error groups scanned, which is also limited to `most`. If either column reaches `most`, the count of dead letters
+-- is only a lower bound.
 -- binds: handler first_kind last_kind since until most
 {>error_groups}
 SELECT count(*), (SELECT count(error_id) FROM kinds) FROM (SELECT 1 FROM kinds k CROSS JOIN {>of_error_group} LIMIT :most + 0);
