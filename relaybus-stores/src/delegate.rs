@@ -1,10 +1,10 @@
 //! Generates the `EventStore` methods that a store only forwards to its `Inner`, the state that its clones share.
 
-/// Implements the listed methods of `EventStore` by calling the method of the same name on `self.inner`. With
-/// `through name:` in front of the list, each result passes through the store's method `name`. The caller imports
-/// `relaybus::store`, `Result` and `Timestamp`.
+/// Implements the listed methods of `EventStore` by calling the method of the same name on `self.inner`.
+/// `delegate!(through wrap: verify, purge)` also passes each result to `self.wrap`, and returns what that method
+/// returns. The module that uses this macro must import `relaybus::store`, `Result` and `Timestamp`.
 ///
-/// The entry `accessors` implements `operate`, `subscription_store` and `share`.
+/// Listing `accessors` like a method name implements `operate`, `subscription_store` and `share`.
 macro_rules! delegate {
     (through $wrap:ident: $($method:ident),+) => { $(delegate!($method [$wrap]);)+ };
     ($($method:ident),+) => { $(delegate!($method []);)+ };

@@ -85,9 +85,9 @@ pub(super) fn fault_in(error: &(dyn sqlx::error::DatabaseError + 'static)) -> Op
     error.try_downcast_ref::<sqlx::sqlite::SqliteError>()?;
     match error.code()?.parse::<u32>().ok()? {
         BUSY_SNAPSHOT => Some(StoreFault::Conflict),
-        // `BUSY` after the full timeout can mean that the handler wrote through a second connection while its own
-        // transaction held the write lock. That would fail again, so `BUSY` is not a `Conflict`, which would be retried
-        // immediately.
+        // `BUSY` is not a `Conflict`, because a conflict is retried immediately. `BUSY` can mean that the handler wrote
+        // through a second connection, and timed out waiting for the write lock that its own transaction held. A retry
+        // would fail in the same way.
         code if matches!(code & 0xFF, BUSY | LOCKED | FULL | IOERR) => Some(StoreFault::Broken),
         _ => None,
     }

@@ -161,7 +161,7 @@ statements! {
 }
 
 statements! {
-    /// The statements that need the table of `timers(true)`.
+    /// The statements for timers. Their table exists only with the option `timers(true)`.
     Timers {
         list_timers;
         put_timer;

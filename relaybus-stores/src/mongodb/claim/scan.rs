@@ -83,8 +83,8 @@ impl Inner {
             session.paused.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
         }
         if reads_pauses && scanned.paused != session.paused.set {
-            // The pauses have changed. The same command read them and the deliveries, so its queries for deliveries
-            // were built from the outdated pauses. Scan again with the new pauses.
+            // The pauses have changed. One command read both the pauses and the deliveries, so the queries for the
+            // deliveries still used the old pauses. Scan again with the new pauses.
             session.paused.set = std::mem::take(&mut scanned.paused);
             for handler in session.handlers.values_mut() {
                 handler.scanner = Scanner::default();
@@ -336,9 +336,10 @@ fn advance_keyed(
         // Choose the due time at which the next `keyed_query` starts. Normally that is `recent`, just before now.
         //
         // If this query reached its row limit (`is_full`), the session starts paging through the heads of all keys
-        // (`head_cursor`). The paging can take long, and misses new deliveries of keys that it has already passed.
-        // `keyed_query` has to find those deliveries. So if it is full again during the paging, the next query
-        // continues after `end`, the last due time that was read, unless `recent` is earlier.
+        // (`head_cursor`). The paging covers the backlog, so the next query can still start at `recent`. But the paging
+        // can take long, and misses new deliveries of keys that it has already passed. Only `keyed_query` finds those.
+        // So if the query is full while the paging is already in progress, the next query must not skip the unread
+        // rows: it starts just after `end`, the last due time that was read, or at `recent` if that is earlier.
         let recent = limits.now.saturating_sub(SCAN_OVERLAP);
         let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
         handler.scanner.keyed_low_water_mark =

@@ -44,9 +44,9 @@ use crate::mongodb::inner::Inner;
 const FINISHING: &str = "finish deliveries after a takeover";
 
 impl Inner {
-    /// Whether this session was taken over for missed heartbeats but may still finish some deliveries. Such a takeover
-    /// *reserves* those of non-transactional handlers, by delaying them and writing the session's name into them. Loads
-    /// them into `session.reserved`, unless that is already filled.
+    /// Whether this session may still finish some deliveries although it was taken over for missed heartbeats. Such a
+    /// takeover *reserves* the deliveries of non-transactional handlers, by delaying them and writing the session's
+    /// name into them. This function loads the reserved deliveries into `session.reserved` if that map is empty.
     pub(crate) async fn find_reservations(&self, session: &mut MongoSession) -> Result<bool> {
         if session.reserved.is_empty() && session.heartbeat.is_some() && !session.has_global_limit {
             let held = session.handlers.values().flat_map(|own| own.held.leases());

@@ -53,7 +53,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Returns `None` for an unsharded collection, and for a user who may not read the database `config`.
+    /// Reads the collection's shard key from the database `config`. Returns `None` if the collection is not sharded or
+    /// the read fails, for example because the user lacks the privilege.
     async fn shard_key(&self, collection: &str) -> Option<Document> {
         let server = &self.server;
         if !server.is_sharded() {

@@ -151,8 +151,8 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
                 |error| PgClientError::new(Some(PgClientError::NO_CONNECTION), error);
             let mut connection: Pooled = pool.get().map_err(no_connection)?;
             if let Err(error) = Manager::begin_transaction_sql(&mut *connection, &text) {
-                // `BEGIN` itself may have succeeded, which Diesel does not know. The error status makes the pool close
-                // the connection.
+                // If only one of the `settings` failed, `BEGIN` has opened a transaction that Diesel does not know
+                // about. Mark the connection as broken, so that the pool closes it instead of reusing it.
                 Manager::transaction_manager_status_mut(&mut *connection).set_in_error();
                 return Err(failed(error));
             }

@@ -50,8 +50,8 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
         settings: &str,
     ) -> impl Future<Output = ClientResult<Self::Transaction>> + Send;
 
-    /// Sends `statements` as one message of the simple query protocol. They may commit the transaction, but then they
-    /// also begin another one.
+    /// Sends `statements` as one message of the simple query protocol. If the statements commit the transaction, they
+    /// also begin a new one, so the client still has an open transaction to end.
     fn execute_batch(
         transaction: &mut Self::Transaction,
         statements: &str,

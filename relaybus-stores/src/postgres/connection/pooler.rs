@@ -132,9 +132,9 @@ impl ServerLink {
         found.map(|(_, server)| *server).unwrap_or_default()
     }
 
-    /// Counts a new connection, which invalidates cached data because it may lead to a restored or replaced server.
-    /// Call this before sending anything on it. Connections to a pooler in transaction mode are not counted, because
-    /// they do not show whether the server has changed.
+    /// Counts a new connection. The connection may lead to a restored or replaced server, so a higher count invalidates
+    /// cached data. Call this before sending anything on the connection. Connections to a pooler in transaction mode
+    /// are not counted, because opening one says nothing about whether the server behind the pooler has changed.
     pub(crate) fn note_opened(&self) {
         if self.features().listens {
             self.opened.fetch_add(1, Ordering::AcqRel);

@@ -36,8 +36,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay between a failed transaction and the check for read-only connections that it triggers. The check sees only
 /// idle connections, so the transaction's connection needs time to return to the pool.
 const RETURN_DELAY: Duration = Duration::from_millis(20);
-/// How often the check for read-only connections is repeated after it has closed one or found no writable server. A
-/// check sees only idle connections, so the repetitions catch those that were in use at the time.
+/// How many times the check for read-only connections is repeated after it has closed a connection or found no writable
+/// server. A check sees only idle connections, so the repetitions catch the connections that were in use.
 const RECHECKS: u32 = 4;
 
 /// The state of the background task that replaces pool connections which have stayed read-only after a failover.
@@ -144,7 +144,8 @@ pub(crate) async fn replace(link: Arc<ServerLink>, pools: Vec<PgPool>, login: Cu
                         link.read_only.set(true);
                         checks = RECHECKS;
                     }
-                    // The server is unreachable, so its connections fail by themselves. Check again later.
+                    // The test connection failed, so it is unknown whether the server accepts writes. Close nothing,
+                    // and check again later.
                     None => checks = RECHECKS,
                 }
             }

@@ -269,9 +269,9 @@ impl StoreTransaction for PgTransaction {
     }
 
     async fn rollback(self) -> Result<()> {
-        // If sqlx has already ended the transaction, later writes failed with a confusing "read-only" error, so log the
-        // cause. Only a handler's transaction has a pool permit (`share`). It needs no warning, because the bus reports
-        // its early end.
+        // If sqlx has ended the transaction early, a guarded connection has rejected any later write with a confusing
+        // "read-only" error, so log the real cause. Skip the warning for a handler's transaction, because the bus
+        // itself reports when such a transaction ends early. Only a handler's transaction has a pool permit (`share`).
         if self.state.is_guarded && self.state.share.is_none() && !self.is_in_transaction() {
             tracing::warn!(
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
@@ -299,7 +299,8 @@ impl StoreTransaction for PgTransaction {
         if self.is_in_transaction() {
             return Ok(());
         }
-        // sqlx also considers a transaction ended when its connection is lost, so send a query to distinguish the two.
+        // Either the transaction has ended or the connection is lost, and sqlx reports both in the same way. Send a
+        // query to find out whether the connection is lost.
         match check(self, CHECK_MARKER).await {
             Err(error) if self.is_lost() => Err(error),
             _ => Err(Error::transaction_ended(None)),

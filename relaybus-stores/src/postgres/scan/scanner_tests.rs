@@ -198,7 +198,7 @@ fn every_eighth_full_claim_looks_for_something_keyed() {
     turns.take(1, |_| unkeyed(LIMIT, 0));
     let checks =
         |turns: &mut Turns| turns.take(2, |_| unkeyed(LIMIT, 0)).0.handlers[0].scans_keyed();
-    // Force the state in which cycles only check whether a keyed delivery is due.
+    // Pretend that the last claim found no keyed deliveries, so that most cycles skip the scan for keyed deliveries.
     turns.0.only_unkeyed = true;
     let mut seen = Vec::new();
     for _ in 0..16 {

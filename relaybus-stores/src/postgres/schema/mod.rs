@@ -149,9 +149,10 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         Step::PrimaryKey,
         // Release 0.2.0 built the next four indexes as part of revision 3, so its tables already have them.
         //
-        // Some predicates spell `dead` as `dead > false`, and `NOT dead` as `dead < true`. The planner does not treat
-        // the spellings as equivalent. A statement can therefore select these indexes by using their spelling, whatever
-        // the table's statistics say.
+        // Some index predicates spell `dead` as `dead > false`, and `NOT dead` as `dead < true`. The planner does not
+        // treat the spellings as equivalent, and uses a partial index only for a statement with the same spelling. A
+        // statement's spelling therefore decides which indexes the planner may use, whatever the table's statistics
+        // say.
         Step::Index {
             name: "{moved}",
             on: "{deliveries} (event_id) WHERE updated_at IS NOT NULL",
@@ -180,8 +181,9 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         // new events reuse the pages of purged ones.
         index("{events_age}", "{events} (created_at)"),
         index("{sessions_expiry}", "{sessions} (lease_expires_at)"),
-        // Indexes the keyed deliveries that were retried, released, requeued or added later, and so may precede a
-        // completed delivery of their key: see `scan/key_marks`.
+        // Indexes the keyed deliveries that were retried, released, requeued or added later. Such a delivery may
+        // precede a completed delivery of its key, so a claim that skips the key's completed deliveries checks this
+        // index in order not to miss it: see `scan/key_marks`.
         index(
             "{returned}",
             "{deliveries} (handler, key, sequence) WHERE dead < true AND key IS NOT NULL AND (claims > 0 OR updated_at IS NOT NULL)",

@@ -63,7 +63,8 @@ struct SettledRow {
     due: Option<Time>,
     error: Option<String>,
     error_id: Option<i32>,
-    /// Whether the session holds the delivery under this lease, and not under a newer one.
+    /// Whether the session still has the delivery in flight under the lease that is being settled. `false` if the
+    /// session no longer holds the delivery, or has claimed it again under a newer lease.
     held: bool,
 }
 
@@ -115,8 +116,8 @@ fn column<'e, T>(settled: &[&'e SettledRow], of: impl Fn(&'e SettledRow) -> T) -
 }
 
 impl Inner {
-    /// Returns a cutoff for the time at which an event was stored. Completing a delivery of an older event must record
-    /// the completion time, because a purge otherwise assumes that the event was completed soon after it was stored.
+    /// A purge assumes that an event was completed soon after it was stored, unless a completion time is recorded. So
+    /// completing a delivery must record that time if the event was stored before the cutoff that this returns.
     pub(super) fn late_before(&self, now: Timestamp) -> Timestamp {
         now.before(LATE_AFTER)
     }

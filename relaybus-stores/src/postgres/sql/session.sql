@@ -108,8 +108,8 @@ LEFT JOIN x ON h.id IS NULL OR h.id = me.handlers[1]
 WHERE me.owner = :owner
 
 -- name: move_lanes
--- Replaces each handler's lane owners with `after` if they still equal `before`. Returns each handler's resulting
--- owners.
+-- Changes which sessions own the handlers' lanes, as a compare-and-swap: a handler's column `owners` is set to `after`
+-- only if it still equals `before`. Returns each handler's resulting `owners`, and whether the swap happened.
 -- binds: owner turn handlers before after
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING no

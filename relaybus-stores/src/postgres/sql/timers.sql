@@ -5,8 +5,9 @@
 -- Otherwise the planner would read that whole index to find one name whenever it believes that the table is empty.
 
 -- name: put_timer
--- Sets a timer, or empties it if `body` is null. Returns 0 if no timer was pending, 1 if one was, and 2 if that timer's
--- `max_wait` has passed. `RETURNING` cannot read the old row, so the column `replaced` records whether it had a body.
+-- Sets a timer. A null `body` keeps the row, but means that the timer is not pending. Returns 0 if no timer of this
+-- name was pending before, 1 if one was, and 2 if one was and `max_wait` has passed since it was first set. `RETURNING`
+-- cannot read the old row, so the column `replaced` records whether the old row had a body.
 -- binds: name body now due max_wait required
 INSERT INTO {timers} AS t (name, due_at, first_set_at, body, replaced)
 SELECT :name::text, {>available_at}, coalesce(:now::timestamptz, statement_timestamp()), :body::text, false WHERE {>in_transaction}
@@ -16,7 +17,8 @@ ON CONFLICT (name) DO UPDATE SET replaced = t.body IS NOT NULL, body = excluded.
 RETURNING CASE WHEN NOT t.replaced THEN 0 WHEN {>end_of_max_wait} <= coalesce(:now::timestamptz, statement_timestamp()) THEN 2 ELSE 1 END::bigint
 
 -- name: end_of_max_wait
--- `max_wait` is null, or a duration that is encoded as a time after the Unix epoch.
+-- The latest time to which a pending timer can be postponed: `max_wait` after it was first set, or null if `max_wait`
+-- is null. The duration `max_wait` is bound as a timestamp: the Unix epoch plus that duration.
 ((t.first_set_at AT TIME ZONE 'UTC' + (:max_wait::timestamptz - 'epoch'::timestamptz)) AT TIME ZONE 'UTC')
 
 -- name: take_timers

@@ -97,8 +97,8 @@ fn state_checked_pool(
                 // sqlx may only have queued the previous transaction's rollback on the connection's thread. This query
                 // runs after that rollback, so the checks below see the connection's final state.
                 let state = state_of(connection, &read).await?;
-                // After a failed rollback, `is_in_transaction` stays true even if SQLite has ended the transaction.
-                // sqlx's state is then wrong, so such a connection must be closed too.
+                // Close the connection whenever sqlx believes that a transaction is open. After a failed rollback, sqlx
+                // keeps that belief even if SQLite has ended the transaction, so the connection cannot be reused.
                 let open = connection.is_in_transaction()
                     || (!is_ended_by_store && is_open_on(connection).await?);
                 Ok(!open && Some(&state) == initial_state.get())

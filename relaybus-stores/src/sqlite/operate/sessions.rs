@@ -19,8 +19,9 @@ pub(super) async fn sessions(
         let name: &str = row.try_get("owner")?;
         let expires_at: i64 = row.try_get("expires_at")?;
         let left = expires_at.saturating_sub(steady.as_micros());
-        // Apply the same rules as a worker: a lease has ended if its process is dead, or if it was measured by another
-        // monotonic clock and its liveness lock is not held.
+        // Apply the same rules as a worker. If the session uses this process's monotonic clock, its lease ends early
+        // only if its process is certainly dead. An expiry from another clock cannot be compared with this clock, so
+        // such a session counts as ended unless its liveness lock is held.
         let has_ended = if row.try_get("same_clock")? {
             store.liveness_locks.is_dead(name)
         } else {

@@ -160,7 +160,7 @@ fn subscription(row: &SqliteRow) -> sqlx::Result<Subscription> {
     Ok(subscription)
 }
 
-/// Returns `None` if another program wrote an id that cannot be decoded.
+/// Reads an event's summary from a row. Returns `None` if another program wrote an event id that cannot be decoded.
 fn summary(row: &SqliteRow) -> sqlx::Result<Option<EventSummary>> {
     let event_type = EventType::stored(row.try_get::<String, _>("type")?);
     let stored_at = Timestamp::from_micros(row.try_get("created_at")?);

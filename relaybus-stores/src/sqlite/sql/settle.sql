@@ -55,10 +55,10 @@ json_insert(CASE WHEN json_array_length(failures) >= 10 THEN json_remove(failure
     '$[#]', :failure)
 
 -- name: promote_head
--- Makes the earliest pending delivery of a key its head, after the head was released or removed. An earlier delivery
--- can arrive while the head is claimed, through a requeue or a newly added handler. The first two statements move an
--- unclaimed head that is not the earliest from `ready` to the followers in `waiting`, and the last two promote the
--- earliest. A claimed head stays as it is.
+-- Makes the earliest pending delivery of a key its head, after the previous head was released or removed. A released
+-- head may no longer be the earliest, because a requeue or a newly added handler can add an earlier delivery while the
+-- head is claimed. The first two statements move such a head from `ready` back to the followers in `waiting`. The last
+-- two move the earliest follower to `ready` if the key has no head. A claimed head stays as it is.
 INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
 SELECT handler, key, seq, due_at, claims, attempts, last_error, failures FROM {ready} r
 WHERE r.handler = :keys.handler AND r.key = :keys.key AND r.session IS NULL AND EXISTS (SELECT 1 FROM {waiting} w
