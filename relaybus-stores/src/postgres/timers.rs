@@ -41,7 +41,8 @@ struct Call<'a> {
     /// Names the operation in error messages.
     what: &'static str,
     statement: &'a Statement,
-    /// All parameters except the last, `required`.
+    /// The statement's parameters except the last, `required`. `run_checked` appends that one, which tells the
+    /// statement how to check the caller's transaction.
     values: Values<'a>,
     columns: &'static [PgColumn],
     prepares: bool,
@@ -103,7 +104,8 @@ impl Inner {
             statement: &self.sql.take_timers,
             values,
             columns: &[PgColumn::Text, PgColumn::Int8, PgColumn::Text],
-            // The server would keep a sequential scan that it planned while the table was empty.
+            // Do not prepare this statement. A plan cached while the table was empty would use a sequential scan, and
+            // the server would keep that plan as the table grows.
             prepares: false,
             event: None,
         };
@@ -128,7 +130,8 @@ impl Inner {
         rows.into_iter().map(read).collect()
     }
 
-    /// Runs a statement with the checks that an append makes of its transaction.
+    /// Runs a timer statement in the caller's transaction. Makes the same checks as an append that the transaction is
+    /// still open (see `append/atomicity`), so that a timer cannot commit without the caller's data.
     async fn run_checked(&self, handle: &mut PgHandle<'_>, mut call: Call<'_>) -> Result<Rows> {
         if let Some(state) = handle.state()
             && std::mem::replace(&mut state.call_in_progress, true)
@@ -156,15 +159,15 @@ impl Inner {
         rows
     }
 
-    /// Sends a simple query with literal values. That takes one round trip even through a pooler, and is planned for the
-    /// table's current size.
+    /// Lists the timers that match `query`. The values are written into the SQL as literals, so the query takes one
+    /// round trip even through a pooler, and is planned for the table's current size.
     pub(crate) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
         self.require_timers_enabled()?;
         let (after_due, after_name): (String, &str) = match &query.after {
             Some((due_at, name)) => (Time::from(*due_at).to_string(), name),
             None => ("-infinity".to_owned(), ""),
         };
-        // In hexadecimal, no name can be mistaken for SQL.
+        // The timer's name is written into the SQL, so encode it as hexadecimal to prevent SQL injection.
         let mut hex = String::new();
         for byte in after_name.bytes() {
             let _ = write!(hex, "{byte:02x}");

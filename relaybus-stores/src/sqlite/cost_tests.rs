@@ -117,9 +117,9 @@ async fn a_purge_does_not_read_the_payloads_that_it_keeps() {
     assert!(0 < read && read < BYTES, "it read {read} bytes");
 }
 
-/// Whether a worker that has held the write lock for 600 ms takes a *break*: a pause that lets connections which no
-/// store has opened, such as the application's pool, write. A worker pauses only if the search for such connections has
-/// found one, so this function first waits for that search.
+/// Whether a worker that has held the write lock for 600 ms takes a *break*: a pause in which other connections, such
+/// as the application's pool, can write. A worker takes breaks only after it has found a connection that no store
+/// opened. This function therefore first waits until `Neighbours::search` has looked for such connections.
 #[cfg(target_os = "linux")]
 async fn takes_break(store: &SqliteStore) -> bool {
     use futures_util::FutureExt;

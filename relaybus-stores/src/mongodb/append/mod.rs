@@ -171,7 +171,8 @@ impl Inner {
         }
     }
 
-    /// Takes the in-process locks for `hashes`. Fails with the message `deadlock` if an enclosing transaction holds one.
+    /// Takes the in-process locks for `hashes` (see `lock_hashes`). If the caller runs inside another transaction that
+    /// holds one of them, waiting would never end, so this fails with `deadlock` as the error message.
     pub(super) async fn lock_keys(
         &self,
         session: &mut ClientSession,

@@ -18,8 +18,9 @@ use crate::mongodb::inner::Inner;
 /// cheaper, because planning a query costs the server as much as reading a hundred index entries, and if there are many
 /// groups, most are small.
 ///
-/// Each group is counted only up to the caller's `max`, so a shared query stops after `2 * max` index entries times its
-/// number of groups. Each group that it has not finished at that point is counted with its own query.
+/// The caller needs each group's count only up to `max`. To bound the cost of a large group, a shared query for `n`
+/// groups stops after `2 * max * n` index entries. Each group that it has not counted completely then gets its own
+/// query.
 const GROUPS_PER_QUERY: usize = 25;
 
 impl Inner {

@@ -18,9 +18,10 @@ impl Inner {
     /// one, unless its payload is erased. `known` holds the indexes of those events in `rows`.
     ///
     /// An event's entry in `outcomes` stays `None` if the caller must try that event again. That happens if the event
-    /// was deleted meanwhile, or if another publish has added one of the same handlers to it. This function locks the
-    /// event's row to exclude other publishes. They can only interfere if the caller's transaction ends unnoticed by
-    /// the database client, which releases the lock between this function's two statements.
+    /// was deleted meanwhile, or if a concurrent publish has added one of the same handlers to it. This function's
+    /// first statement locks the event's row, which normally excludes concurrent publishes. But if the caller's
+    /// transaction has ended without the database client noticing, the lock is released before the second statement
+    /// adds the deliveries.
     pub(super) async fn add_handlers(
         &self,
         handle: &mut PgHandle<'_>,

@@ -85,9 +85,10 @@ pub(crate) struct TransactionLocks {
     /// Identifies the transaction, and reports whether the calling code runs inside it.
     pub(crate) transaction: Database,
     pub(crate) locks: Arc<OwnLocks>,
-    /// The number of keys and ids that this transaction has locked.
+    /// The number of ordering keys, event ids and timers that this transaction has locked.
     count: usize,
-    /// How many of these locks are timers, which take no entry in the server's lock table.
+    /// How many of the locks in `count` are on timers. [`Self::count`] leaves them out, because a timer's row lock
+    /// takes no entry in the server's lock table.
     timers: usize,
 }
 

@@ -73,8 +73,9 @@ impl Inner {
         }
     }
 
-    /// Reads the subscriptions in the publisher's transaction. This also caches the numbers of the subscribed handlers.
-    /// Another publisher's transaction may have an older snapshot, in which it could not read those numbers.
+    /// Reads the subscriptions in the publisher's transaction, and caches the number that identifies each subscribed
+    /// handler in the tables. Other publishers need the cached numbers if their transaction's snapshot is too old to
+    /// see those handlers.
     async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
         use PgColumn::{Int8, Text};
         let opened: u64 = self.link.connection_epoch();
@@ -112,11 +113,12 @@ impl Inner {
         Ok(subscriptions)
     }
 
-    /// Starts using the SQL statements that support durable subscriptions, because a publisher has found that the
-    /// database has their tables. The store does not know that yet if this process never set up or verified the schema,
-    /// or if the schema has been upgraded since. The full detection of the schema (`detect_additions`) also finds out
-    /// whether the store can use its SQL functions and prepared statements. It needs another connection, so it runs in
-    /// the background.
+    /// Switches to the SQL statements that support durable subscriptions, after a publisher has found the subscription
+    /// tables. The store may not have known of these tables: this process may never have set up or verified the schema,
+    /// or the schema may have been upgraded since.
+    ///
+    /// Also starts the full schema detection (`detect_additions`), which finds out whether the store can use its SQL
+    /// functions and prepared statements. The detection needs another connection, so it runs in the background.
     fn note_additions(self: &Arc<Self>, has_queues: bool) {
         if self.sql.has_additions() {
             return;

@@ -105,8 +105,9 @@ fn session_survives(error: &sqlx::Error) -> bool {
     error.is_some_and(|error| error.severity() == PgSeverity::Error)
 }
 
-/// Rolls back whichever transaction is open, and begins an empty one if sqlx still considers one to be open. With
-/// `is_guarded`, it also undoes the setting with which the store made the connection read-only.
+/// Rolls back whichever transaction is open on the server. With `is_guarded`, also undoes the setting with which the
+/// store made the connection read-only. sqlx tracks transactions itself and does not notice this raw `ROLLBACK`. If
+/// sqlx still expects an open transaction, this function begins an empty one for sqlx to end.
 async fn roll_back(connection: &mut PgConnection, is_guarded: bool) -> sqlx::Result<()> {
     let mut statements = vec!["ROLLBACK"];
     if is_guarded {

@@ -85,7 +85,8 @@ impl Inner {
                 session.scanner.leave_to_queues(index);
             }
         }
-        // Acquire the liveness lock before the session's row refers to it.
+        // Acquire the liveness lock first, so that the session's row can record the lock's key. Other workers use that
+        // key to check whether this worker is alive.
         start_listening(&self.wakeups).await;
         self.wakeups.liveness_lock.add(request.alarm.clone());
         self.insert_session(&mut session, request).await?;
@@ -203,7 +204,9 @@ impl Inner {
     ) -> Result<()> {
         let failed = |error| store_error(CLOSING, error);
         if self.status_is_stale(session) {
-            // Another worker may have halted the session. Catch up with the row's statement number first.
+            // Another worker may have halted the session, which advances the statement number in the session's row.
+            // Writing the status catches up with that number, so that the closing statement is not rejected as
+            // outdated.
             match self.write_status(session, false).await {
                 Err(Error::SessionLost) => {
                     self.wakeups.liveness_lock.closed();

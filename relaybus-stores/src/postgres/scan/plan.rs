@@ -110,9 +110,9 @@ impl HandlerScan {
         }
     }
 
-    /// Records the result of reading the heads of ordering keys in key order: `keys` keys were read, ending with
-    /// `last`, and `due` of them can be claimed. The next lookup continues there, and reads twice as many keys if `due`
-    /// is 0.
+    /// Records the result of a [`KeyLookup`]: it read `keys` ordering keys, ending with the key `last`, and `due` of
+    /// them can be claimed. If the lookup read as many keys as it asked for, the next lookup continues after `last`. If
+    /// `due` is 0, the next lookup asks for twice as many keys.
     pub(crate) fn record_lookup(&mut self, keys: usize, last: Option<i64>, due: usize) {
         if let Some(lookup) = &mut self.keys {
             lookup.next = Some(NextKeys {
@@ -151,8 +151,8 @@ pub(crate) struct ScanPlan {
     pub(crate) step: usize,
     /// Whether a handler that did not fit into this cycle may have more due deliveries.
     pub(crate) leaves_more: bool,
-    /// A cycle may scan only some of the session's handlers. This many remain to be scanned after this cycle before
-    /// normal (non-sweep) cycles have visited each handler once.
+    /// How many handlers still await their scan after this cycle. One cycle may cover only some of the session's
+    /// handlers, so normal (non-sweep) cycles take them in rotation until each has been scanned once.
     pub(crate) unseen: usize,
 }
 

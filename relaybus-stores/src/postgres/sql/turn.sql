@@ -215,8 +215,9 @@ SELECT {>no_summary},
 
 -- name: turn_unkeyed
 -- A dispatch cycle that claims only unkeyed deliveries, which is far cheaper to plan and run. It is used while no keyed
--- delivery is in flight or known to be due, and reports whether one has become due. `own` has the deliveries after the
--- cursors that the session holds or is completing.
+-- delivery is in flight or known to be due, and reports whether one has become due. `own` lists the deliveries that the
+-- session holds or is completing, so that they are not claimed again. It leaves out those before the scan's cursors,
+-- which the scan does not read.
 -- binds: owner now turn running done_at done_ids done_claims expiry always own limit handlers
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_handlers keyed_masks keyed_at keyed_id
 -- binds: bytes row_at

@@ -25,9 +25,9 @@ const COMPLETION_BINDS: usize = 7;
 /// The maximum total size of the heads' payloads and headers in a claim's result, in bytes. It is divided equally among
 /// the heads that the claim may take. An event that exceeds its head's share is fetched with a separate query.
 const CLAIM_BYTES: usize = 32 * 1024 * 1024;
-/// A claim's byte limit counts as at least this much when it is divided into a share for each event. An event that
-/// exceeds its share is fetched with a separate query. Without this minimum, a low byte limit would cause such a query
-/// even for small events.
+/// The minimum byte budget for the events that a claim returns in its result, even if the claim's own byte limit is
+/// lower. The budget is divided among the events, and an event that exceeds its share is fetched with a separate query.
+/// Without this minimum, a low byte limit would cause such a query even for small events.
 const MIN_INLINE_BYTES: usize = 1024 * 1024;
 /// The maximum size of one head's payload and headers in a claim's result, in bytes. Larger ones are read separately.
 const HEAD_BYTES: usize = 256 * 1024;
@@ -280,10 +280,10 @@ pub(crate) fn bind_completions(
             RunPart::Continues => Some(known.and_then(|known| known.next).unwrap_or(0)),
         };
         binds.push("done.next", next);
-        // Retention counts from an event's last completion. To save a write, that time is recorded only for events
-        // stored before `latest`, a minute ago (`purge::SLACK`). If `done.late` is not null, the SQL trigger checks the
-        // event's age and records the time if necessary. Null skips that check, so bind null only if the in-memory
-        // record shows that the event is too recent.
+        // Retention counts from an event's last completion. To save a write, the completion time is recorded only for
+        // events stored before `latest`, which is a minute ago (`purge::SLACK`). Binding `latest` makes the SQL trigger
+        // compare the event's age and record the time if necessary. Binding null skips that comparison, which is safe
+        // only if `held` shows that the event was not stored before `latest`.
         let is_late = known.is_none_or(|known| known.stored_at.as_micros() < latest);
         binds.push("done.late", is_late.then_some(latest));
     }

@@ -54,7 +54,9 @@ pub(crate) struct ClockWatch {
     /// The monotonic time until which every sweep checks for deliveries whose due time is in the future only because
     /// the wall clock jumped back.
     recheck_until: Option<Timestamp>,
-    /// The last backward jump: the sequence number of the newest event at that moment, and the time before the jump.
+    /// Identifies the deliveries that were already due before the last backward jump, so that later sweeps can still
+    /// make them due. Holds the newest event's sequence number when the jump was detected, and the session's last
+    /// wall-clock reading before the jump.
     jump: (i64, Timestamp),
 }
 

@@ -27,9 +27,10 @@ SELECT {>delivery} FROM ({>from_dead} {ready} r CROSS JOIN {dead} d ON d.seq = r
 ORDER BY l.seq;
 
 -- name: hand_over_parked
--- Reassigns the dead letters that park their keys to the handler `to`, in the transaction that moves the placeholder
--- rows (`claims < 0`) with which they block those keys. A dead letter is deleted instead if its event already lists
--- `to` in `handlers`, so this must run before the hand-over adds `to` to that list.
+-- Reassigns the dead letters that park their keys to the handler `to`. Runs in the transaction that moves their marker
+-- rows (`claims < 0`), which block those keys. If the event's `handlers` already lists `to`, that handler has had its
+-- own delivery, so the dead letter is deleted instead. This must therefore run before the hand-over adds `to` to
+-- `handlers`.
 UPDATE {dead} SET handler = :to WHERE (seq, handler) IN (
   SELECT l.seq, l.handler FROM ({>rows_to_hand_over}) {>with_event} WHERE l.claims < 0 AND {>never_had_handler});
 DELETE FROM {dead} WHERE (seq, handler) IN (SELECT seq, handler FROM ({>rows_to_hand_over}) WHERE claims < 0);
