@@ -264,9 +264,9 @@ impl Inner {
         let mut plan = Plan::new(batch, known, now)?;
         self.assign_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;
-        // If an event was already stored and has now gained deliveries, append the new handlers to the event's list of
-        // handlers. That also protects the event from a concurrent purge, whose delete matches only if the list has not
-        // grown since the purge read it.
+        // A duplicate publish can add deliveries for new handlers to a stored event. Append those handlers to the list
+        // in the event's document (`hs`). This also keeps a concurrent purge from deleting the event that the new
+        // deliveries need: the purge deletes an event only if that list has not grown since the purge read it.
         commands.update(plan.added_handlers()).await?;
         Ok(Appended {
             outcomes: plan.outcomes,

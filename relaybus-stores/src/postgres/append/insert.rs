@@ -38,9 +38,10 @@ impl Inner {
             if slots.is_empty() || stored.len() > 0 {
                 return Ok(stored);
             }
-            // Nothing was stored: the events already exist, the subscriptions have changed, or some transaction has so
-            // many ordering keys that it locks them as table rows instead of with advisory locks. The slower statements
-            // below handle the last case, because they lock those rows too.
+            // The fast statement stored nothing. It does that while any transaction is in many-keys mode (see the
+            // module documentation), because it does not check that mode's row locks. Retry with a slower statement
+            // below, which takes those row locks too. The cause may instead be that the events already exist or that
+            // the subscriptions have changed. The slower statement then stores nothing either.
         }
         let values = values_of(rows, self.lock_class, Some((slots, locks)), fresh);
         if fresh {

@@ -181,10 +181,11 @@ pub(crate) async fn commit_after<T: Commits>(
         (state.is_guarded && chain.is_none()).then_some(UNGUARD),
     ];
     let before: Vec<&str> = checks.into_iter().flatten().collect();
-    // The client library does not notice this `COMMIT` and still expects an open transaction, so begin a new one.
-    // `AND CHAIN` gives the new transaction the old one's isolation level, which is harmless only if the new
-    // transaction stays empty. A guarded connection may be kept for another caller (see `reuse`), so it gets a plain
-    // `BEGIN`.
+    // The client library does not notice this `COMMIT` and still expects an open transaction, so begin a new one. `AND
+    // CHAIN` gives the new transaction the old one's isolation level, which is harmless only if the new transaction
+    // stays empty. A guarded connection may be kept for another caller (see `reuse`), whose transaction would in turn
+    // inherit that level through the `AND CHAIN` in `GUARD`. So a guarded connection gets a plain `BEGIN`, which uses
+    // the default level.
     let from_commit: &[&str] = match &chain {
         Some(begin) => &["COMMIT", begin],
         None if state.is_guarded => &["COMMIT", "BEGIN"],

@@ -143,9 +143,10 @@ pub trait PgClient: Send {
     /// [`knows_transaction_is_open`](Self::knows_transaction_is_open).
     ///
     /// A publish must fail if the caller's transaction has ended, because the event would otherwise commit by itself.
-    /// The store's query normally detects that, but its check is not reliable with such a client. The store therefore
-    /// sends `statement` first, which changes a setting for the current transaction only. The query then fails unless
-    /// it finds that setting.
+    /// The store's query normally detects autocommit mode by checking whether the transaction began with the query's
+    /// `Bind` message. With such a client, an autocommit transaction already begins with the preceding `Parse` message,
+    /// so the check can miss it. The store therefore sends `statement` first, which changes a setting for the current
+    /// transaction only. The query then fails unless it finds that setting.
     ///
     /// `prepared` is whether the store will call `query` rather than `query_unprepared`.
     fn send_ahead(&mut self, _statement: &str, _prepared: bool) -> bool {

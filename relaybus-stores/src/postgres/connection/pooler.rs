@@ -86,8 +86,9 @@ pub(crate) struct ServerLink {
     /// Set when an error shows that a connection pooler loses prepared statements. It overrides `found`, the result of
     /// the one-time check for a pooler.
     lost_prepared: AtomicBool,
-    /// Counts the connections that the store has opened for writing. A new one may lead to a restored server, so a
-    /// higher count invalidates cached data. See [`ServerLink::connection_epoch`].
+    /// Counts the connections that the store has opened for writing. Before any of them was opened, the database may
+    /// have been restored from a backup or replaced. The store therefore treats cached data as stale once this count
+    /// has grown. See [`ServerLink::connection_epoch`].
     opened: AtomicU64,
     /// Whether row-level security applied to the store's tables at the last check.
     has_row_security: AtomicBool,
@@ -132,17 +133,18 @@ impl ServerLink {
         found.map(|(_, server)| *server).unwrap_or_default()
     }
 
-    /// Counts a new connection. The connection may lead to a restored or replaced server, so a higher count invalidates
-    /// cached data. Call this before sending anything on the connection. Connections to a pooler in transaction mode
-    /// are not counted, because opening one says nothing about whether the server behind the pooler has changed.
+    /// Counts a new connection. That invalidates cached data, because the database may have been restored from a backup
+    /// or replaced since the previous connection was opened. Call this before sending anything on the connection.
+    /// Connections to a pooler in transaction mode are not counted, because opening one says nothing about whether the
+    /// server behind the pooler has changed.
     pub(crate) fn note_opened(&self) {
         if self.features().listens {
             self.opened.fetch_add(1, Ordering::AcqRel);
         }
     }
 
-    /// How many connections the store has opened for writing. A new connection may lead to a restored or replaced
-    /// server, so data that was cached at a lower count may be stale.
+    /// How many connections the store has opened for writing. Data that was cached at a lower count may be stale,
+    /// because the store may have reconnected to a database that was restored from a backup or replaced.
     pub(crate) fn connection_epoch(&self) -> u64 {
         self.opened.load(Ordering::Acquire)
     }

@@ -144,8 +144,8 @@ pub(crate) async fn replace(link: Arc<ServerLink>, pools: Vec<PgPool>, login: Cu
                         link.read_only.set(true);
                         checks = RECHECKS;
                     }
-                    // The test connection failed, so it is unknown whether the server accepts writes. Close nothing,
-                    // and check again later.
+                    // The test connection failed, so it is unknown whether the server accepts writes. Close nothing: if
+                    // the server is unreachable, the pools' connections fail by themselves. Check again later.
                     None => checks = RECHECKS,
                 }
             }

@@ -16,9 +16,12 @@ use crate::postgres::options::CONNECTION_WAIT;
 
 const POOLER_WAIT: Duration = Duration::from_secs(2);
 
-/// When the first publisher began to wait for a lookup on a second connection. All waiting publishers count their
-/// deadline from this time. Only the background tasks that run the lookups hold strong references to it. It is cleared
-/// when a lookup finishes, or when all those tasks have been dropped.
+/// The start of the timeout that all publishers share while they wait for a lookup on a second connection. The first
+/// publisher that waits sets this time, and later publishers get only the rest of the timeout.
+///
+/// The time is cleared when any lookup finishes, so the next publisher starts a new timeout. The reference is weak, and
+/// the background tasks that run the lookups own the value. The time is therefore also cleared if all those tasks are
+/// dropped before they finish.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingSince(Mutex<Weak<Instant>>);
 

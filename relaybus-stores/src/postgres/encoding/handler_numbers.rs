@@ -63,8 +63,8 @@ const NUMBERS: u64 = i16::MAX as u64;
 pub(crate) struct NumberCache {
     numbers: HashMap<HandlerId, i16>,
     /// How many connections the store had opened (`ServerLink::connection_epoch`) when the numbers were read. A newer
-    /// connection may lead to a restored database, and so makes the cache stale. `None` if the cache is empty or has
-    /// been invalidated explicitly.
+    /// connection may reach a database that was restored from a backup, and so makes the cache stale. `None` if the
+    /// cache is empty or has been invalidated explicitly.
     opened: Option<u64>,
 }
 
@@ -147,8 +147,8 @@ impl Inner {
     }
 
     /// Calls `read` with the cached map from handler names to their numbers in the tables. It passes an empty map if
-    /// the store has opened a connection since the cache was filled, because that connection may lead to a restored
-    /// database.
+    /// the store has opened a connection since the cache was filled, because that connection may reach a database that
+    /// was restored from a backup.
     fn with_cache<T>(&self, read: impl FnOnce(&HashMap<HandlerId, i16>) -> T) -> T {
         let cache = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
         if cache.opened == Some(self.link.connection_epoch()) {
@@ -214,7 +214,7 @@ impl Inner {
     pub(crate) async fn read_handlers(&self) -> Result<HashMap<HandlerId, i16>> {
         const READING: &str = "read the handlers";
         // Read the count of opened connections before the query, not after it. A connection that is opened during the
-        // query may lead to a restored database, and must invalidate the cached result.
+        // query may reach a database that was restored from a backup, and must invalidate the cached result.
         let opened = self.link.connection_epoch();
         let rows = self
             .fetch_with_retry(READING, &self.sql.known_handlers)
@@ -264,7 +264,7 @@ impl Inner {
 
     /// Caches the numbers that stand for handlers in the tables. `opened` is how many connections the store had opened
     /// (`ServerLink::connection_epoch`) before they were read. Numbers from before a newer connection are discarded,
-    /// because that connection may lead to a restored database.
+    /// because that connection may reach a database that was restored from a backup.
     pub(crate) fn cache_numbers(&self, numbers: &HashMap<HandlerId, i16>, opened: u64) {
         let mut cache = self
             .handlers

@@ -25,10 +25,10 @@ use crate::postgres::inner::Inner;
 /// `owner` consists of the session's name, this string, a number and `)`. The SQL statement `lock_session` contains the
 /// same string.
 const SUFFIX: &str = " (row ";
-/// How often updates may move a session's row to another page before the row gets a new `owner` and session number. At
-/// each move, the unique indexes check every dead version with the same values, so the moves get slower until the
-/// values change. The threshold grows by `PAGES_PER_HANDLER` for each handler, because a rename has a cost too: it
-/// leaves a dead version of every handler's row.
+/// How many times updates may move a session's row to another page before the row gets a new `owner` and session
+/// number. At each move, the unique indexes check every dead version with the same values, so the moves get slower
+/// until the values change. The threshold grows by `PAGES_PER_HANDLER` for each handler, because a rename has a cost
+/// too: it leaves a dead version of every handler's row.
 const PAGES: usize = 32;
 const PAGES_PER_HANDLER: usize = 8;
 

@@ -1,5 +1,8 @@
-//! Remembers where to start searching for a key's first delivery, while an old snapshot keeps vacuum from removing
-//! completed deliveries. This is pure state without I/O.
+//! Remembers, for each ordering key, where a claim can start searching for the key's first pending delivery. This is
+//! pure state without I/O.
+//!
+//! Completing a delivery deletes its row. While an old snapshot keeps vacuum from removing deleted rows, their index
+//! entries remain, and a search from the start of the key would have to step over all of them.
 //!
 //! A key's low-water mark is the sequence number just before the run that this session last claimed. Starting there
 //! skips the dead index entries of the key's completed deliveries.

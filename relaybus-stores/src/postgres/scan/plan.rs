@@ -143,8 +143,9 @@ pub(crate) struct ScanPlan {
     /// Whether recent cycles found no keyed deliveries, so that the cheaper SQL statement, which claims only deliveries
     /// without a key, may be enough.
     pub(crate) only_unkeyed: bool,
-    /// Whether the ordering keys whose runs have just ended are likely to have enough further deliveries to fill a
-    /// claim. The scan for other keys can then be skipped.
+    /// Whether the keys in `continued` are expected to fill the claim by themselves, so that the cycle can skip the
+    /// scan for other ordering keys. It is true initially, and later if the last claim that continued keys took no key
+    /// from a scan, and returned at least as many runs as it continued keys, or reached its limit.
     pub(crate) keys_run_deep: bool,
     /// Cycles take the session's handlers in rotation. The next cycle starts this many handlers further along, unless
     /// this cycle hits the claim limit.
@@ -223,8 +224,9 @@ pub(crate) struct KeyedResult {
     pub(crate) last: Cursor,
     /// The number of keys whose head could be claimed, whether or not it got a slot.
     pub(crate) heads: usize,
-    /// The number of distinct keys in other sessions' lanes, which shows how costly it would be to visit every key
-    /// instead of scanning by due time. Counted only for a scan of the maximum size.
+    /// How many distinct ordering keys among the scanned rows belong to other sessions' lanes. A [`KeyLookup`] would
+    /// have to visit those keys without being able to claim them, so it replaces the scan by due time only if they are
+    /// few. Counted only for a scan with the maximum row limit.
     pub(crate) foreign_keys: usize,
 }
 

@@ -19,8 +19,8 @@ pub(super) struct SweepSchedule {
     /// handlers.
     swept_at: Option<Timestamp>,
     all_swept_at: Option<Timestamp>,
-    /// Replaces `SWEEP_INTERVAL` after a sweep has failed, and doubles with each further failure. It is cleared when a
-    /// sweep finishes.
+    /// Replaces `SWEEP_INTERVAL` after a sweep has failed, and doubles with each further failure, up to
+    /// `MAX_SWEEP_INTERVAL`. It is cleared when a sweep finishes.
     backoff: Option<Duration>,
     pub(super) is_running: bool,
     /// Set when a dispatch cycle plans a scan for the sweep, and cleared when the scan's result is recorded. If it is

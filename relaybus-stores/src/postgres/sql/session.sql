@@ -68,8 +68,9 @@ SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.owner = :owner AN
 UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING owner, no, in_flight, scan_to
 
 -- name: halt
--- Keeps the statements that a session has already sent from claiming anything. A statement claims only if its number is
--- higher than the `turn` in the session's row, so this raises `turn` by 2^40.
+-- Halts a session whose liveness lock is missing, so that statements which its worker has already sent claim nothing. A
+-- worker numbers its statements, and a statement claims only if its number is higher than the column `turn` in the
+-- session's row. Adding 2^40 puts `turn` far above the number of any statement that is still on its way.
 UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 
 -- name: shares
@@ -131,10 +132,11 @@ WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) >
 EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
 
 -- name: held_rows
--- The deliveries that a session may be running, found by the ids in `in_flight`. The cast `dead::int` keeps the planner
--- from using the indexes by due time instead of the primary key. Tables of schema revision 3 have no primary key. For
--- them, the statement uses the CTEs `a` (unkeyed) and `b` (keyed) instead of `by_id`, and each scans an index by due
--- time.
+-- Selects the deliveries that a session may be running: those whose ids are in `in_flight`. The CTE `by_id` looks them
+-- up by primary key. Its cast `dead::int` keeps the planner from choosing an index by due time instead.
+--
+-- In schema revision 3, the deliveries table has no primary key. The statement then reads the CTEs `a` (deliveries
+-- without a key) and `b` (with a key) instead. Each scans an index by due time, up to `scan_to`.
 -- binds: handlers scan_to in_flight
 WITH by_id AS MATERIALIZED (
   SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d

@@ -31,9 +31,12 @@ DELETE FROM {timers} WHERE name = ANY(ARRAY(
 RETURNING {>stored_timer}
 
 -- name: list_timers
--- The subqueries hide the bounds and the inner limit from the planner. It then expects to need a tenth of the matching
--- rows, and walks the index in order. With visible values and outdated statistics, it would read and sort every due
--- timer for each page. The outer limit keeps the estimated cost below the threshold of JIT compilation.
+-- Lists one page of timers, ordered by due time and name. The plan should read the index in that order and stop when
+-- the page is full. With outdated statistics, the planner could instead read and sort every due timer for each page.
+--
+-- To prevent that, the bounds and the inner limit are wrapped in `(SELECT ...)`, which hides their values from the
+-- planner. For an unknown limit, the planner assumes that a tenth of the matching rows is needed, and so prefers the
+-- index. The outer limit is visible, which keeps the estimated cost too low to trigger JIT compilation.
 -- binds: after_due after_name due_by limit
 SELECT {>stored_timer} FROM (
   SELECT name, due_at, body FROM {timers}

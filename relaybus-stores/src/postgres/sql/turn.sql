@@ -165,10 +165,11 @@ LIMIT :keyed_limit::int
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
-  -- A delivery that was claimed before (not `clean`) is subject to two rules.
-  -- - It runs alone, because it may have crashed its worker, unless that worker marked it as safe (`rejoins`).
-  -- - Its run must start at the key's first pending delivery. An operator may have requeued it together with earlier
-  --   deliveries, which the search above misses if they are at or below the sequence number `h.after`.
+  -- `clean` is false from the first delivery of the run that was claimed before. From there on, two rules apply:
+  -- - A delivery that was claimed before may have crashed its worker, so it must run alone, as the head (`pos = 1`).
+  --   The exception is `rejoins`: every such delivery so far was marked by its worker as safe to run with others.
+  -- - The run must start at the key's first pending delivery, which the subquery below checks. The search above skips
+  --   sequence numbers up to `h.after`, but an operator may have requeued such earlier deliveries along with this one.
   WHERE r.due AND (r.clean OR (r.pos = 1 OR r.rejoins) AND (h.after < 0 OR r.first = (
     SELECT d.id FROM {deliveries} d
     WHERE d.handler = h.handler AND d.key = h.key AND NOT d.dead{>after_mark} AND d.id <> ALL(:done_ids::bigint[]) ORDER BY d.sequence LIMIT 1)))

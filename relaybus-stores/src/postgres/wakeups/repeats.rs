@@ -27,9 +27,9 @@ pub(crate) struct Repeats {
     /// is published.
     wait: Option<Duration>,
     recent: Vec<Recent>,
-    /// The wake-ups for publishes that are more than a few seconds old, merged into a few sets. A set is dropped once
-    /// its newest publish is older than [`MAX_AGE`]. Steady traffic would keep one set alive forever, so a set accepts
-    /// only publishes within [`MAX_AGE`] of its first, and later publishes start a new set.
+    /// The wake-ups for publishes that are more than a few seconds old, merged into a few sets. Once its newest publish
+    /// is older than [`MAX_AGE`], a set is repeated one last time and dropped. Steady traffic would keep one set alive
+    /// forever, so a set accepts only publishes within [`MAX_AGE`] of its first, and later publishes start a new set.
     old: Vec<Old>,
 }
 

@@ -55,11 +55,14 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
     binds.push("paused", paused);
     for index in 0..padded {
         let read = claim.reads.get(index);
-        // `read.after` is a due time at which the dispatcher suggests resuming the scan. Only the high-priority queue
+        // `read.after` is a position at which the dispatcher suggests resuming the scan. Only the high-priority queue
         // resumes there: all tenants share it, so a scan from the start would reread the deliveries of rate-limited
         // tenants. The other queues are read from the start, which costs nothing extra, because SQLite keeps no index
-        // entries of deleted rows. The default queue must be read that way: it holds the heads of keys, and a key's
-        // next head can be due before `read.after`.
+        // entries of deleted rows.
+        //
+        // Resuming would even be wrong for the default queue (normal priority, no tenant). That queue also holds each
+        // ordering key's first pending delivery. When that delivery completes, the key's next delivery enters the
+        // queue, and its due time can lie before `read.after`.
         let cursor = read
             .filter(|read| read.queue.priority() == Priority::High)
             .and_then(|read| read.after);
@@ -70,8 +73,9 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
     }
 }
 
-/// Records on the first delivery of each run which queue it came from: the default queue if it has an ordering key,
-/// otherwise the one that its headers name. This must match the SQL triggers that fill the table `queued`.
+/// Records on the first delivery of each run which queue it came from: the default queue (normal priority, no tenant)
+/// if the delivery has an ordering key, otherwise the queue that its headers name. This must match the SQL triggers
+/// that fill the table `queued`.
 pub(super) fn name_queues(runs: &mut [Run]) {
     for head in runs.iter_mut().filter_map(|run| run.deliveries.first_mut()) {
         head.queue = Some(match head.lease.key {

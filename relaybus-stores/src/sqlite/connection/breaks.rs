@@ -21,8 +21,8 @@ use crate::background::{elapsed_since, instant, sleep};
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
 /// After a transaction this long, the worker waits for a new search for the application's own connections before it
-/// decides whether to pause for them. Normally it uses the previous search's result, which misses a connection that was
-/// opened since. That connection could time out if the worker ran another long transaction without a pause.
+/// decides whether to take a break for them. Normally it uses the previous search's result, which misses a connection
+/// that was opened since. That connection could time out if the worker ran another long transaction without a break.
 const LONG_HOLD: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug)]
@@ -37,8 +37,8 @@ struct Account {
     was_long: bool,
     /// How many breaks (pauses that leave the write lock to the application's own connections) have ended so far.
     taken: u64,
-    /// Whether another connection wrote during the worker's last pause. If so, the worker pauses for a larger share of
-    /// the time.
+    /// Whether another connection wrote to the database during the last break. More writers may then be waiting, so the
+    /// worker owes 500 ms of break for each second that it holds the write lock, instead of 200 ms.
     was_used: bool,
     free_since: Instant,
 }
@@ -94,8 +94,8 @@ impl Breaks {
                 let (number, written_at) = (self.account().taken, self.neighbours.written_at());
                 sleep(owed).await;
                 let mut account = self.account();
-                // Several writers can sleep through the same pause. Only the first to wake counts it and resets the
-                // pause time owed.
+                // Several writers can sleep through the same break. Only the first to wake counts the break and resets
+                // `owed`.
                 if account.taken == number {
                     account.taken += 1;
                     account.owed = Duration::ZERO;

@@ -3,8 +3,9 @@
 
 -- name: scheduling_schema
 -- `queued` assigns each head and each delivery without a key (the rows of `ready`) to a priority or tenant queue.
--- Triggers keep it current, also when an older release writes. The head of a key is always in the default queue.
--- `tenant` is set only in the high-priority queue, because the names of the other queues include the tenant.
+-- Triggers keep it current, also when an older release writes. The head of a key is always in the default queue (normal
+-- priority, no tenant). `tenant` is set only in the high-priority queue, because the names of the other queues include
+-- the tenant.
 
 CREATE TABLE IF NOT EXISTS {queued} (
   handler TEXT NOT NULL, seq INTEGER NOT NULL, queue TEXT NOT NULL, tenant TEXT, due_at INTEGER NOT NULL,

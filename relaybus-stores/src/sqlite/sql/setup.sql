@@ -72,9 +72,10 @@ DELETE FROM {meta} WHERE name = 'backfill';
 COMMIT;
 
 -- name: connection_state
--- Returns a fingerprint of the connection state that application code can change and a rollback does not undo:
--- temporary tables, attached databases and pragmas. It is a single row, because each further row or statement would
--- wake the async task that reads the results.
+-- Summarizes in one string the connection state that application code can change and a rollback does not undo: the
+-- numbers of temporary objects and attached databases, and several pragmas. The pool compares the string with its
+-- initial value, and closes a connection that has changed. The result is a single row because sqlx runs SQLite on a
+-- separate thread, and each further row or statement would wake the waiting async task once more.
 SELECT concat_ws(',', (SELECT count(*) FROM sqlite_temp_schema), (SELECT count(*) FROM pragma_database_list), query_only, locking_mode, timeout,
   synchronous, foreign_keys, recursive_triggers, ignore_check_constraints, writable_schema, 'a' LIKE 'A')
 FROM pragma_query_only, pragma_locking_mode, pragma_busy_timeout, pragma_synchronous, pragma_foreign_keys, pragma_recursive_triggers,
