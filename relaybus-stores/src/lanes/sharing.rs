@@ -9,27 +9,29 @@
 //! # Rules
 //!
 //! 1. A worker's *share* is the number of lanes divided by the number of the handler's workers, rounded down, and at
-//!    least one. A worker with a free slot *wants* lanes while it owns fewer. The others give it the lanes that exceed
-//!    their shares.
+//!    least one. A worker with a free slot *wants* lanes while it owns less than its share. The others give it the
+//!    lanes that exceed their shares.
 //! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two
 //!    checks.
 //! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for
 //!    [`YIELD_DELAY`] and another worker has a slot to spare. It then gives away every lane without a delivery in
 //!    flight, and takes none.
-//! 4. A worker gives away the lanes whose deliveries need a newer or healthier worker, until the others have twice
-//!    their shares.
+//! 4. A worker gives away the lanes in which it has postponed a delivery that it cannot handle, because another worker,
+//!    such as one with newer code, may be able to. It stops when the others have twice their shares.
 //!
 //! # Why lanes do not bounce under a backlog
 //!
-//! - *All workers are full.* Each reports that, so none has a slot to spare, and none yields.
+//! - *All workers are full.* Each reports that all its slots are occupied, so none has a slot to spare, and none
+//!   yields.
 //! - *A slot is free for a moment between two calls.* A worker reports a spare slot only when two consecutive checks
 //!   find one.
-//! - *A worker that has yielded gets a free slot.* It wants its share, and does not count as spare until its next check
-//!   with that share. By then the backlog has filled its slots.
+//! - *A worker that has yielded gets a free slot.* It asks for its share of the lanes. The others count its slot as
+//!   spare only if it is still free at the first check after the worker has received that share. Under a backlog, the
+//!   new lanes have filled the slot before that check.
 //! - *One worker has a spare slot, and many are full.* The full workers wait longer before they yield, so those with
 //!   the longest calls yield first.
-//! - *A worker of release 0.4.0 does not report its slots.* It counts as spare only while it holds no delivery. It
-//!   rounds its share up, and gets more than that only through rule 2.
+//! - *A worker of release 0.4.0 does not report its slots.* The others assume that it has a spare slot only while it
+//!   holds no delivery. It rounds its share up, and gets more than that only by taking free lanes (rule 2).
 
 use std::time::Duration;
 
@@ -38,16 +40,18 @@ use relaybus::store::{LANES, TurnRequest};
 
 use super::LaneSet;
 
-/// How long all slots of a worker must be occupied before it yields, that is, gives its idle lanes to other workers. It
-/// needs about this long to get its share of the lanes back, so yielding gains nothing for shorter calls.
+/// How long all slots of a worker must be occupied before it gives its idle lanes to other workers. A worker needs
+/// about this long to get its lanes back afterwards, so giving them away gains nothing if handler calls are shorter.
 const YIELD_DELAY: Duration = Duration::from_millis(1_500);
 /// The longest time between two checks of the lanes, whatever the poll interval, for a worker that has given its idle
 /// lanes away or expects to get lanes.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A worker whose slots have all been occupied for less than this does not count as full, unless its previous check
-/// also found no free slot.
+/// Keeps one brief handler call from making a worker count as full. A worker whose slots are all occupied counts as
+/// full only if they have been occupied for this long, or if its previous check also found them all occupied.
 const MIN_FULL: Duration = Duration::from_millis(250);
-/// The largest factor by which [`YIELD_DELAY`] is multiplied when full workers outnumber those with a spare slot.
+/// The maximum factor by which [`YIELD_DELAY`] is multiplied. The factor is the number of full peers divided by the
+/// number of peers with a spare slot, and at least 1. The longer delay keeps many full workers from all giving their
+/// idle lanes to a few spare slots at once.
 const MAX_YIELD_DELAY_FACTOR: usize = 4;
 
 /// The ownership of one handler's lanes, as a worker has read it from the store.
@@ -83,8 +87,9 @@ pub(crate) enum Slots {
 }
 
 impl Slots {
-    /// Interprets a worker's report. `is_full` is `None` for a worker of release 0.4.0 or earlier, which does not
-    /// report it.
+    /// Interprets what another worker's session says about its slots. `is_full` is whether it has no slot to spare, or
+    /// `None` for relaybus 0.4.0 or earlier, which does not report that. Such a worker counts as free only while it
+    /// holds no deliveries.
     pub(crate) fn reported(is_full: Option<bool>, holds_deliveries: bool) -> Self {
         match is_full {
             Some(true) => Self::Full,
@@ -100,7 +105,8 @@ impl Slots {
 pub(crate) struct Load {
     pub(crate) is_draining: bool,
     pub(crate) full_for: Option<Duration>,
-    /// The lanes in which this worker has recently postponed a delivery that needs a newer or healthier worker.
+    /// The lanes in which this worker has recently postponed a delivery that it cannot handle. Another worker, such as
+    /// one with newer code, may be able to handle the delivery, so this worker gives these lanes away.
     pub(crate) declined: LaneSet,
 }
 
@@ -127,7 +133,7 @@ impl Load {
 pub(crate) struct Decision {
     /// The number of free lanes to take.
     pub(crate) take: usize,
-    /// Whether the worker reports that it wants lanes, because it has a free slot and owns less than its share.
+    /// Whether the worker asks the others for lanes, because it has a free slot and owns less than an equal share.
     pub(crate) wants: bool,
     /// Whether the worker reports that it has no slot to spare.
     pub(crate) is_full: bool,
@@ -144,11 +150,12 @@ pub(crate) struct OwnedLanes<const ALL: usize = LANES> {
     active: LaneSet,
     releasing: LaneSet,
     epoch: Option<i64>,
-    /// The number of consecutive checks that have found the epoch unchanged, which means that no lane changed its
-    /// owner.
+    /// How many times in a row the worker has read the lane owners and found `epoch` unchanged, which means that no
+    /// lane changed its owner.
     unchanged: u8,
-    /// Whether the previous check found all slots occupied. `was_full` is whether it counted the worker as having no
-    /// slot to offer.
+    /// Two results of the worker's previous check. `was_occupied` is whether all slots were occupied, however briefly.
+    /// `was_full` is whether the worker had no slot to offer to its peers: it counted as full (see [`MIN_FULL`]), was
+    /// shutting down, or had given away declined lanes.
     was_occupied: bool,
     was_full: bool,
 }
@@ -159,8 +166,9 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         &self.active
     }
 
-    /// Applies the module's rules to `ownership`. Stops claiming from the lanes that the worker should give
-    /// away, and returns what it should take and report. `busy` returns the lanes in which it has deliveries in flight.
+    /// Balances the lanes against the other workers in `ownership`. Stops claiming from the lanes that this worker
+    /// should give away, and returns how many free lanes it should take and what it should report to the others. `busy`
+    /// returns the lanes in which it has deliveries in flight.
     pub(crate) fn rebalance(
         &mut self,
         ownership: &LaneOwnership,
@@ -168,8 +176,9 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         busy: impl Fn() -> LaneSet,
     ) -> Decision {
         let has_new: bool = self.sync_with_store(ownership);
-        // If no lane has moved for two checks, a worker that still wants lanes will not reach its share. Its free slots
-        // then count as spare anyway.
+        // Another worker's free slot normally counts as spare only once that worker owns its share of the lanes. If two
+        // checks in a row have found the lane owners unchanged, no more lanes are moving to that worker, so its free
+        // slot counts even below its share.
         let totals: PeerTotals = PeerTotals::of(ownership, ALL, self.unchanged >= 2);
         let left: Option<Duration> = (totals.yield_delay().zip(load.full_for))
             .map(|(yield_delay, full_for)| yield_delay.saturating_sub(full_for));
@@ -212,8 +221,9 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         };
         let wants: bool = has_slot && active + self.releasing.count() + take < totals.share;
         let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
-        // A wake-up for a lane without an owner reaches no worker. A worker that expects lanes therefore checks again
-        // soon, so that they do not stay free for a long poll interval.
+        // A wake-up for a lane without an owner reaches no worker. If this worker wants lanes and a peer has more than
+        // its share, that peer is likely to release some. Check again soon, so that the released lanes do not stay
+        // without an owner for a long poll interval.
         let expects_lanes: bool =
             wants && ownership.peers.iter().any(|peer| peer.lanes > totals.share);
         Decision {
@@ -248,8 +258,8 @@ impl<const ALL: usize> OwnedLanes<ALL> {
 
     /// Stops claiming from up to `count` of `lanes`, idle ones first.
     fn start_releasing(&mut self, lanes: LaneSet, count: usize, busy: LaneSet) {
-        // Give away the highest lanes first. Workers take the lowest free lanes first, so this keeps those taken
-        // earliest.
+        // Among the idle lanes, and then among the busy ones, give away the highest numbers first. Workers take free
+        // lanes in ascending order, so a worker tends to keep the lanes that it took first.
         let mut lanes: Vec<u8> = lanes.lanes().rev().collect();
         lanes.sort_by_key(|&lane| busy.has(lane));
         for lane in lanes.into_iter().take(count) {
@@ -278,15 +288,18 @@ impl<const ALL: usize> OwnedLanes<ALL> {
     }
 }
 
-/// The totals of a handler's other workers.
+/// The sums over a handler's other workers from which a worker decides how many lanes to take or give away. `share` is
+/// the number of lanes per worker if all own equally many.
 #[derive(Debug, Default)]
 struct PeerTotals {
     share: usize,
-    /// The number of lanes that each worker with a free slot owns once the free lanes are divided evenly.
+    /// A worker with a free slot takes free lanes until it owns this many. To compute the number, subtract the lanes of
+    /// full peers from all lanes, divide by the number of the remaining workers, and round up.
     level: usize,
-    /// The total number of lanes that the other workers which want lanes still need to reach their shares.
+    /// The total number of lanes that the other workers which ask for lanes still need to reach an equal share.
     wanted: usize,
-    /// The total number of lanes that the workers with a spare slot can accept before they exceed twice their shares.
+    /// How many more lanes the other workers with a spare slot can accept in total, if each may own up to
+    /// `2 * share + 1`. It limits how many of its declined lanes (`Load::declined`) this worker gives away.
     room: usize,
     spare: usize,
     full: usize,

@@ -177,7 +177,8 @@ impl PostgresStore {
     ///
     /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
     /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
-    /// events, so make sure that you have upgraded those first. Finally, it drops an index that only older releases use.
+    /// events, so make sure that you have upgraded those first. Finally, it drops an index that only older releases
+    /// use.
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` if the store is not set up, has lost an index, or a worker of an older release is
@@ -186,7 +187,8 @@ impl PostgresStore {
     /// # Cancel safety
     /// Dropping the future can at most leave the unused index behind. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
-        // A mistyped name must fail, not create and finalize an empty store.
+        // Check first that the store exists. With a mistyped schema name or table prefix, `complete_setup` would
+        // otherwise create an empty store, and this call would finalize that one.
         self.verify().await?;
         self.with_address(Box::pin(self.inner.require_recorded_indexes()).await)?;
         Box::pin(self.complete_setup()).await?;
@@ -353,8 +355,9 @@ impl EventStore for PostgresStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        // Check first that the transaction is still open. If it has ended early, the server session may be read-only
-        // (see `connection/pooled_transaction`), and the rejected completion would look like a failover.
+        // Check first that the handler has not ended the transaction. Outside its transactions the store may keep the
+        // connection read-only (see `connection/pooled_transaction`), so the server would reject the completion as a
+        // write on a read-only connection, which looks like a failover.
         commit::check(transaction, commit::CHECK_MARKER).await?;
         self.inner
             .complete_in(transaction.handle(), completed, now)
@@ -397,8 +400,8 @@ impl EventStore for PostgresStore {
         self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.shared.force_close();
-        // Calling `close` marks a pool as closed immediately. The future is dropped, so running statements are not
-        // awaited.
+        // sqlx marks a pool as closed as soon as `close` is called. The returned future would wait for the connections
+        // that are in use, so drop it.
         if self.inner.owns_pool {
             drop(self.inner.pool.close());
         }

@@ -34,8 +34,8 @@ pub(super) const INTERNAL_CONNECTIONS: u32 = 4;
 /// A pool connection that has been idle for longer than this is pinged before it is reused.
 const TEST_AFTER: Duration = Duration::from_secs(1);
 
-/// Makes the server check that the client is still connected while a statement runs. Otherwise a killed process keeps its
-/// locks until the statement ends, and blocks the worker that retries the event.
+/// Makes the server check that the client is still connected while a statement runs. Otherwise a killed process keeps
+/// its locks until the statement ends, and blocks the worker that retries the event.
 pub(super) const CHECK_CLIENT: &str = "client_connection_check_interval = 250";
 
 /// How a worker learns that another process has published events.
@@ -110,7 +110,8 @@ impl PostgresStoreBuilder {
     }
 
     /// Sets the schema that contains the store's tables. The name may contain lowercase letters, digits and `_`.
-    /// `setup` creates the schema if it does not exist. Defaults to `public`, whatever the connection's `search_path` is.
+    /// `setup` creates the schema if it does not exist. Defaults to `public`, whatever the connection's `search_path`
+    /// is.
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = schema.into();
         self.is_schema_given = true;
@@ -166,7 +167,8 @@ impl PostgresStoreBuilder {
     /// `max_prepared_statements = 0`). If you leave the option enabled behind such a pooler, the store detects the
     /// pooler before it sends its first statement. It then disables prepared statements and logs a warning.
     ///
-    /// Without prepared statements, a publish first checks that its transaction is open, which can take one more round trip.
+    /// Without prepared statements, a publish first checks that its transaction is open, which can take one more round
+    /// trip.
     #[doc(alias = "pgbouncer")]
     pub fn prepared_statements(mut self, prepare: bool) -> Self {
         self.prepared = prepare;
@@ -177,8 +179,8 @@ impl PostgresStoreBuilder {
     /// during a backlog. Defaults to `true` on the store's own pool, and to `false` on a pool that you supply through
     /// [`with_pool`](super::PostgresStore::with_pool) or [`transactions_on`](super::PostgresStore::transactions_on).
     ///
-    /// The pool's hooks do not run between chained events. Do not enable this if you rely on them, for example to undo a
-    /// handler's `SET search_path`.
+    /// The pool's hooks do not run between chained events. Do not enable this if you rely on them, for example to undo
+    /// a handler's `SET search_path`.
     #[doc(alias("after_release", "recycle"))]
     pub fn chain_transactions(mut self, chain: bool) -> Self {
         self.chains = Some(chain);
@@ -207,7 +209,8 @@ impl PostgresStoreBuilder {
     /// concurrency of these handlers exceeds the limit.
     ///
     /// In addition to the pool, the store opens these connections: up to four for its internal statements, one for each
-    /// dispatcher, two for notifications of new events, two for publishing without a transaction, and two for admin actions.
+    /// dispatcher, two for notifications of new events, two for publishing without a transaction, and two for admin
+    /// actions.
     #[doc(alias = "pool size", alias = "connection pool")]
     pub fn max_connections(mut self, connections: u32) -> Self {
         self.connections = connections.max(1);
@@ -293,8 +296,11 @@ impl PostgresStoreBuilder {
         }
     }
 
-    /// Creates the pool for the store's internal statements. It stores no events, so opening one of its connections
-    /// does not invalidate the cache of handler numbers.
+    /// Creates the pool for the store's internal statements, such as lookups and purges.
+    ///
+    /// The tables refer to handlers by numbers, which the store caches. Each new connection of the main pool
+    /// invalidates that cache, because the database may have been restored from a backup, and events must not be stored
+    /// with outdated numbers. This pool stores no events, so its new connections leave the cache alone.
     pub(super) fn internal_pool(
         &self,
         link: &Arc<ServerLink>,
@@ -326,7 +332,8 @@ impl PostgresStoreBuilder {
                 let (features, server) = (link.features(), link.server());
                 Box::pin(async move {
                     if features.settings && server.checks_client {
-                        // The error is ignored, because after a failover the server may lack the setting.
+                        // Ignore an error, because the connection works without this setting. After a failover, the new
+                        // server may lack the setting although `checks_client` is still true.
                         let set = sqlx::AssertSqlSafe(format!("SET {CHECK_CLIENT}"));
                         let _ = sqlx::raw_sql(set).execute(&mut *connection).await;
                     }

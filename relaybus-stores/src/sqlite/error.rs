@@ -21,7 +21,7 @@ const FULL: u32 = 13;
 const CANTOPEN: u32 = 14;
 const TOOBIG: u32 = 18;
 const NOTADB: u32 = 26;
-/// The commit hook rejected a commit.
+/// The store's commit hook rejected a commit that the store had not asked for, such as a `COMMIT` in application code.
 const CONSTRAINT_COMMITHOOK: u32 = 531;
 /// A trigger raised an error.
 const CONSTRAINT_TRIGGER: u32 = 1811;
@@ -85,14 +85,16 @@ pub(super) fn fault_in(error: &(dyn sqlx::error::DatabaseError + 'static)) -> Op
     error.try_downcast_ref::<sqlx::sqlite::SqliteError>()?;
     match error.code()?.parse::<u32>().ok()? {
         BUSY_SNAPSHOT => Some(StoreFault::Conflict),
-        // `BUSY` after the full timeout can mean that the handler was waiting for its own transaction. It is therefore
-        // not a `Conflict`, which would be retried immediately.
+        // `BUSY` is not a `Conflict`, because a conflict is retried immediately. `BUSY` can mean that the handler wrote
+        // through a second connection, and timed out waiting for the write lock that its own transaction held. A retry
+        // would fail in the same way.
         code if matches!(code & 0xFF, BUSY | LOCKED | FULL | IOERR) => Some(StoreFault::Broken),
         _ => None,
     }
 }
 
-/// Whether a completion matched no delivery. The trigger of the view `completions` in `schema.sql` raises this error.
+/// Whether completing a delivery failed because no row matched its fencing token, as after a takeover. Completions run
+/// in a trigger (see the view `completions` in `schema.sql`), which raises this error.
 pub(super) fn is_unmatched(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(CONSTRAINT_TRIGGER)
 }

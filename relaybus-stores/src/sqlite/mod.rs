@@ -43,10 +43,10 @@
 //!
 //! # Implementation
 //!
-//! Only one transaction writes at a time, across all processes. An event's sequence number (`seq`) is assigned
-//! under the write lock, so it follows commit order. A delivery's row holds its own lease (`session` and `claims`).
-//! For each handler and key, only the first delivery is in the `ready` table, which claims read. Later deliveries
-//! with that key are in `waiting`.
+//! Only one transaction writes at a time, across all processes. An event's sequence number (`seq`) is assigned under
+//! the write lock, so it follows commit order. A delivery's row records its owner (`session`) and its fencing counter
+//! (`claims`). For each handler and key, only the first delivery is in the `ready` table, which claims read. Later
+//! deliveries with that key are in `waiting`.
 //!
 //! | Operation | Implementation |
 //! | --- | --- |
@@ -203,7 +203,8 @@ impl SqliteStore {
     /// # Cancel safety
     /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
     pub async fn finalize_upgrade(&self) -> Result<()> {
-        // A mistyped name must fail, not create and finalize an empty store.
+        // Verify first: with a mistyped path or table prefix, `setup` would create an empty store, and this call would
+        // finalize that one.
         self.verify().await?;
         self.setup().await?;
         crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;

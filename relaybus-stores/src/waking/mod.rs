@@ -49,8 +49,11 @@ impl Listeners {
         Some(listener)
     }
 
-    /// Wakes the sessions that own lanes in `targets`, and calls every watcher whose bus has no session registered
-    /// here. If the targets are everything, this calls all watchers instead.
+    /// Wakes the sessions that own lanes in `targets`. Also calls the wake-up callbacks (`watchers`), which cannot
+    /// filter by lane. It skips the callback of a bus that has a session registered here, so that such a bus wakes only
+    /// for its own lanes.
+    ///
+    /// If `targets` is everything, lanes do not matter, so this calls every callback and wakes no session directly.
     pub(crate) fn wake(&self, targets: &WakeTargets) {
         if targets.is_everything() {
             return self.watchers.wake();
@@ -60,7 +63,8 @@ impl Listeners {
             .wake_others(sessions.iter().map(|session| &session.waker));
     }
 
-    /// Wakes the sessions that own lanes in `targets`, but no watchers. Returns all registered sessions, woken or not.
+    /// Wakes the sessions that own lanes in `targets`, without calling the plain wake-up callbacks (`watchers`).
+    /// Returns all registered sessions, woken or not, so that [`Self::wake`] can skip the callbacks of their buses.
     pub(crate) fn wake_sessions(&self, targets: &WakeTargets) -> Vec<Arc<Listener>> {
         let sessions: Vec<_> = lock(&self.sessions)
             .iter()
@@ -78,8 +82,8 @@ impl Listeners {
 }
 
 impl Listener {
-    /// Registers the lanes that the session claims from, and wakes it for each handler that has gained a lane. Every
-    /// call must pass the handlers in the same order.
+    /// Registers the lanes that the session claims from, and wakes the session for each handler that has gained a lane.
+    /// Every call must pass the handlers in the same order, because their previous lanes are looked up by position.
     pub(crate) fn register_lanes<'a>(
         &self,
         owned: impl Iterator<Item = (&'a HandlerId, &'a LaneSet)>,

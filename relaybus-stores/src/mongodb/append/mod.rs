@@ -1,5 +1,5 @@
-//! Publishing: read the events that already exist under the batch's ids, assign positions, and insert the new
-//! documents.
+//! Stores a batch of published events. It reads the events that already exist under the batch's ids, gives each new
+//! event a *position* (the number that orders it), and inserts the new documents.
 //!
 //! A duplicate key error would abort the caller's transaction, so ids that may already exist are read first. The read
 //! and the insert use the same snapshot. If another transaction stores the id in between, the insert fails with a write
@@ -7,8 +7,8 @@
 //!
 //! A write conflict also aborts the transaction. If the store opened the transaction and the publish is its first
 //! command, no work is lost, so the store restarts the transaction and the caller only notices a delay. Otherwise the
-//! caller gets a serialization failure. So does a handler whose driver session is reused, because `write_or_restart`
-//! recognizes a first command only on a new driver session.
+//! caller gets a serialization failure. The same usually applies inside a transactional handler: handlers reuse their
+//! `ClientSession`, and on a reused one the store cannot tell whether a command is the transaction's first.
 
 pub(super) mod insert_batcher;
 mod plan;
@@ -102,7 +102,8 @@ impl Inner {
     }
 
     /// Rejects a batch whose handlers were chosen from outdated subscriptions. If the batch has already been written,
-    /// `written` is that result, and the error lists the events that were stored.
+    /// `written` is the result of that write, and the error lists the stored events so that the bus can add their
+    /// missing deliveries.
     async fn check_subscriptions(&self, batch: &AppendBatch, written: Option<&Appended>) -> Result {
         if self.subscriptions_version.is_current(batch).await? {
             return Ok(());
@@ -143,7 +144,8 @@ impl Inner {
         loop {
             let mut transaction = self.begin_internal(None).await?;
             let appended = match self.append(&mut transaction, batch).await {
-                // This transaction is rolled back, so the error must not list any event as stored.
+                // The error from `append` may list events that it has written. Returning here rolls those writes back,
+                // so replace it with an error that lists no stored events.
                 Err(Error::SubscriptionsChanged { .. }) => {
                     return Err(Error::subscriptions_changed(Vec::new()));
                 }
@@ -169,7 +171,8 @@ impl Inner {
         }
     }
 
-    /// Takes the in-process locks for `hashes`. Fails with the message `deadlock` if an enclosing transaction holds one.
+    /// Takes the in-process locks for `hashes` (see `lock_hashes`). If the caller runs inside another transaction that
+    /// holds one of them, waiting would never end, so this fails with `deadlock` as the error message.
     pub(super) async fn lock_keys(
         &self,
         session: &mut ClientSession,
@@ -195,8 +198,9 @@ impl Inner {
                 _ => self.key_locks.try_lock(key, &state.name),
             };
             if guard.is_none() && (state.may_rerun || state.lock_timeout.is_some()) {
-                // Another transaction holds this key's in-process lock. As after a write conflict on the server, this
-                // transaction must not be able to commit without its event.
+                // Another transaction of this store is publishing to the same key and holds its in-process lock. Fail
+                // as a write conflict on the server would, so that the caller retries. The flag prevents a caller that
+                // ignores the error from committing without its event.
                 state.has_partial_publish.store(true, Ordering::Relaxed);
                 lock(&state.contended_keys).extend(hashes);
                 return Err(Error::SerializationFailure { source: None });
@@ -214,8 +218,12 @@ impl Inner {
         batch: &AppendBatch,
         now: Timestamp,
     ) -> Result<Appended> {
-        // Every server response sets the session's operation time, so a session without one has sent no command yet. A
-        // reused handler session already has one, so its transaction is never restarted here.
+        // After a conflict, the loop may restart the transaction only if this publish is the transaction's first
+        // command. A restart would lose any earlier work.
+        //
+        // A `ClientSession` has no operation time until it gets its first response, so `None` shows that no command
+        // came before. A `ClientSession` that is reused from an earlier handler call always has an operation time, so
+        // its transaction is never restarted here.
         let is_first = session.operation_time().is_none();
         let mut backoff = Backoff::new(state.max_lock_wait());
         let mut check = DuplicateCheck::SuppliedIds;
@@ -256,8 +264,9 @@ impl Inner {
         let mut plan = Plan::new(batch, known, now)?;
         self.assign_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;
-        // Add the new handlers to the existing events. A concurrent purge that has not seen the new deliveries then no
-        // longer matches those events.
+        // A duplicate publish can add deliveries for new handlers to a stored event. Append those handlers to the list
+        // in the event's document (`hs`). This also keeps a concurrent purge from deleting the event that the new
+        // deliveries need: the purge deletes an event only if that list has not grown since the purge read it.
         commands.update(plan.added_handlers()).await?;
         Ok(Appended {
             outcomes: plan.outcomes,
@@ -265,8 +274,9 @@ impl Inner {
     }
 }
 
-/// Returns the hashes of the in-process locks (see `key_locks`) that a publisher of this batch needs: one for each
-/// ordering key and one for each event id that the caller supplied.
+/// Returns the hashes that identify the in-process locks for this batch: one for each ordering key and one for each
+/// event id that the caller supplied. With these locks, publishers in one process wait for each other instead of
+/// failing with write conflicts on the server.
 fn lock_hashes(batch: &AppendBatch) -> BTreeSet<u64> {
     let keys = batch.events.iter().filter_map(NewEvent::order_key);
     // Two transactions that store the same id also conflict. The hash is inverted so that an id does not share its lock

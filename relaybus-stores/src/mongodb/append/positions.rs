@@ -1,8 +1,9 @@
 //! Assigns positions: the numbers that order stored events. Within one ordering key, they follow the commit order.
 //!
-//! A position is derived from the current time. The positions of a key are then raised above the key's counter, a
-//! document in the collection `keys` that the same transaction updates. Only one of two overlapping transactions can
-//! write that document, so the one that succeeds has seen every earlier commit for the key, even if clocks disagree.
+//! A position is derived from the current time. Clocks can disagree, so each key also has a document in the collection
+//! `keys` that holds its last position. The publishing transaction raises its new positions above that value, and
+//! updates the document. Only one of two overlapping transactions can write that document, so the one that succeeds has
+//! seen every earlier commit for the key.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -17,8 +18,9 @@ use crate::mongodb::encoding::documents::{long, number_at, position_at};
 use crate::mongodb::error::malformed;
 use crate::mongodb::inner::Inner;
 
-/// The first and last time-based position of one key's events in a batch, and the offset that raises them above the
-/// key's counter.
+/// The positions (the numbers that order stored events) of one ordering key's events in a batch. `first` and `last` are
+/// derived from the clock. `raise` is added to each position, so that all exceed the key's stored counter, which is the
+/// position of its previous event.
 struct Span {
     first: i64,
     last: i64,
@@ -32,9 +34,10 @@ impl Inner {
         plan: &mut Plan<'_>,
         now: Timestamp,
     ) -> Result<()> {
-        // The keys are written in sorted order, so that one of two concurrent batches with the same keys locks them
-        // all. On a sharded cluster, each batch can lock its keys on a different shard. Both then conflict, and random
-        // delays separate their retries.
+        // Each ordering key has a counter document, which this transaction locks by updating it. The `BTreeMap` makes
+        // all batches update the counters in the same order. If two concurrent batches have the same keys, the batch
+        // that locks the first counter therefore gets the others too. On a sharded cluster, each of the two batches can
+        // still lock a counter on a different shard. Both then fail, and retry after random delays.
         let mut spans = BTreeMap::new();
         let first = self.reserve(plan.events.len(), now);
         for (position, event) in (first..)

@@ -1,10 +1,12 @@
 //! Handles a clock that jumps backwards, so that deliveries that should be due do not wait for the clock to catch up.
 //!
 //! A delivery that was stored before the jump, or by a publisher that has not noticed the jump yet, has a due time in
-//! the future. Each sweep therefore queries the storage time of the newest event. While that time, or a time that the
-//! session itself has seen, is in the future, the session resets the due times of the undelayed deliveries in its own
-//! buckets to the present. A session that observes the jump itself also resets retries, and deliveries that were
-//! already due before the jump. Other deliveries that were published with a delay keep their due time.
+//! the future. Each sweep detects this by comparing the clock with the newest event's timestamp and with the session's
+//! own earlier clock readings. If either is in the future, the session makes the unclaimed deliveries in its own
+//! buckets due now, unless they were delayed on purpose.
+//!
+//! If the session was running during the jump, it makes two more kinds of delivery due now: deliveries that wait for a
+//! retry, and delayed deliveries that were already due before the jump. Other delayed deliveries keep their due time.
 
 use std::time::Duration;
 
@@ -16,10 +18,11 @@ use crate::mongodb::encoding::documents::{PARKED, id_of};
 use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::session::MongoSession;
 
-/// A backward clock jump of at most this size is not corrected. The deliveries simply wait.
+/// A backward clock jump of at most this size is ignored: due times that it has put in the future are not reset, and
+/// those deliveries wait until the clock catches up.
 pub(super) const JUMP_TOLERANCE: Duration = Duration::from_millis(500);
-/// The maximum number of due times that one dispatch cycle resets per handler. It applies separately to deliveries with
-/// and without a key.
+/// The maximum number of due times that one dispatch cycle resets per handler after the clock has jumped back. It
+/// applies separately to deliveries with and without a key.
 const MAX_CORRECTED: usize = 2_000;
 
 impl Inner {

@@ -6,16 +6,16 @@ use relaybus::registry::HandlerId;
 use relaybus::store::queues::{QueueClaim, QueueSearch};
 use relaybus::store::{ClaimRequest, TurnRequest};
 
-/// The maximum number of deliveries that a session holds. Its document lists them all, with ids of up to 1.3 kB each,
-/// and is rewritten by every claim.
+/// The maximum number of deliveries that a session holds. The limit bounds the size of the session's document, which
+/// lists them all, with ids of up to 1.3 kB each, and is rewritten by every claim.
 const MAX_HELD: usize = 4_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct ClaimLimits<'r> {
     pub(super) now: i64,
     pub(super) sweeps: bool,
-    /// `slots` is the maximum number of runs for each handler that may claim any. `runs` is the maximum for all
-    /// together.
+    /// For each handler that may claim, the maximum number of runs. The next field, `runs`, limits the total over all
+    /// handlers.
     pub(super) slots: BTreeMap<&'r HandlerId, usize>,
     pub(super) runs: usize,
     pub(super) run_length: usize,

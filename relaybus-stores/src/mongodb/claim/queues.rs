@@ -1,8 +1,9 @@
 //! Reads from the priority and tenant queues of scheduled handlers. The dispatcher chooses the queues and remembers how
 //! far it has read each.
 //!
-//! The queries are combined into the dispatch cycle's single scan command, so they cannot have index hints. They sort
-//! by `q`, which only the index `queued` can do without reading every match, so the query planner prefers that index.
+//! These queries must use the index `queued`, but cannot have index hints, because a dispatch cycle combines all its
+//! queries into one command. They therefore sort by the queue name `q`. Only that index provides this order, so
+//! MongoDB's query planner prefers it.
 
 use mongodb::bson::{Bson, RawDocument, doc};
 use relaybus::store::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch, SEARCH_STEP};
@@ -55,8 +56,9 @@ impl Inner {
         reads.collect()
     }
 
-    /// Builds the query for a handler's oldest due deliveries without a key. Each result is tagged with `index`, the
-    /// index of the search in the request, because several searches share one command.
+    /// Builds the query for a handler's oldest due deliveries without a key, from which the dispatcher learns which
+    /// queues have work. The dispatcher can request several such searches, which share one command, so each result is
+    /// tagged with `index`, the number of its search.
     pub(super) fn oldest_queued(&self, search: &QueueSearch, index: usize, now: i64) -> Query<'_> {
         let fields = doc! { "_id": 0, "is": "queued", "search": { "$literal": long(index) }, "q": 1, "u": 1 };
         self.server

@@ -1,6 +1,10 @@
 //! The first read of a dispatch cycle. It finds due deliveries without a key and keys that have due deliveries. In a
 //! sweep, it also reads the other sessions and the pauses. These queries are combined into one command, so an idle
-//! worker's poll needs only one read. `scan::state` explains the two ways to find keys, the *window* and the *walk*.
+//! worker's poll needs only one read.
+//!
+//! Keys are normally found by reading a limited number of the oldest due deliveries (the *window*). If that query
+//! reaches its limit, it may have missed keys, so the session also reads the head of every key, page by page (the
+//! *walk*).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -25,15 +29,16 @@ use crate::mongodb::lease::session::{MongoSession, SessionHandler};
 use crate::mongodb::scan::state::{Candidate, Scanner};
 use crate::mongodb::settle::rate_limits::rate_limit_in;
 
-/// `WINDOW` is the number of oldest due deliveries that one scan reads to discover keys. `PAGE` is the number of keys
-/// that one query of a key-by-key scan (a walk) returns.
+/// A scan finds the ordering keys that have work by reading the `WINDOW` oldest due deliveries. If the result is full,
+/// further keys may have due deliveries beyond it. The session then also reads the head of every key, `PAGE` keys per
+/// query.
 const WINDOW: usize = 256;
 const PAGE: usize = 1_000;
 /// The maximum number of handlers that share one query. Each adds an index range, and the server merges at most 200
 /// ranges without an in-memory sort.
 const MAX_HANDLERS_PER_QUERY: usize = 64;
-/// How far before the present the next scan starts after a scan has caught up, in microseconds. The overlap finds
-/// deliveries that committed late and that no change stream reported.
+/// A scan that has read all due deliveries lets the next scan start at the due time `now - SCAN_OVERLAP`, in
+/// microseconds. Starting before `now` finds deliveries that committed late and that no change stream reported.
 const SCAN_OVERLAP: i64 = 1_000_000;
 
 #[derive(Debug, Default)]
@@ -45,8 +50,9 @@ pub(super) struct Scanned {
     pub(super) server_time: Option<Timestamp>,
     /// When the newest event was stored, if that time is in the future. It indicates that the clock jumped backwards.
     pub(super) ahead: Option<Timestamp>,
-    /// One list for each queue search in the request: the oldest due deliveries if the search asks for those, otherwise
-    /// empty.
+    /// The results of the dispatcher's searches for priority and tenant queues that have work, one list per
+    /// `QueueSearch`. The scan only fills the lists of searches that ask for a handler's oldest due deliveries. A
+    /// search by queue name needs its own command, so `claim` fills its list afterwards.
     pub(super) found: Vec<Vec<QueueEntry>>,
     paused: PauseSet,
     rate_limits: Vec<RateLimit>,
@@ -77,8 +83,8 @@ impl Inner {
             session.paused.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
         }
         if reads_pauses && scanned.paused != session.paused.set {
-            // The pauses have changed, but the deliveries in the same response were selected under the old ones. Scan
-            // again.
+            // The pauses have changed. One command read both the pauses and the deliveries, so the queries for the
+            // deliveries still used the old pauses. Scan again with the new pauses.
             session.paused.set = std::mem::take(&mut scanned.paused);
             for handler in session.handlers.values_mut() {
                 handler.scanner = Scanner::default();
@@ -151,8 +157,9 @@ impl Inner {
         Ok(scanned)
     }
 
-    /// Reads the next page of keys for each handler with a key-by-key scan (a walk) in progress, if the handler still
-    /// needs candidate keys or this cycle is a sweep.
+    /// Continues each handler's paged scan over the heads of all its ordering keys, if one is in progress, and queues
+    /// the keys that are due. It reads a page only if the handler has too few keys queued for this claim, or in a
+    /// sweep.
     async fn scan_heads(
         &self,
         session: &mut MongoSession,
@@ -178,8 +185,9 @@ impl Inner {
         {
             let heads = of_handler(&heads, id);
             if heads.len() == PAGE && !heads.is_sorted_by_key(|head| head.key.as_str()) {
-                // The server did not skip through the index in key order, so this page may be an arbitrary subset of
-                // the keys. The next cycle reads it again with an explicit sort.
+                // The query has no final sort, and relies on the server returning the keys in index order. This page is
+                // unsorted, so it may be an arbitrary subset, and continuing after its highest key could skip keys. The
+                // next cycle reads the page again with an explicit sort.
                 self.heads_need_sort.store(true, Ordering::Relaxed);
                 continue;
             }
@@ -210,8 +218,8 @@ impl Inner {
     }
 
     /// Builds the query that reads the oldest due deliveries with a key, at most `WINDOW` of them, and groups them by
-    /// key. It does not filter by bucket or key, so that the limit bounds the number of index entries that the server
-    /// examines.
+    /// key. The query does not filter out other sessions' buckets or blocked keys; `offer` does that afterwards. With
+    /// such a filter, the server could examine any number of index entries before it has found `WINDOW` matches.
     fn keyed_query(&self, session: &MongoSession, ids: &[&HandlerId], now: i64) -> Query<'_> {
         let from = ids
             .iter()
@@ -251,9 +259,11 @@ fn any_of(ids: &[&HandlerId]) -> Document {
     doc! { "$in": ids.iter().map(|id| id.as_str()).collect::<Vec<_>>() }
 }
 
-/// Returns the groups of handlers that share a query for deliveries without a key, and the handlers that need more
-/// candidate keys. A handler with fewer free slots than the claim's total gets its own query, because otherwise its
-/// backlog could fill the shared result and hide the other handlers' deliveries.
+/// Plans a scan's queries. Returns the groups of handlers that each share a query for deliveries without a key, and the
+/// handlers whose ordering keys must be scanned too.
+///
+/// A handler that may claim fewer runs than the claim's total gets its own query. In a shared query, its backlog could
+/// fill the result with deliveries that it has no slots for, and leave no room for the other handlers' deliveries.
 fn groups<'w>(
     session: &mut MongoSession,
     limits: &ClaimLimits<'w>,
@@ -323,9 +333,13 @@ fn advance_keyed(
         let Some(handler) = session.handlers.get_mut(*id) else {
             continue;
         };
-        // A key-by-key scan (a walk) in progress may already have passed keys whose deliveries lie beyond this window
-        // of due deliveries, and it can last as long as the backlog. So the window keeps advancing during the walk, by
-        // one window per scan.
+        // Choose the due time at which the next `keyed_query` starts. Normally that is `recent`, just before now.
+        //
+        // If this query reached its row limit (`is_full`), the session starts paging through the heads of all keys
+        // (`head_cursor`). The paging covers the backlog, so the next query can still start at `recent`. But the paging
+        // can take long, and misses new deliveries of keys that it has already passed. Only `keyed_query` finds those.
+        // So if the query is full while the paging is already in progress, the next query must not skip the unread
+        // rows: it starts just after `end`, the last due time that was read, or at `recent` if that is earlier.
         let recent = limits.now.saturating_sub(SCAN_OVERLAP);
         let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
         handler.scanner.keyed_low_water_mark =
@@ -337,14 +351,15 @@ fn advance_keyed(
     }
 }
 
-/// What a scan has found out about one ordering key, either from the oldest due deliveries (the window) or from the
-/// key's head (the walk).
+/// What a scan has found out about one ordering key. The values summarize the key's deliveries in the result of
+/// `keyed_query`, or describe only the key's head if they come from `heads_query`.
 struct ScannedKey {
     key: OrderingKey,
     bucket: u8,
     due: i64,
     last_due: i64,
-    /// The highest position among the key's scanned deliveries, or `i64::MAX` if the scan read only the key's head.
+    /// The highest position (the number that orders a key's events) among the key's scanned deliveries, or `i64::MAX`
+    /// if the scan read only the key's head.
     last: i64,
     rows: usize,
 }
@@ -356,7 +371,8 @@ fn of_handler(keys: &[RawDocumentBuf], id: &HandlerId) -> Vec<ScannedKey> {
     keys.filter_map(|key| ScannedKey::read(key)).collect()
 }
 
-/// Offers the scanned keys to the handler's queue of candidate keys, earliest due time first.
+/// Adds the scanned ordering keys to the handler's in-memory queue of keys to claim from, earliest due time first.
+/// Skips keys that are not due, are already claimed, or are in a bucket that the session does not claim from.
 fn offer(mut keys: Vec<ScannedKey>, handler: &mut SessionHandler, limits: &ClaimLimits<'_>) {
     keys.sort_by_key(|key| (key.due, key.last));
     for key in keys {

@@ -1,15 +1,15 @@
 //! In-process locks on ordering keys. The transactions of one store that publish to the same key wait in a queue.
 //!
-//! MongoDB never makes one transaction wait for another: the second writer of a key's counter fails immediately.
-//! Publishers of a hot key that simply retried would spend their time on write conflicts. The locks only avoid that
-//! wasted work. The counter guarantees the order with or without them.
+//! MongoDB never makes one transaction wait for another: every publish updates its key's counter document, and the
+//! second transaction that tries fails immediately. Publishers of a hot key that simply retried would spend their time
+//! on write conflicts. The locks only avoid that wasted work. The counter guarantees the order with or without them.
 //!
 //! A transaction waits for a lock only before it has sent a command, and it acquires its locks in the order of the
 //! keys' hashes. Transactions therefore cannot deadlock on these locks.
 //!
-//! A transaction that has already sent a command cannot wait, because its snapshot would be outdated afterwards. If the
-//! bus can retry it, it fails as soon as it finds a lock taken, and the retry waits for that lock before its first
-//! command.
+//! A transaction that has already sent a command cannot wait, because its snapshot would be outdated afterwards. If it
+//! finds a lock taken and the bus can retry the transaction, it fails immediately. The retry then waits for that lock
+//! before its first command.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

@@ -36,7 +36,7 @@ pub(crate) struct Server {
     pub(crate) meta: String,
     pub(crate) clock: ServerClock,
     /// The operation time of this store's latest acknowledged write command or commit. Reads pass it as
-    /// `afterClusterTime`.
+    /// `afterClusterTime`, so that they see that write even after a failover.
     last_write_time: Mutex<Option<bson::Timestamp>>,
     is_supported: AtomicBool,
     is_sharded: AtomicBool,
@@ -72,7 +72,7 @@ impl Server {
         self.db.run_command(command).selection_criteria(PRIMARY)
     }
 
-    /// Whether the server is a `mongos`, as far as [`Self::hello`] has found.
+    /// Whether the server is a `mongos`, the router of a sharded cluster. `false` until [`Self::hello`] has checked.
     pub(crate) fn is_sharded(&self) -> bool {
         self.is_sharded.load(Ordering::Relaxed)
     }
@@ -100,7 +100,8 @@ impl Server {
         let (sent, hello): (Instant, Document) = retry_read(|| async {
             let sent: Instant = instant();
             let hello = self.command(doc! { "hello": 1 }).into_future();
-            // Wait longer than the driver's server selection timeout, because its error lists the hosts that it tried.
+            // If the server is unreachable, let the driver's server selection time out before this call does. The
+            // driver's error is more helpful, because it lists the hosts that it tried.
             Ok((sent, self.call("reach MongoDB", TIMEOUT * 2, hello).await?))
         })
         .await?;
@@ -169,8 +170,8 @@ impl Server {
     }
 }
 
-/// Sends a read once more if a failover interrupted it. The driver does that for a publish's insert, but not for the
-/// generic commands that precede it.
+/// Sends a read once more if a failover interrupted it. The driver retries a publish's insert by itself, but not the
+/// reads that precede it, because the store sends those as raw commands.
 pub(crate) async fn retry_read<T, F: Future<Output = Result<T>>>(
     read: impl Fn() -> F,
 ) -> Result<T> {

@@ -6,9 +6,10 @@
 //! - *The response to the commit is lost.* The store resends the commit, and the server responds with the outcome of
 //!   the first one. Only the server's confirmation that nothing was committed counts as a rollback. After any other
 //!   failure the outcome is unknown, and the transaction's code is not run again.
-//! - *The abort reaches the server before the transaction's first command*, whose caller was cancelled, so that command
-//!   opens the transaction afterwards. Whenever this is possible, the store runs an empty transaction on the same
-//!   driver session. The server then aborts or rejects every earlier transaction of that session.
+//! - *An abort overtakes the transaction's first command.* This can happen if the caller is cancelled while that
+//!   command is on its way. The command would then open a transaction that nothing ends. Whenever there is that risk,
+//!   the store runs an empty transaction on the same driver session. The server then aborts or rejects every earlier
+//!   transaction of that session.
 
 use std::any::{Any, TypeId};
 use std::collections::{BTreeSet, HashMap};
@@ -80,15 +81,18 @@ pub struct MongoTransaction {
 /// The store's state for a transaction that it opened itself, as opposed to one that the application started.
 #[derive(Debug)]
 pub(crate) struct TransactionState {
-    /// Identifies the transaction. `Database::is_around` uses it to detect code that runs inside this transaction.
+    /// Identifies the transaction as the holder of in-process locks on ordering keys. A publish uses it to detect that
+    /// it is nested inside the transaction that holds the lock it needs, where waiting would deadlock.
     pub(crate) name: Database,
     pub(crate) budget: Option<Duration>,
     pub(crate) lock_timeout: Option<Duration>,
     pub(crate) key_locks: Mutex<Vec<KeyLockGuard>>,
-    /// Whether the isolation level is above `read committed`, so that the caller expects conflicts and can retry the
-    /// transaction.
+    /// Whether the caller asked for an isolation level above `read committed`. Such a caller expects conflicts and can
+    /// retry the transaction. A publish that cannot get a key's in-process lock therefore fails with a serialization
+    /// failure.
     pub(crate) may_rerun: bool,
-    /// The hashes of the keys and ids of a publish that conflicted. A retry waits for their in-process locks first.
+    /// The hashes of the ordering keys and event ids of a publish that conflicted with another transaction. A retry of
+    /// this transaction first acquires the in-process lock for each, so that it waits instead of conflicting again.
     pub(crate) contended_keys: Mutex<BTreeSet<u64>>,
     /// Set while a publish is running, and left set if it fails midway or is cancelled. The transaction must then not
     /// commit.
@@ -97,8 +101,9 @@ pub(crate) struct TransactionState {
     options: TransactionOptions,
     /// Whether this is a handler's transaction, whose driver session returns to [`HandlerSessions`] afterwards.
     is_of_handler: bool,
-    /// The driver session's operation time before the transaction began. While it is unchanged, no command of the
-    /// transaction has received a response.
+    /// The driver session's operation time before the transaction began. Each response from the server updates the
+    /// session's time, so an unchanged time at a rollback means that the transaction has had no response. Its first
+    /// command may then still be on its way, and could reach the server after the abort.
     began_after: Option<mongodb::bson::Timestamp>,
     /// The driver's transaction number (`txnNumber`). It changes if application code starts another transaction on the
     /// session.
@@ -314,7 +319,9 @@ impl EndingTransaction {
             let is_unknown = error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT);
             if is_transient(&error) && !is_unknown {
                 return Err(CommitError::RolledBack(match overrun {
-                    // Omit the source, because its `TransientTransactionError` label would cause a retry.
+                    // The transaction was rolled back after an earlier try of this commit had exceeded the
+                    // transaction's timeout, so report the timeout as the cause. Do not attach the driver's error: its
+                    // label `TransientTransactionError` would make the caller run the transaction again.
                     Some(budget) => Error::TransactionTimeout {
                         budget,
                         source: None,
@@ -357,11 +364,14 @@ impl EndingTransaction {
         if self.state.start(&mut self.session).await.is_ok() {
             let server = &self.all.server;
             let nothing = server.command(match server.is_sharded() {
-                // The filter has no shard key, so the query reaches every shard where the old transaction may start.
+                // This query matches nothing. It only starts a new transaction on the server, which then aborts or
+                // rejects the previous transaction of this `ClientSession`. That must happen on every shard, so the
+                // filter does not use the shard key.
                 true => doc! { "find": server.outbox.name(), "filter": { "at": i64::MIN } },
                 false => doc! { "find": &server.keys, "filter": { "_id": 0 } },
             });
-            // If this command does not reach the server, `transactionLifetimeLimitSeconds` ends the old transaction.
+            // Ignore the result. If this command does not reach the server, the previous transaction of this
+            // `ClientSession` may stay open until the server aborts it after `transactionLifetimeLimitSeconds`.
             drop(timeout(TIMEOUT, nothing.session(&mut *self.session).into_future()).await);
             abort(&mut self.session).await;
             self.keep_session();

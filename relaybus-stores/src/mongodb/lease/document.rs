@@ -24,14 +24,14 @@ use crate::lanes::expired_leases::PeerLease;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::encoding::documents::{Row, elements, field, handlers_in, number, number_at};
 
-/// Encodes a handler and one of its buckets as one number, for the field `own` of a session's document. The low five
-/// bits are the bucket, and the rest is a hash of the handler.
+/// Encodes a handler and one of its 32 buckets as one number, for the list of owned buckets in a session's document.
+/// The low five bits are the bucket, and the rest is a hash of the handler.
 pub(crate) fn bucket_id(handler: &HandlerId, bucket: u8) -> i64 {
     ((stable_hash(handler.as_str()) & !31) | u64::from(bucket)).cast_signed()
 }
 
-/// Derives the number that identifies a session in its fencing tokens. Fencing does not check it: only the claim
-/// counter decides.
+/// Derives the number that identifies a session in its fencing tokens (`LeaseToken::epoch`). This store's writes do not
+/// compare that number: they detect an outdated token by the delivery's claim counter alone.
 pub(crate) fn epoch_of(owner: &str) -> i64 {
     (stable_hash(owner) >> 32).cast_signed()
 }
@@ -45,8 +45,8 @@ pub(crate) struct SessionDocument {
     pub(crate) handlers: Vec<HandlerId>,
     pub(crate) wants: Vec<HandlerId>,
     pub(crate) full: Option<Vec<HandlerId>>,
-    /// Whether the session's document lists any claimed delivery. Only set if the document was read with
-    /// `all_sessions`.
+    /// Whether the session's document lists any claimed delivery. The query `all_sessions` computes this flag instead
+    /// of returning the list. After any other query it is `false`.
     pub(crate) holds_deliveries: bool,
     pub(crate) bucket_ids: HashSet<i64>,
     groups: Vec<Group>,
@@ -104,8 +104,9 @@ impl SessionDocument {
                 .ids
                 .iter()
                 .filter_map(|id| rows.remove(&format!("{id:?}")));
-            // A delivery that was rescheduled or released still counts for `index`, because the deliveries after it in
-            // the run never started.
+            // Only the first unfinished delivery of a run can have started. `index` must also count the deliveries
+            // whose claim has ended. Otherwise, if the first delivery was rescheduled or released, the second would get
+            // index 0 although it never started.
             for (index, row) in unfinished.enumerate() {
                 if row.claims == group.claims && self.owns(&row) {
                     held.push(InFlight {

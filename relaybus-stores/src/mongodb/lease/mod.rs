@@ -1,12 +1,13 @@
 //! Sessions. Each has one document, which holds its lease, the buckets that it owns and the deliveries that it has
 //! claimed.
 //!
-//! A session claims only from buckets that it knows its document to contain. No other process updates that document; a
-//! takeover deletes it.
+//! A session claims from a bucket only after the server has confirmed that its document lists that bucket. No other
+//! process updates that document; a takeover deletes it.
 //!
 //! - *The server executes a delayed write after a newer one.* Each write carries a sequence number, and changes the
 //!   document only if that is higher than the stored number.
-//! - *Two sessions acquire the same bucket.* The unique index rejects the second session's whole write.
+//! - *Two sessions acquire the same bucket.* A unique index on the listed buckets rejects the second session's whole
+//!   write.
 //! - *The response is lost when a session acquires or releases buckets.* In both cases the session treats them as not
 //!   its own, and its next write replaces the whole list of buckets. A session therefore never keeps a bucket without
 //!   knowing it.
@@ -39,7 +40,8 @@ impl Inner {
     }
 
     pub(super) async fn open_session(&self, request: &SessionRequest) -> Result<MongoSession> {
-        // If the collection were missing, the insert would create it without the unique index on bucket ownership.
+        // Check that setup has run. Otherwise inserting the session's document would create the collection `sessions`
+        // without the unique index that gives each bucket only one owner.
         self.verify().await?;
         let mut session = MongoSession::new(request, self.wakeups.earliest_notified());
         session.listener = self.wakeups.listeners.add(request);
@@ -81,8 +83,8 @@ impl Inner {
             .heartbeat
             .iter()
             .for_each(Heartbeat::warn_about_probation);
-        // The session exists now and may own buckets, so do not fail if acquiring them fails. The first dispatch cycle
-        // recovers as it does after an interrupted cycle.
+        // The session exists now and may own buckets, so do not fail if acquiring them fails. Setting `was_interrupted`
+        // makes the first dispatch cycle sweep, which tries to acquire buckets again.
         let first_turn = TurnRequest::new(request.now);
         session.was_interrupted = self
             .rebalance(&mut session, &others, &first_turn, &mut None)
@@ -91,7 +93,9 @@ impl Inner {
         Ok(session)
     }
 
-    /// Passes on the result of a dispatch cycle, and remembers the last heartbeat of a session that it reports as lost.
+    /// Remembers when `session` sent its last heartbeat, if `result` says that the session was taken over. The session
+    /// that replaces it uses that time to tell whether missed heartbeats caused the takeover. Returns `result`
+    /// unchanged.
     pub(super) fn track_session_loss<T>(
         &self,
         session: &MongoSession,
@@ -119,8 +123,9 @@ impl Inner {
         });
         let mut fields =
             doc! { "t": session.document.statement_number, "f": session.in_flight(runs) };
-        // Write the buckets only if they may have changed, because each write of `own` makes the server compare all its
-        // index keys.
+        // Write the array of buckets, `own`, only if it may have changed. The array is indexed, so each write makes the
+        // server compare the index entries of all its elements. Setting `is_dirty` until the write has succeeded makes
+        // the next write include the array if this one fails.
         if std::mem::replace(&mut session.document.is_dirty, true) || !taken.is_empty() {
             if let Some(limit) = session.heartbeat.as_ref().and_then(Heartbeat::stated_limit) {
                 fields.insert("sl", limit);

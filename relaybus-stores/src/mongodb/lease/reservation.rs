@@ -3,26 +3,29 @@
 //!
 //! An early takeover ends every claim, but *reserves* the deliveries of non-transactional handlers: it writes the old
 //! session's name into them, and delays them until the lease would have expired. If the worker resumes, it discovers
-//! its reservations when a write matches nothing or its session document is missing. It then claims nothing more, and
-//! renews its lease by postponing the due time of those deliveries. When it has no reservations left, the session is
-//! lost and the dispatcher opens a new one.
+//! its reservations when one of its writes matches no document or its session document is missing. It then claims
+//! nothing more, and renews its lease by postponing the due time of those deliveries. When it has no reservations left,
+//! the session is lost and the dispatcher opens a new one.
 //!
-//! **A reserved delivery is not due, so no other worker can claim it. Every write under a reservation checks that on
-//! the server, and an attempt is counted before the delivery starts.** The possible interleavings are:
+//! **Invariant: a reserved delivery is not due, so no other worker can claim it.** Each write by the stalled worker
+//! applies only if the delivery is still not due by the server's clock. The attempt is counted before the delivery
+//! starts, because no second takeover would count it after a crash. The possible interleavings are:
 //!
-//! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. No
-//!   second takeover is needed, so workers of release 0.3.0 treat them correctly too.
+//! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. Other
+//!   workers need not know about reservations, so this also works with relaybus 0.3.0, which has none.
 //! - *A write arrives after the delivery became due.* Another worker may have claimed it, so the write does not match.
-//! - *A completion races with the takeover.* Either it comes first, or it matches nothing and is repeated under the
-//!   reservation.
+//! - *A completion races with the takeover.* If the takeover comes first, the completion matches no document, and the
+//!   worker repeats it as a write to a reserved delivery.
 //! - *The worker completes the head of a run and starts the next delivery.* The whole run is reserved, so the lane's
 //!   new owner cannot start that delivery too. The dispatch cycle that writes the completion counts the next attempt.
-//! - *An attempt fails, or the delivery is released.* That outcome replaces the attempt that was counted in advance.
+//! - *An attempt fails, or the delivery is released.* The write recomputes the attempt count from its value before the
+//!   takeover. A failure is therefore counted once, and a release undoes the attempt that was counted in advance.
 //! - *Extending a reservation matches nothing,* for example because an operator made the delivery due, *or is
 //!   acknowledged after the lease expired.* The session is lost, which cancels its handlers.
 //! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost immediately.
-//! - *The session enforces a global limit.* A standby worker may already use the whole limit, so the session ignores
-//!   its reservations and is lost immediately. They still prevent the standby from running the same keys concurrently.
+//! - *The session's handler has a concurrency limit across all workers.* The worker that replaces it may already use
+//!   the whole limit, so the session ignores its reservations and is lost immediately. The reservations still prevent
+//!   that worker from running the same keys concurrently.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -41,8 +44,9 @@ use crate::mongodb::inner::Inner;
 const FINISHING: &str = "finish deliveries after a takeover";
 
 impl Inner {
-    /// Whether a takeover has reserved deliveries for this session, so that it may still finish them. Loads them into
-    /// `session.reserved`, unless that is already filled.
+    /// Whether this session may still finish some deliveries although it was taken over for missed heartbeats. Such a
+    /// takeover *reserves* the deliveries of non-transactional handlers, by delaying them and writing the session's
+    /// name into them. This function loads the reserved deliveries into `session.reserved` if that map is empty.
     pub(crate) async fn find_reservations(&self, session: &mut MongoSession) -> Result<bool> {
         if session.reserved.is_empty() && session.heartbeat.is_some() && !session.has_global_limit {
             let held = session.handlers.values().flat_map(|own| own.held.leases());
@@ -64,8 +68,9 @@ impl Inner {
         Ok(!session.reserved.is_empty())
     }
 
-    /// Repeats updates whose fencing filter matched nothing, for those deliveries that a takeover has reserved for this
-    /// session. Returns how many matched.
+    /// Lets a worker that had only stalled record its outcomes after a takeover. `changes` are updates that the caller
+    /// has already sent with the original fencing tokens, which the takeover has invalidated. This function resends the
+    /// updates of the deliveries that the takeover *reserved* for this session. Returns how many matched.
     pub(crate) async fn write_reserved(
         &self,
         session: &mut MongoSession,
@@ -87,9 +92,12 @@ impl Inner {
             .await
     }
 
-    /// Finishes a dispatch cycle for a session that was taken over and holds only reserved deliveries. It claims
-    /// nothing, extends the reservations by postponing their due times, and counts an attempt for the first delivery of
-    /// each run.
+    /// The end of a dispatch cycle for a session that was taken over during a stall. The session claims nothing new,
+    /// and has no document in which to renew its lease. Instead, this function moves the due times of the session's
+    /// *reserved* deliveries further into the future, so that no other worker claims them while it finishes them.
+    ///
+    /// It also counts an attempt in advance for the first delivery of each run. Normally a takeover counts the attempt
+    /// after a crash, but this session cannot be taken over a second time.
     pub(crate) async fn extend_reservations(
         &self,
         session: &mut MongoSession,
@@ -115,8 +123,9 @@ impl Inner {
         let sent: usize = changes.len();
         let matched: usize = self.commands(session, FINISHING).update(changes).await?;
         let is_late: bool = request.steady.after(elapsed_since(began)) >= session.expires_at;
-        // If no reservation is left but this cycle has completions, it still returns their results. The next cycle then
-        // reports the session as lost.
+        // The session is lost if a reservation could not be extended (`matched < sent`), if the response came after the
+        // lease had expired (`is_late`), or if no reservation is left (`sent == 0`). In the last case, a cycle that has
+        // completions first returns their results, and the next cycle reports the loss.
         if matched < sent || is_late || (sent == 0 && completed.is_empty()) {
             return Err(Error::SessionLost);
         }
@@ -129,8 +138,8 @@ impl Inner {
     }
 }
 
-/// Adapts a verdict's update for a delivery that a takeover has reserved and delayed: a release must also restore the
-/// original due time.
+/// Adapts the update `change` for a delivery that a takeover has delayed so that its stalled worker can finish it. If
+/// that worker releases the delivery instead, the update must also restore the original due time.
 pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdict) -> Document {
     if matches!(verdict, Verdict::Release) {
         let due = doc! { due_field(lease.key.as_ref()): lease.due_at.as_micros() };
@@ -139,8 +148,9 @@ pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdi
     change
 }
 
-/// Returns the fencing filter for a delivery that a takeover has reserved. It matches only while the delivery is
-/// reserved for this session and is not yet due by the server's clock.
+/// Returns the fencing filter for a delivery that a takeover has delayed so that this session can still finish it. It
+/// matches only while the delivery names this session (in `ro`) and is not yet due by the server's clock, because
+/// another worker may claim it once it is due.
 fn reservation_fence(session: &MongoSession, lease: &Lease) -> Document {
     // Keep a safety margin: workers only estimate the server's clock, so one may consider the delivery due a little
     // early.

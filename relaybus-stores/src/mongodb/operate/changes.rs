@@ -1,6 +1,8 @@
-//! The changes that admin actions make to deliveries. Each runs in a transaction (a *step*), which reads the delivery
-//! and then writes it by its `_id` alone, because a concurrent change causes a write conflict. Each action returns the
-//! number of affected deliveries.
+//! The changes that admin actions make to deliveries. Each action returns the number of affected deliveries.
+//!
+//! Each change runs in a transaction (a *step*) that first reads and checks the delivery. The write then filters only
+//! by `_id`, and need not repeat the checks: if the delivery has changed since the read, the write fails with a write
+//! conflict.
 
 use std::collections::HashMap;
 
@@ -158,8 +160,8 @@ impl Inner {
         }
         let found = commands.row_states(ids).await?;
         let holders = self.holders_of(commands, &found).await?;
-        // Compare the position too, because an event that was purged and published again under the same id has a new
-        // one.
+        // Compare the position (the number that orders stored events) too. If an event was purged and published again
+        // under the same id, only its new position may distinguish it from the one that the operator selected.
         let mut free: HashMap<_, _> = found
             .into_iter()
             .filter(|row| holders.of(row).is_none())
@@ -193,7 +195,8 @@ fn requeue_update(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp)
     doc! { "$set": pending, "$unset": unset, "$inc": { "c": 1_i64 } }
 }
 
-/// Deletes deliveries but keeps their events: a delivery inside its event's document only loses its fields.
+/// Deletes deliveries but keeps their events. If a delivery has its own document, that document is deleted. If it is
+/// embedded in its event's document, only the delivery's fields are removed.
 pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Result<usize> {
     let filters = |rows: Vec<Row>| -> Vec<Document> {
         let parts = id_parts(rows.into_iter().map(|row| row.id).collect());
@@ -210,7 +213,8 @@ pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Resul
     Ok(commands.update(changes).await? + commands.delete(filters(separate)).await?)
 }
 
-/// Returns a separate delivery document with the fields of `original`, overridden by those of `changed`.
+/// Builds the document for a delivery of `event` to `handler` that is stored separately from the event. It has the
+/// fields of `original`, overridden by those of `changed`.
 pub(super) fn copy_for(
     original: RawDocumentBuf,
     event: &EventId,

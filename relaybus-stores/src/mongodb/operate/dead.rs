@@ -1,5 +1,7 @@
-//! Lists dead letters by error group (`error_id` in identifiers). The server skips from group to group in the index:
-//! forwards to find each group's oldest dead letter, and backwards to find its newest.
+//! Lists dead letters by error group. The code identifies a group by its `error_id`.
+//!
+//! To find each group's oldest and newest dead letter, the server need not read the whole group. One query skips
+//! forwards through the index to each group's first entry, and another skips backwards to each group's last entry.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +14,13 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
 use crate::mongodb::inner::Inner;
 
-/// The number of adjacent error groups that are first counted by one shared query. Planning a query costs the server as
-/// much as reading a hundred index entries, and if there are many groups, most are small. The shared query reads up to
-/// twice the count limit per group. Groups that it does not count completely get their own query.
+/// How many error groups (dead letters with the same kind of error) are counted in one query. Sharing a query is
+/// cheaper, because planning a query costs the server as much as reading a hundred index entries, and if there are many
+/// groups, most are small.
+///
+/// The caller needs each group's count only up to `max`. To bound the cost of a large group, a shared query for `n`
+/// groups stops after `2 * max * n` index entries. Each group that it has not counted completely then gets its own
+/// query.
 const GROUPS_PER_QUERY: usize = 25;
 
 impl Inner {

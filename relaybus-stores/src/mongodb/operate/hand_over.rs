@@ -1,14 +1,17 @@
 //! The hand-over action, which reassigns the deliveries of one handler to another.
 //!
-//! A delivery inside its event's document is updated in place. A separate delivery document has the handler in its
-//! `_id`, so it is copied and then deleted. The event counts its hand-overs in `g`. Without that counter, two
-//! hand-overs could restore the original list of handlers, and a purge that had missed the delivery in between would
-//! delete the event.
+//! The first delivery of an event is normally stored in the event's document, and is updated in place. Any other has
+//! its own document with the handler in its `_id`, so it is copied and then deleted.
 //!
-//! A claim does not write the delivery, so it would not conflict with the hand-over's transaction. The transaction
-//! therefore locks all buckets of the old handler, by inserting and deleting a session document that owns them under
-//! the unique index. If a session has acquired one of them since the snapshot, the transaction conflicts and is
-//! retried. A session that tries later waits for the commit.
+//! A concurrent purge must notice a hand-over and keep the event. Each hand-over therefore increments the event's
+//! counter `g`, which the purge compares. Comparing the event's list of handlers would not be enough, because a second
+//! hand-over can restore the original list.
+//!
+//! No worker may claim the deliveries during the hand-over. A claim does not write a delivery, so no write conflict
+//! would reveal it. The hand-over's transaction therefore locks all buckets of the old handler: it inserts and deletes
+//! a dummy session document that owns them, and a unique index allows only one owner per bucket. If a session has
+//! acquired one of the buckets since the transaction's snapshot, the transaction conflicts and is retried. A session
+//! that tries to acquire one after the insert waits for the commit.
 
 use std::collections::HashSet;
 
@@ -24,8 +27,9 @@ use crate::mongodb::inner::Inner;
 use crate::mongodb::lease::document::bucket_id;
 
 impl Inner {
-    /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many `from` has lost.
-    /// Returns `None`, and changes nothing, while any session runs the handler `from`.
+    /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many it removed from `from`,
+    /// including duplicates that it deleted because `to` already had the event. Returns `None`, and changes nothing,
+    /// while any session runs the handler `from`.
     pub(super) async fn hand_over(
         &self,
         commands: &mut Commands<'_>,
@@ -43,8 +47,9 @@ impl Inner {
         }
         self.hold_buckets(commands, from).await?;
         let next = self.next_to_hand_over(commands, from, limit.max(1)).await?;
-        // Also read the separate deliveries of `to`. One can exist even if another program has deleted its event, and
-        // its `_id` would collide with the copy.
+        // Find out which of these events the new handler `to` already has. The event's document lists its handlers, but
+        // another program may have deleted that document. So also look for a separate delivery document of `to`. If one
+        // existed unnoticed, inserting the reassigned delivery would fail, because both have the same `_id`.
         let events = next.iter().filter_map(|(row, _)| row.event_id.as_ref());
         let ids = events
             .flat_map(|event| [event_id(event), separate_id(event, to)])
@@ -120,8 +125,8 @@ impl Inner {
                 .then(doc! { "$unset": ["p", "hd"] });
             for document in commands.fetch_hinted(index, first).await? {
                 let row = Row::read(&document).map_err(malformed)?;
-                // A parked dead letter is in two of the indexes. Take it only from `order`, so that it moves in its
-                // key's order.
+                // A dead letter that parks its key is found twice: by key (the index `order`) and among the dead
+                // letters (`dead_order`). Take it only from `order`, so that it moves in its key's order.
                 if index == "order" || !row.is_parked() {
                     next.push((row, document));
                 }

@@ -1,9 +1,10 @@
 //! Runs one *step* of an admin action, which is one transaction. The audit log is the collection `actions`, in which an
 //! entry's `_id` is its number.
 //!
-//! A step reads its audit log entry first and writes it after its changes. A session's document changes in every
-//! dispatch cycle, so a step that ends a session must write that document soon after taking its snapshot, or it would
-//! always conflict.
+//! A step reads its audit log entry first, but writes the entry only after its other changes. That keeps the time
+//! between the transaction's snapshot and those changes short, which matters for a step that ends a session. The step
+//! gets a write conflict if the worker has rewritten the session's document since the snapshot, and a busy worker does
+//! that in every dispatch cycle.
 
 use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};
@@ -23,7 +24,7 @@ use crate::mongodb::lease::takeover::Takeover;
 use crate::mongodb::retention::purge::PurgeCursor;
 use crate::mongodb::wakeups::{RESCAN_ALL, wake_up_document};
 
-/// The result of a step's changes.
+/// The result of the changes that one transaction of an admin action has made.
 #[derive(Default)]
 struct Done {
     affected: u64,
@@ -36,7 +37,8 @@ struct Done {
 impl Inner {
     pub(super) async fn apply_step(&self, edits: Edits<'_>) -> Result<Record> {
         if edits.step.steps_before == 0 {
-            // An insert would create a missing collection, but without the unique index that deduplicates steps.
+            // Before an action's first transaction, check that setup has run. Otherwise inserting the audit log entry
+            // would create its collection without the unique index that stops a step from being applied twice.
             self.verify().await?;
         }
         let mut backoff = Backoff::new(TIMEOUT);
@@ -72,7 +74,8 @@ impl Inner {
             commands.insert(&[wake_up_document(id)]).await?;
             commands.delete(vec![doc! { "_id": id }]).await?;
         }
-        // Even a step that wrote nothing commits, because only the commit confirms that a majority has what it read.
+        // Even a step that wrote nothing commits, because only the commit confirms that the data that it read has
+        // reached a majority of the replica set, so that a failover cannot roll it back.
         transaction.commit().await?;
         if let Some(cursor) = done.purge_cursor {
             *lock(&self.purge_cursor) = cursor;
@@ -170,7 +173,8 @@ impl Inner {
     }
 }
 
-/// Reads an audit log entry. An empty document gives an empty entry with the number 0.
+/// Reads an audit log entry. For an action that has no entry yet, `try_step` passes an empty document. The result then
+/// has the number 0, which tells `write_record` to insert the entry.
 fn record_in(document: &RawDocument) -> Record {
     Record {
         number: number_at(document, "_id").unwrap_or(0),

@@ -2,10 +2,13 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! The deliveries are read first. As in a purge, the update then matches an event only if its number of handlers and
-//! its number of hand-overs (reassigned deliveries) are unchanged. Any operation that adds or reassigns a delivery
-//! changes one of the two. A concurrent requeue changes neither, but it matters only if events with dead letters may be
-//! erased, and then the result is the same as if the requeue had come just after the erasure.
+//! An event can gain a delivery between the read of its deliveries and the update that erases it. Adding a delivery
+//! lengthens the event's list of handlers, and reassigning one increments its hand-over counter. The update skips the
+//! event if either value differs from what was read.
+//!
+//! A concurrent requeue changes neither value. If the request also erases events that have dead letters (`keeps_dead`
+//! is `false`), a dead letter that is requeued meanwhile can therefore lose its payload. The result is the same as for
+//! a requeue just after the erasure.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -21,7 +24,7 @@ use crate::mongodb::encoding::documents::{Row, event_id, long};
 use crate::mongodb::inner::Inner;
 
 const ERASING: &str = "erase payloads";
-/// The number of events that `unerased_events` examines per page.
+/// The number of events that are examined per page when listing those whose payload has not been erased.
 const PAGE: usize = 2_000;
 
 impl Inner {

@@ -1,9 +1,9 @@
 //! Wakes dispatchers when deliveries become available. Each store opens one change stream, which reports inserted
 //! deliveries that are due immediately.
 //!
-//! Each change names the handler and the bucket, so only the session that owns the bucket claims (see `waking`). It
-//! also carries the due time. A claim resumes its scan where the previous claim stopped, so without that time it would
-//! miss, until the next sweep, a delivery that a long transaction committed with an earlier due time.
+//! Each change names the handler and the bucket, so only the session that owns the bucket claims. It also carries the
+//! due time, so that the session can move its scan back to that time. A scan normally resumes where the previous one
+//! stopped, and would miss a delivery that was committed late until the next sweep.
 //!
 //! While no stream is open, this store's own commits wake its dispatchers, and polling finds the other deliveries. A
 //! reopened stream wakes them once, to cover the changes that it missed. On a sharded cluster, this store's own commits
@@ -33,14 +33,16 @@ use super::error::{DriverError, timed_out};
 use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
 use crate::waking::{Listeners, WakeTargets};
 
-/// How long the server waits for changes before it answers a `getMore`. An idle stream costs one command per interval.
+/// How long the server waits for changes before it responds to the change stream's request for more (`getMore`). An
+/// idle stream costs one command per interval.
 const MAX_AWAIT_TIME: Duration = Duration::from_secs(10);
 /// The initial delay before a failed change stream is reopened. It doubles with each failure, up to [`TIMEOUT`].
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-/// If a test command takes this long while a new stream is open, the stream is suspected of occupying the pool's last
-/// connection.
+/// After opening a change stream, the store sends a test command. If that takes this long, the stream is suspected of
+/// occupying the last connection of the client's connection pool.
 const EXHAUSTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the store waits before it reopens a stream that had occupied the pool's last connection.
+/// How long the store waits before it reopens a change stream that it closed because the stream left no connection in
+/// the pool for other commands. The store polls in the meantime.
 const EXHAUSTION_BACKOFF: Duration = Duration::from_secs(3_600);
 
 /// A special due time in a wake-up, meaning that anything may have changed. Sessions then scan from the beginning and
@@ -61,7 +63,7 @@ pub(super) struct Wakeups {
 
 impl Wakeups {
     /// Registers `wake` to be called when deliveries become available, and opens the change stream if necessary. If
-    /// `server` is `None`, no stream is opened, and only this store's own commits wake.
+    /// `server` is `None`, no stream is opened, and only this store's own commits call `wake`.
     pub(super) async fn watch(
         self: &Arc<Self>,
         server: Option<&Arc<Server>>,
@@ -175,8 +177,9 @@ impl Wakeups {
         self.is_stream_slow
             .store(server.is_sharded(), Ordering::Relaxed);
         self.is_listening.store(true, Ordering::Relaxed);
-        // If `watch` is still waiting for the stream, its caller claims afterwards anyway. Otherwise wake all sessions,
-        // because changes may have been missed.
+        // Deliveries may have been inserted while no stream was open, so wake all sessions. The wake-up is unnecessary
+        // if `opened.send` succeeds: a starting dispatcher was then still waiting for the stream to open, and its first
+        // claim finds those deliveries.
         if opened.is_none_or(|opened| opened.send(()).is_err()) {
             self.notify_all(RESCAN_ALL);
         }
@@ -191,8 +194,10 @@ impl Wakeups {
             let commit = change.get_timestamp("clusterTime").ok();
             let due = change.get_i64("due").unwrap_or(RESCAN_ALL);
             let targets = targets_of(&change).unwrap_or_else(WakeTargets::everything);
-            // A transaction's inserts arrive as separate changes. Report the due time only for the first, or if it is
-            // earlier than before. For the others, it is enough to wake the sessions that own their buckets.
+            // A transaction's inserts arrive as separate changes. `notify` moves every session's scan back to `due`,
+            // which need not be repeated for each insert. So call it for a transaction's first change, and again only
+            // for a change whose due time is the earliest so far in that transaction. For any other change, only wake
+            // the sessions that own its bucket.
             if last.is_none_or(|(before, least)| before != commit || due < least) {
                 last = Some((commit, due));
                 self.notify(due, &targets);
@@ -218,7 +223,8 @@ impl Wakeups {
     }
 }
 
-/// Returns the handler and bucket that a change names. Returns `None` for a [`wake_up_document`], which has no handler.
+/// Returns the handler and bucket of the inserted delivery that a change stream event reports. Returns `None` for the
+/// dummy document with which an admin action wakes all workers ([`wake_up_document`]), because that has no handler.
 fn targets_of(change: &Document) -> Option<WakeTargets> {
     let bucket = u8::try_from(change.get_i32("l").ok()?).ok()?;
     Some(WakeTargets::one(change.get_str("h").ok()?, bucket))

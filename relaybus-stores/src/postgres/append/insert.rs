@@ -1,7 +1,9 @@
 //! Inserts events and their deliveries with one statement, choosing the cheapest statement that fits the batch.
 //!
-//! The statements for few keys store nothing while any transaction is in many-keys mode (see `key_locks`). The
-//! insert is then repeated with the statement for many keys.
+//! Ordering keys are normally locked with advisory locks. A transaction that has too many keys uses row locks instead
+//! (*many-keys mode*, see `key_locks`). The ordinary statements for keyed events do not check those row locks, so they
+//! store nothing while any transaction is in that mode. The insert is then repeated with a slower statement that takes
+//! the row locks too.
 
 use std::collections::HashSet;
 
@@ -24,8 +26,8 @@ impl Inner {
         if rows.is_empty() {
             return Ok(Stored::All(0));
         }
-        // The statements for fresh ids only report how many deliveries they inserted, so they cannot show whether a
-        // batch without deliveries was stored.
+        // The faster statements for newly generated (`fresh`) ids report only how many deliveries they inserted. For a
+        // batch without deliveries, that count is 0 whether or not the events were stored, so use the other statements.
         let fresh = fresh && rows.iter().any(|row| !row.handlers.is_empty());
         let slots = key_lock_ids(rows);
         let locks = KeyLocks::of(handle, slots.len());
@@ -36,8 +38,10 @@ impl Inner {
             if slots.is_empty() || stored.len() > 0 {
                 return Ok(stored);
             }
-            // Nothing was stored: the events already exist, the subscriptions have changed, or some transaction is in
-            // many-keys mode. The statement for many keys handles the last case.
+            // The fast statement stored nothing. It does that while any transaction is in many-keys mode (see the
+            // module documentation), because it does not check that mode's row locks. Retry with a slower statement
+            // below, which takes those row locks too. The cause may instead be that the events already exist or that
+            // the subscriptions have changed. The slower statement then stores nothing either.
         }
         let values = values_of(rows, self.lock_class, Some((slots, locks)), fresh);
         if fresh {
@@ -87,7 +91,8 @@ impl Inner {
             .await
     }
 
-    /// Runs a statement that stores either all its events or none. It has stored them if it inserted any delivery.
+    /// Runs a statement that stores either all its events or none. The statement's row count is the number of inserted
+    /// deliveries, so any count above 0 means that all events were stored.
     async fn insert_all_or_none(
         &self,
         handle: &mut PgHandle<'_>,
@@ -111,7 +116,8 @@ impl Inner {
     }
 }
 
-/// Which of a statement's events were inserted: the first so many (all or none), or those with the given indexes.
+/// Which of a statement's events were inserted. `All` comes from an all-or-nothing statement, and holds the number of
+/// events or 0. `Some` comes from a statement that skips existing events, and holds the indexes of the inserted ones.
 pub(crate) enum Stored {
     All(usize),
     Some(HashSet<usize>),

@@ -1,16 +1,17 @@
 //! Appending: stores events and their deliveries in one statement.
 //!
 //! Invariants:
-//! - *Each key is ordered by commit.* An event's sequence number is assigned while the transaction holds the lock
-//!   on its key, and the transaction keeps that lock until it ends. An unordered event has a key but no sequence
-//!   number.
+//! - *Each key is ordered by commit.* An event's sequence number is assigned while the transaction holds the lock on
+//!   its key, and the transaction keeps that lock until it ends. An event that its publisher has exempted from ordering
+//!   (an *unordered* event) keeps its key, but gets no sequence number.
 //! - *Events are deduplicated by id*, through the primary key. An append that finds an existing event locks its row
 //!   and adds deliveries for handlers that never had one. A purge locks the same row, so the two are serialized.
-//! - *A batch is all or nothing.* Events that cannot be stored are rejected before the first statement. A conflict
-//!   with an event of a different type is only detected after an insert was skipped, so a batch that may have such
-//!   a conflict sets a savepoint and rolls back to it.
-//! - *No event misses a subscription.* The inserting statement stores nothing unless the publisher's version of the
-//!   subscriptions is current. It reads the version after it has locked the keys.
+//! - *A batch is all or nothing.* Events that cannot be stored are rejected before the first statement. One error is
+//!   only detected after the insert: an id may already belong to an event of a different type. A batch in which that
+//!   can happen sets a savepoint, so that it can undo its other events.
+//! - *No event misses a subscription.* The publisher chooses handlers from its cached copy of the subscriptions, and
+//!   sends that copy's version. The statement checks the version after it has locked the keys, and stores nothing if it
+//!   is outdated.
 //!
 //! Races:
 //! - *Two appends with the same id.* The second waits for the first transaction to end, and then either finds the
@@ -82,8 +83,10 @@ impl Inner {
         first: &NewEvent,
     ) -> Result<Appended> {
         let required: Required = self.require_open(handle, Some(first)).await?;
-        // Only the store's own transactions are checked for a self-deadlock. A plain connection may belong to the very
-        // transaction that encloses the caller, which holds the locks itself.
+        // Reject a publish that would wait forever, because it is called from inside another transaction that has
+        // locked one of its keys or ids. The check needs to know which transaction is publishing, so it runs only if
+        // the handle has the store's transaction state. A plain connection could be the enclosing transaction's own
+        // connection, which already holds the locks and would not wait.
         if let Some(state) = handle.state() {
             self.own_locks
                 .reject_self_deadlock(Some(&state.holder.transaction), batch)?;
@@ -124,8 +127,9 @@ impl Inner {
         stored
     }
 
-    /// Tries to add a `NOTIFY` to a transaction of the application. Returns `false` if too many other transactions are
-    /// already notifying (see `notify` in `sql/append.sql`).
+    /// Tries to add a `NOTIFY` to a transaction of the application, so that its commit wakes the dispatchers. Returns
+    /// `false` if too many other transactions are already notifying, because PostgreSQL serializes their commits (see
+    /// `notify` in `sql/append.sql`).
     async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
         let values = Values::one("wake", PgValue::text(payload));
         let result = handle
@@ -141,10 +145,12 @@ impl Inner {
         Ok(number(count).is_ok_and(|count| count > 0))
     }
 
-    /// Returns each event's encoded id and alias, and the numbers of its handlers.
+    /// Returns each event's identifiers as the tables store them: its id, its alias (the id to use if its own belongs
+    /// to a different event), and the small integers that stand for its handlers.
     ///
-    /// Without a `transaction`, acquire the connection for the insert before calling this, because opening a connection
-    /// invalidates the cached numbers (see `handler_numbers`).
+    /// If `transaction` is `None`, acquire the connection for the insert before calling this function. The store caches
+    /// the handlers' numbers, and a database that was restored from a backup may use different ones. Opening a
+    /// connection clears the cache, so numbers that were looked up earlier could be outdated.
     pub(crate) async fn stored_ids_of(
         self: &Arc<Self>,
         events: &[&NewEvent],
@@ -187,10 +193,11 @@ impl Inner {
         Ok(all)
     }
 
-    /// Stores a batch in the caller's transaction, and undoes all of it if one event is rejected.
+    /// Stores a batch in the caller's transaction, and undoes the whole batch if one event is rejected.
     ///
-    /// That takes a savepoint, except in two cases: newly generated ids cannot conflict, and a single rejected event
-    /// has written nothing.
+    /// Undoing needs a savepoint, which is skipped in two cases. If all ids are newly generated, no event can be
+    /// rejected for conflicting with a stored one. If the batch has only one event, its rejection leaves nothing to
+    /// undo.
     async fn append_atomically(
         &self,
         handle: &mut PgHandle<'_>,
@@ -226,7 +233,8 @@ impl Inner {
 
     /// Inserts a batch in the handle's open transaction, and adds missing deliveries to the events that already exist.
     ///
-    /// Pass `false` for `new` if an earlier try may have stored the batch, so that even newly generated ids may exist.
+    /// `new` is whether newly generated event ids can be assumed not to exist in the store. Pass `false` on a retry, if
+    /// the earlier try may have stored the batch.
     pub(crate) async fn insert_or_extend(
         &self,
         handle: &mut PgHandle<'_>,
@@ -267,8 +275,9 @@ impl Inner {
                     outcomes: outcomes.into_iter().flatten().collect(),
                 });
             }
-            // An event was neither inserted nor found, probably because the subscriptions version is outdated. If a
-            // concurrent purge was the cause instead, the bus merely reloads the subscriptions unnecessarily.
+            // An event was neither inserted nor found among the stored ones. The insert stores nothing if the
+            // publisher's version of the subscriptions is outdated, so that is the likely cause. If a concurrent purge
+            // deleted the event instead, the bus merely reloads the subscriptions unnecessarily.
             if may_be_outdated {
                 return Err(Error::subscriptions_changed(Vec::new()));
             }

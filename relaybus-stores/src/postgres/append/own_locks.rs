@@ -5,9 +5,9 @@
 //! transaction, it waits for its own caller forever. The server cannot detect this deadlock, because it sees only
 //! one of the two waits. The store therefore rejects such a publish before sending anything.
 //!
-//! Detection covers the transactions that the bus runs (`bus.transaction` and transactional handlers), and works by
-//! marking the future that is being polled. It does not cover transactions that the application opened itself, or
-//! tasks spawned inside a transaction.
+//! Detection covers the transactions that the bus runs (`bus.transaction` and transactional handlers). It recognizes a
+//! publish that runs while such a transaction's future is being polled. It does not cover transactions that the
+//! application opened itself, or tasks spawned inside a transaction.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,12 +32,15 @@ fn locks(event: &NewEvent) -> impl Iterator<Item = Lock> {
     let key = event
         .order_key()
         .map(|key| Lock::Key(key_lock_id(key_hash(key.as_str()))));
-    // No other publish can use an id that the bus has just generated, so such an id is not tracked.
+    // Only a caller-supplied id is a lock that another publish could wait for. No other publish can use an id that the
+    // bus has just generated.
     let id = (!event.fresh_id).then(|| Lock::Id(event.envelope.id.clone()));
     key.into_iter().chain(id)
 }
 
-/// The locks that each of the store's open transactions holds in this process.
+/// The ordering keys and event ids that each of the store's open transactions in this process has locked by publishing.
+/// A publish that is called inside such a transaction, but uses another connection, would wait for them forever, so the
+/// store rejects it.
 #[derive(Debug, Default)]
 pub(crate) struct OwnLocks(Mutex<Vec<(Database, HashSet<Lock>)>>);
 
@@ -75,15 +78,17 @@ impl OwnLocks {
     }
 }
 
-/// One transaction's entry in [`OwnLocks`]. Dropping it removes the entry.
+/// One transaction's entry in [`OwnLocks`], the registry of locked ordering keys and event ids with which the store
+/// detects self-deadlocks. Dropping it removes the entry.
 #[derive(Debug)]
 pub(crate) struct TransactionLocks {
     /// Identifies the transaction, and reports whether the calling code runs inside it.
     pub(crate) transaction: Database,
     pub(crate) locks: Arc<OwnLocks>,
-    /// The number of keys and ids that this transaction has locked.
+    /// The number of ordering keys, event ids and timers that this transaction has locked.
     count: usize,
-    /// How many of these locks are timers, which take no entry in the server's lock table.
+    /// How many of the locks in `count` are on timers. [`Self::count`] leaves them out, because a timer's row lock
+    /// takes no entry in the server's lock table.
     timers: usize,
 }
 
@@ -100,7 +105,8 @@ impl TransactionLocks {
         }
     }
 
-    /// Records the keys and ids of a batch that the transaction is about to lock.
+    /// Records the ordering keys and event ids of a batch that the transaction is about to lock, so that a nested
+    /// publish on another connection is rejected instead of waiting for them forever.
     pub(crate) fn record(&mut self, batch: &AppendBatch) {
         self.add(batch.events.iter().flat_map(locks));
     }

@@ -1,9 +1,10 @@
 //! Reads the subscriptions for a publisher that has a transaction open.
 //!
-//! Normally the publisher's own transaction reads them, the version first. That is not possible if its role may not see
-//! them all, or if it uses a single snapshot (`REPEATABLE READ` or `SERIALIZABLE`) and they have changed since. The
-//! store then reads them on a second connection (`second_connection`), and caches the result. If the publisher has
-//! stopped waiting by then, the next publisher finds them in the cache by their version.
+//! Normally the publisher reads them in its own transaction, after it has read their version. That is not possible in
+//! two cases: its database role may not see them all, or its transaction uses a single snapshot (`REPEATABLE READ` or
+//! `SERIALIZABLE`) that predates their last change. The store then reads them on a second connection
+//! (`second_connection`), and caches them with their version. The read continues even if the publisher times out, so
+//! that the next publisher finds them in the cache.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -63,8 +64,8 @@ impl Inner {
         }
         match self.subscriptions_from_outside(version).await {
             Some(read) => read.map(Some),
-            // A serialization failure makes the caller retry, and the new transaction's snapshot has the current
-            // subscriptions.
+            // No second connection was available to read the subscriptions, and this transaction's snapshot is too old
+            // to see the current ones. A serialization failure makes the caller retry with a new snapshot.
             None if is_outdated => Err(Error::SerializationFailure {
                 source: Some(unavailable().into()),
             }),
@@ -72,8 +73,9 @@ impl Inner {
         }
     }
 
-    /// Reads the subscriptions in the publisher's transaction. This also caches their handlers' numbers, which a
-    /// transaction with an older snapshot might not see.
+    /// Reads the subscriptions in the publisher's transaction, and caches the number that identifies each subscribed
+    /// handler in the tables. Other publishers need the cached numbers if their transaction's snapshot is too old to
+    /// see those handlers.
     async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
         use PgColumn::{Int8, Text};
         let opened: u64 = self.link.connection_epoch();
@@ -111,9 +113,12 @@ impl Inner {
         Ok(subscriptions)
     }
 
-    /// Switches to the statements that check the subscriptions version, now that the tables are known to have one. This
-    /// is needed if the store was never set up or verified, or if the tables have been upgraded since. The remaining
-    /// checks, such as that for a pooler, need a connection and run in the background.
+    /// Switches to the SQL statements that support durable subscriptions, after a publisher has found the subscription
+    /// tables. The store may not have known of these tables: this process may never have set up or verified the schema,
+    /// or the schema may have been upgraded since.
+    ///
+    /// Also starts the full schema detection (`detect_additions`), which finds out whether the store can use its SQL
+    /// functions and prepared statements. The detection needs another connection, so it runs in the background.
     fn note_additions(self: &Arc<Self>, has_queues: bool) {
         if self.sql.has_additions() {
             return;
@@ -123,12 +128,13 @@ impl Inner {
         }
         self.sql.set_has_additions(true);
         let inner: Arc<Self> = Arc::clone(self);
-        // An error is ignored, because without these checks the store merely uses slower statements.
+        // An error is ignored, because until the detection succeeds the store merely uses slower statements.
         detach(async move { drop(inner.detect_additions().await) });
     }
 
-    /// Returns the subscriptions from the cache if it has the current `version`, and otherwise reads them on a second
-    /// connection. Returns `None` if no connection was available in time.
+    /// Gets the subscriptions for a publisher that cannot read them in its own transaction: from the store's cache if
+    /// that has the current `version`, and otherwise on a second connection. Returns `None` if no connection was
+    /// available in time.
     async fn subscriptions_from_outside(
         self: &Arc<Self>,
         version: Option<i64>,

@@ -1,4 +1,4 @@
-//! Handles clock jumps, so that a jump never delays a delivery that is due.
+//! Handles jumps of the database server's clock, so that a jump never delays a delivery that is due.
 //!
 //! Due times use the server's clock. An event without a delay is stamped with the time of the statement that stores
 //! it, so it is due when it commits, regardless of the publisher's clock. Each worker reads the server's time with
@@ -6,15 +6,15 @@
 //!
 //! - *The clock jumps forward.* Events stored after the jump appear to be in the future until the worker's next
 //!   sweep.
-//! - *The clock jumps back.* Deliveries stored before the jump are now due in the future. The worker notices that
-//!   its time went backwards or, when it opens its session, that an event was stored later than the current time.
-//!   It then moves due times earlier in its own lanes, for events without a delay, for deliveries that it has
-//!   already seen as due, and for retries. No other worker claims from those lanes, so no running delivery is
-//!   modified. The worker's own in-flight deliveries keep their due time, which is part of their lease, and become
-//!   due immediately if they are released.
-//! - *The session was taken over, or its statement arrives late.* The lanes in the statement may now belong to
-//!   another worker that is running their deliveries. The statement therefore locks the session's row and checks
-//!   its statement number.
+//! - *The clock jumps back.* Deliveries stored before the jump are now due in the future. The worker notices that its
+//!   time went backwards or, when it opens its session, that an event was stored later than the current time. It then
+//!   makes three kinds of delivery in its own lanes due again: those of events without a delay, those that were due
+//!   before the jump, and retries. No other worker claims from those lanes, so no running delivery is modified. The
+//!   worker's own in-flight deliveries keep their due time, because it is used to find their rows. They become due
+//!   immediately if they are released.
+//! - *The session was taken over, or its statement arrives late.* The lanes in the statement may now belong to another
+//!   worker that is running their deliveries. The statement therefore locks the session's row, and changes nothing if
+//!   that row is gone or a newer statement has written it.
 //! - *A transaction was open during the jump*, or *the worker later receives lanes* that their previous owner had
 //!   not adjusted. To cover these cases, each sweep repeats the check for a while.
 //!
@@ -30,15 +30,16 @@ use crate::postgres::error::TURN;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::PostgresSession;
 
-/// If the clock jumped back by no more than this, scheduled retries keep their due times.
+/// When the server's clock jumps back by more than this, scheduled retries are made due immediately. After a smaller
+/// jump they keep their due times.
 const JUMP_TOLERANCE: Duration = Duration::from_secs(1);
-/// The most keyed, and the most unkeyed, deliveries per handler that one statement makes due. It exceeds any claim's
-/// size.
+/// A backward clock jump moves due deliveries into the future. One statement makes at most this many keyed, and this
+/// many unkeyed, deliveries of each handler due again, which is more than any claim takes.
 const MAX_ROWS: i32 = 5_000;
 
 impl Inner {
-    /// Detects a backward clock jump, and makes the deliveries in the session's lanes that it has delayed due
-    /// immediately.
+    /// Detects that the server's clock has jumped back. Deliveries in the session's lanes whose due time is in the
+    /// future only because of that jump are then made due immediately.
     pub(crate) async fn handle_clock_jump(
         &self,
         session: &mut PostgresSession,
@@ -74,7 +75,8 @@ impl Inner {
         let rows = session.query(TURN, &self.sql.bring_forward, binds).await?;
         let moved: i64 = first_or_default(TURN, &rows, 0)?;
         if moved >= i64::from(MAX_ROWS) {
-            // More rows may remain. Restore the earlier observations, so that the next cycle detects the jump again.
+            // The statement reached its row limit, so the clock jump may have delayed more deliveries. Restore the
+            // clock readings from before this cycle, so that the next cycle detects the jump again.
             (session.clock.last, session.clock.newest) = (seen.last, seen.newest);
         }
         Ok(())

@@ -1,5 +1,8 @@
-//! Keys that a dispatch cycle claims directly instead of finding them by due time: keys whose run ends in this
-//! cycle, keys that became free earlier, and keys that are looked up one at a time.
+//! Chooses the ordering keys that a claim looks up directly. A claim otherwise discovers keys by scanning deliveries in
+//! due order, which can miss a key or reach it late.
+//!
+//! These are the keys whose run has ended, in this dispatch cycle or earlier, because more of their deliveries may be
+//! waiting. If blocked keys fill the scan, further keys are read one by one from the index on keys.
 
 use std::collections::HashSet;
 
@@ -15,8 +18,8 @@ use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::scan::plan::{ContinuedKey, HandlerScan, Pass, ScanPlan};
 
 impl Inner {
-    /// Returns the keys that the claim takes directly: those whose run ends in this cycle, those found by key lookups,
-    /// and those whose run ended earlier.
+    /// Returns the ordering keys that the claim looks up directly, instead of discovering them in its scan by due time.
+    /// These are keys whose run ends in this cycle, keys that `look_up_keys` finds, and keys whose run ended earlier.
     pub(super) async fn continued_keys(
         &self,
         session: &mut PostgresSession,
@@ -40,7 +43,9 @@ impl Inner {
         Ok(keys)
     }
 
-    /// Runs the handler's key lookup, if the scan plan has one, and adds the keys whose head can be claimed to `keys`.
+    /// If `scan` asks for it, reads the heads of the handler's next few ordering keys from the index on keys, and adds
+    /// the keys whose head can be claimed to `keys`. A scan by due time can fail to reach these keys: the deliveries
+    /// that wait behind blocked heads are due too, and can fill the whole scan.
     async fn look_up_keys(
         &self,
         session: &mut PostgresSession,
@@ -67,7 +72,8 @@ impl Inner {
             last = Some(key);
             let is_owned = u8::try_from(lane).is_ok_and(|lane| own.lanes.active().has(lane));
             let is_paused = paused.contains(&(own.id, key));
-            // Exclude keys that stay in flight. Counting them as found would make the dispatcher claim in a busy loop.
+            // Exclude a key whose run is in flight and does not end in this cycle, because the key cannot be claimed
+            // yet. Counting it as found would make the dispatcher claim in a busy loop.
             let run = (own.id, key);
             let stays = session.in_flight.runs.contains_key(&run)
                 && !ended.keys.iter().any(|ends| (ends.0, ends.1) == run);
@@ -93,13 +99,12 @@ fn first_of_key(row: &PgRow) -> sqlx::Result<(i64, Time, i16)> {
     ))
 }
 
-/// Returns the keys whose run ends in this cycle, in lanes that the session still claims from. They normally continue
-/// after their last sequence number.
+/// Returns the ordering keys whose run ends in this cycle, in lanes that the session still claims from. The next run of
+/// such a key normally starts after the last completed sequence number.
 ///
-/// For a sweep cycle, this function returns no keys. The sweep reads each key from its beginning, and so finds
-/// deliveries with lower sequence
-/// numbers that were requeued into a hot key. A key that was in flight during a sweep missed that, so it restarts from
-/// its beginning when its run ends.
+/// The result is empty for a sweep. A requeued delivery can precede the last completed one, so a sweep reads each key
+/// from its first delivery instead. The sweep has to skip the keys that are in flight, and notes them in `unswept`.
+/// When the run of an unswept key ends, this function starts the key's next run at its first delivery too.
 fn ended_keys(
     session: &PostgresSession,
     ended: &Completions,

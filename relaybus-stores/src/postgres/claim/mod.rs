@@ -10,11 +10,12 @@
 //! key.
 //!
 //! A run ends before the first parked dead letter of its key (`sql/parked.sql`). The statement reads that row and the
-//! deliveries in one snapshot. A session parks only a key that it holds, and claims that key again only after the
-//! settlement has returned, so no claim can miss the row.
+//! deliveries in one snapshot. A key is parked only by the session that is running it, and that session does not claim
+//! the key again until the write has returned. So no claim can miss the dead letter.
 //!
-//! `scanner` decides which deliveries are scanned and which are skipped. While an old snapshot holds vacuum back, scans
-//! start at low-water marks, which skip dead index entries: see `survey` and `key_marks`.
+//! `scanner` decides which deliveries are scanned and which are skipped. While an old snapshot keeps vacuum from
+//! removing the index entries of completed deliveries, scans skip those entries by starting at remembered positions
+//! (*low-water marks*): see `survey` and `key_marks`.
 //!
 //! # Races and failures
 //!
@@ -23,12 +24,13 @@
 //!   them again and overwrites the recorded claim.
 //! - *A statement arrives late.* Its statement number is lower than the one in the session's row, so it records and
 //!   claims nothing.
-//! - *A late statement commits while the current one waits for it.* The session's row has moved since the current
-//!   statement began, so nothing is recorded or claimed, although completed deliveries are deleted. The row still
-//!   exists, so the session is not lost, and the cycle is repeated with the next statement number.
+//! - *A late statement commits while the current one waits for it.* The late statement has replaced the version of the
+//!   session's row that the current one saw. The current one then deletes completed deliveries, but records and claims
+//!   nothing. The row still exists, so the session is not lost, and the cycle is repeated with the next statement
+//!   number.
 //! - *The session was taken over.* Its row no longer exists, so nothing is recorded or claimed.
-//! - *A completion misses its row because the table was rewritten.* The row is located again through the index
-//!   before any later delivery with the same key is claimed.
+//! - *A completion misses its row*, because a command such as `VACUUM FULL` has changed the row's physical location.
+//!   The row is located again through the index before any later delivery with the same key is claimed.
 
 pub(super) mod clock;
 mod keys;
@@ -78,7 +80,8 @@ impl Inner {
         self.rename_if_due(session).await?;
         session.finish(request.finished);
         self.handle_clock_jump(session, request).await?;
-        // Read the queues and rate limits before claiming, so that a failed read cannot lose the claim's result.
+        // Read the queues and rate limits before claiming. If one of these reads failed after the claim, this call
+        // would return an error, and the dispatcher would not receive the claimed deliveries.
         let mut found = Vec::new();
         for search in request.searches {
             found.push(self.search_queues(session, search, request.now).await?);
@@ -169,7 +172,8 @@ impl Inner {
         let mut taken = 0;
         if session.takeover.is_due() {
             if request.renew.is_some() {
-                // Renew this session's lease first, because a takeover may have to scan all due deliveries.
+                // A takeover may have to scan all due deliveries, which can be slow. Renew this session's lease first,
+                // so that it does not expire meanwhile.
                 self.send_without_claim(session, request, &Completions::default())
                     .await?;
             }
@@ -246,7 +250,8 @@ impl Inner {
             exhausted,
             ..
         } = result;
-        // If this call fails or is cancelled from here on, the session's row lists deliveries that `held` lacks.
+        // If this call fails or is cancelled from here on, the session's row lists claimed deliveries that this process
+        // does not track as in flight. The flag makes the next dispatch cycle rewrite that list.
         session.in_flight.uncertain = true;
         let mut unseen = summary.picks != picked.len();
         let mut parked: Vec<Parked> = Vec::new();
@@ -286,8 +291,9 @@ impl Inner {
         for (handler, key) in exhausted {
             session.scanner.key_claimed(handler, key);
         }
-        // The session's row lists more deliveries than are in flight if some claimed ones were not returned: their
-        // event was missing or unreadable, or their key turned out to be blocked.
+        // Keep the flag set if the statement claimed deliveries that the dispatcher will not receive (`unseen`),
+        // because their event was missing or unreadable or their key turned out to be blocked. The session's row still
+        // lists those as in flight, so the next cycle must rewrite the list.
         session.in_flight.uncertain = unseen;
         let mut turn = Turn::new(outcomes, runs_of(session, picked), false);
         let lane_of = |run: &Run| run.deliveries[0].lease.token.lane;
@@ -303,8 +309,9 @@ impl Inner {
         Ok(turn)
     }
 
-    /// Returns the outcome of each of the request's completions. A delivery that the cycle's statement did not delete
-    /// by its `ctid` is first retried through the due-order index.
+    /// Returns the outcome of each of the request's completions. The cycle's statement deletes completed deliveries by
+    /// `ctid`, which a table rewrite can change, and `done` has the ids that it deleted. For each other delivery, this
+    /// function tries the deletion again through an index before it reports the delivery as `Gone` or `Lost`.
     async fn complete_missed(
         &self,
         session: &mut PostgresSession,

@@ -1,10 +1,13 @@
-//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues and keeps their cursors.
+//! Claims deliveries from the priority and tenant queues of the handlers that use scheduling. The dispatcher chooses
+//! the queues and keeps their cursors.
 //!
-//! A queued claim completes, records and fences exactly as any other claim. Only its choice of rows differs.
+//! Such a claim completes deliveries, records the claim and is fenced like any other. It differs only in how it chooses
+//! its rows.
 //!
 //! While the queue index is missing or invalid, all deliveries of a handler count as those of the default queue, and
-//! are claimed in due order. The dispatcher treats them like deliveries from a publisher without queue support, so rate
-//! limits still apply. Each search that finds a delivery checks the index again.
+//! are claimed in due order. Tenants' rate limits still apply, because the dispatcher reads the tenant from the event's
+//! headers before it starts a delivery. Whenever a search finds a delivery, it also checks whether the index has become
+//! usable.
 
 use relaybus::__private::Escaped;
 use relaybus::store::queues::{
@@ -82,7 +85,9 @@ impl Inner {
                 .ok()
                 .and_then(|at| reads.get(at));
             one.claimed.queue = read.map(|read| read.queue.clone());
-            // The statement returns the queue's position in `run`. Replace it, as each delivery is a run of its own.
+            // In a claim from queues, the column `run` holds the queue's position in `reads`, counted from 1. The
+            // caller would group deliveries with equal `run` into one run, but deliveries without a key are
+            // independent. So give each delivery a unique value.
             one.run = one.id;
         }
         Ok(TurnResult {
@@ -110,8 +115,9 @@ impl Inner {
                 .bind("limit", int(SEARCH_STEP))
                 .bind("mark", Time::from(mark))
         };
-        // Probing each queue would step over all dead index entries. So read the oldest due deliveries first: if there
-        // are only a few, they already show every queue that is due.
+        // Avoid `first_of_queues` if possible: its index lookup in each queue steps over the dead index entries that
+        // vacuum has not removed yet. Read the handler's oldest due deliveries first. If there are fewer than
+        // `SEARCH_STEP`, no due delivery was left out, so the result shows every queue that is due.
         if search.after.is_none() || mark != NO_MARK {
             let binds: Binds = binds().bind("now", Time::from(now));
             let rows: Vec<PgRow> = session.query(TURN, &self.sql.oldest_queued, binds).await?;
@@ -134,7 +140,9 @@ impl Inner {
     }
 }
 
-/// Parses the result of a queue search for the handler at `index`, and records whether the queue index is valid.
+/// Parses the result of a search for the non-empty scheduling queues of the handler at `index`. The third column says
+/// whether the database index on queues is valid. If it is not, the session records that, and only the default queue is
+/// returned.
 fn entries(
     session: &mut PostgresSession,
     index: usize,

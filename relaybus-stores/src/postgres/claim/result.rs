@@ -22,7 +22,9 @@ pub(crate) struct Completions {
     pub(crate) tids: Vec<Tid>,
     pub(crate) ids: Vec<i64>,
     pub(crate) claims: Vec<i32>,
-    /// The ids of the deliveries that completed so long after their event was stored that purges need a record of it.
+    /// The ids of the completed deliveries whose events are so old (see `late_before`) that the completion time must be
+    /// stored. Without that time, a purge assumes that an event was completed within an hour of being stored, and could
+    /// delete the event before its retention period has passed.
     pub(crate) late: Vec<i64>,
     /// The keys whose run ends in this cycle, as handler number, key and last completed sequence number.
     pub(crate) keys: Vec<(i16, i64, i64)>,
@@ -41,12 +43,15 @@ pub(crate) struct TurnResult {
     pub(crate) unreadable: Vec<(Tid, i64)>,
     /// The scan results, in the form that `Scanner::record` takes.
     pub(crate) result: ScanResult,
-    /// The directly claimed keys from which the claim took everything it could, as handler index and key.
+    /// The ordering keys, as handler index and key, that the claim looked up directly (see `continued_keys`) and from
+    /// which it took everything it could. The next claim need not look them up again.
     pub(crate) exhausted: Vec<(usize, i64)>,
 }
 
 impl Completions {
-    /// Whether the completions only need their rows deleted: no key's run ends, and no completion time is recorded.
+    /// Whether the completions only need their rows deleted: no key's run ends, and no completion time must be stored
+    /// for purges. Only then may the cycle use the cheaper statement `turn_unkeyed`, which can neither end a run nor
+    /// store a completion time.
     pub(crate) fn is_plain(&self) -> bool {
         self.keys.is_empty() && self.late.is_empty()
     }
@@ -61,7 +66,8 @@ pub(crate) struct Summary {
     pub(crate) statement_number: Option<i64>,
     /// The new `ctid` of the session's row, if the statement updated it.
     pub(crate) recorded: Option<Tid>,
-    /// The number of deliveries that the statement selected, including any for which it returned no row.
+    /// The number of deliveries that the statement selected. It can exceed the number of returned rows, for example if
+    /// a delivery's event is missing.
     pub(crate) picks: usize,
     /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
     pub(crate) unkeyed: usize,
@@ -138,8 +144,8 @@ fn read_scans(row: &PgRow) -> sqlx::Result<Vec<(i16, KeyedResult)>> {
 }
 
 impl Summary {
-    /// Converts the cycle's result into the form that `Scanner::record` takes. `handlers` has the numbers of the
-    /// scanned handlers, in the order of `plan.handlers`.
+    /// Converts the cycle's result into per-handler counts and positions, from which `Scanner::record` advances the
+    /// scan cursors. `handlers` has the numbers of the scanned handlers, in the order of `plan.handlers`.
     pub(crate) fn scan_result(
         &self,
         picked: &[Picked],
@@ -221,7 +227,8 @@ impl Picked {
             epoch,
             claims,
         };
-        // An event can have a key without being ordered by it. Its deliveries then have no key, and nor has the lease.
+        // An event can have a key but be published as unordered. Its delivery rows then have no key (`key` is `None`),
+        // so the lease must not have one either.
         let order_key = event.key.clone().filter(|_| key.is_some());
         let due_at = available_at.into();
         let lease = Lease::new(event.id.clone(), handler, order_key, id, due_at, token);

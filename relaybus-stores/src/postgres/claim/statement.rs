@@ -23,11 +23,14 @@ use crate::postgres::scan::key_marks::Key;
 use crate::postgres::scan::plan::{Cursor, HandlerScan, ScanPlan, ScanRange};
 use crate::statements::Statement;
 
-/// The default for how many followers the runs of one claim may have in total. The claim's limit counts only runs.
+/// The lower bound of the *run budget*. That budget limits the total number of followers (deliveries behind a key's
+/// head) in all runs of one claim, because the claim's own limit counts only runs.
 const RUN_BUDGET: usize = 256;
-/// The cap on the followers of one claim when runs are long. It equals the most deliveries that a session can hold.
+/// The run budget grows with the configured run length, up to this many followers per claim. That is the most
+/// deliveries that a session can have in flight.
 const LONG_RUNS_BUDGET: usize = 900;
-/// How many times a cycle's statement is sent if an earlier statement keeps updating the session's row concurrently.
+/// How many times a dispatch cycle's statement is sent at most. It must be sent again if an earlier statement, which
+/// the worker stopped waiting for, updates the session's row at the same time.
 const ATTEMPTS: usize = 3;
 
 /// The `ctid` and id of a delivery whose event cannot be decoded.
@@ -53,9 +56,10 @@ impl Inner {
     /// Sends a dispatch cycle's statement, and repeats it if it failed to update the session's row. Returns the summary
     /// row and the delivery rows that follow it.
     ///
-    /// The statement finds the session's row by the `ctid` in its snapshot. An earlier statement that the worker
-    /// abandoned may still be running and update that row. The current statement then deletes the completed deliveries
-    /// but does nothing else, so it is sent again with a new snapshot.
+    /// An earlier statement that the worker abandoned may still be running, and update the session's row after the
+    /// current statement has taken its snapshot. The current statement then misses the row, because it looks for the
+    /// `ctid` that its snapshot shows. It still deletes the completed deliveries, but records and claims nothing. So it
+    /// is sent again, with a new snapshot.
     pub(super) async fn send_turn(
         &self,
         session: &mut PostgresSession,
@@ -76,8 +80,9 @@ impl Inner {
             let mut summary = Summary::read(&rows.remove(0)).map_err(failed)?;
             let last = summary.statement_number.ok_or(Error::SessionLost)?;
             if last >= number {
-                // Another worker has suspended the session by advancing its statement number. The completed deliveries
-                // were still deleted, and are reported as `Gone` when the caller resends them.
+                // Another worker found this session's liveness lock missing, and halted the session by advancing its
+                // statement number. The statement still deleted the completed deliveries, so the store reports them as
+                // `Gone` when the dispatcher resends the completions.
                 return Err(self.recover_from_rejection(session).await);
             }
             done.append(&mut summary.done);
@@ -138,7 +143,9 @@ impl Inner {
         })
     }
 
-    /// Queries in advance which keys the claim will find, and returns their low-water marks as the bind `key_marks`.
+    /// Queries in advance which ordering keys the claim will find, and returns their low-water marks as the bind
+    /// `key_marks`. A key's mark is a sequence number after which the claim looks for the key's head, to skip the index
+    /// entries of completed deliveries that vacuum cannot remove yet.
     async fn key_marks(
         &self,
         session: &mut PostgresSession,
@@ -190,8 +197,9 @@ pub(super) fn read_picked(
     Ok((picked, unreadable))
 }
 
-/// Returns the ids of the held deliveries that lie after their handler's unkeyed cursor, including those that this
-/// cycle completes. The scan would find them again, so it must exclude them.
+/// Returns the ids that the scan of unkeyed deliveries must exclude. A claim does not change a delivery's row, so the
+/// scan would otherwise find the in-flight deliveries again, including those that this cycle completes. Only deliveries
+/// after their handler's cursor are listed, because the scan starts there.
 fn held_after_cursors(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i64> {
     let from: HashMap<i16, Cursor> = scans
         .iter()
@@ -323,7 +331,8 @@ fn common_binds(
     let ending: HashSet<i64> = ended.ids.iter().chain(&ended.dropped).copied().collect();
     let record =
         request.renew.is_some() || session.in_flight.uncertain || !ended.dropped.is_empty();
-    // Until the response arrives, the row's in-flight list may differ from `session.in_flight.held`.
+    // Until the response arrives, it is unknown which deliveries the session's row lists as in flight. If the response
+    // is lost, the flag stays set and makes the next dispatch cycle rewrite that list.
     session.in_flight.uncertain = true;
     let number = session.row.next_statement_number();
     let binds = session

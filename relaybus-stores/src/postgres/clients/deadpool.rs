@@ -1,4 +1,5 @@
-//! The adapter for deadpool-postgres. The parent module chooses the release.
+//! The adapter for deadpool-postgres. It is compiled once for each supported release, which the parent module imports
+//! as `client`.
 
 use std::error::Error;
 use std::fmt;
@@ -137,7 +138,9 @@ impl PgClientPool for Pool {
     }
 
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
-        // A wrapper such as `anyhow::Error` hides the client's error, but not the server's inside it.
+        // Accept the server's `DbError` as well as the client's error type. A wrapper such as `anyhow::Error` hides the
+        // client's error from a downcast. The caller also passes each `source` of an error to this function, and that
+        // chain still leads to the `DbError`.
         let of_server: Option<&str> = error
             .downcast_ref()
             .map(|error: &DbError| error.code().code());

@@ -46,7 +46,8 @@ impl QueryFragment<Pg> for Sql {
         if !self.prepared {
             out.unsafe_to_cache_prepared();
         }
-        // Diesel writes a `$n` for each parameter. The text already has those, so Diesel's go into a comment.
+        // Diesel appends a placeholder (`$n`) to the SQL for each parameter that it binds. `self.text` already contains
+        // the placeholders, so wrap Diesel's copies in an SQL comment.
         out.push_sql("/*");
         for parameter in &self.parameters {
             parameter.walk_ast(out.reborrow())?;
@@ -97,8 +98,9 @@ fn parameter(value: &PgValue<'_>) -> Parameter {
     }
 }
 
-/// A result row. Diesel cannot pass it the expected columns, so it is read by the types that the server reports. A null
-/// has no type, and is `None`.
+/// A result row. Diesel builds it through `QueryableByName::build`, which has no parameter for the expected column
+/// types. So each value is decoded by the type that the server reports. Diesel exposes no type for a null, which
+/// becomes `None`.
 pub(super) struct UntypedRow(Vec<Option<PgValue<'static>>>);
 
 impl QueryableByName<Pg> for UntypedRow {

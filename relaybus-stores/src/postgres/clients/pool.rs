@@ -29,12 +29,14 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     type Transaction: BorrowMut<Self::Handle> + Send + 'static;
 
     /// Whether the client can roll back a transaction on its own, without revealing that through
-    /// [`PgClient::knows_transaction_is_open`]. The store then asks the server after a handler has failed.
-    /// Defaults to `false`.
+    /// [`PgClient::knows_transaction_is_open`]. If so, the store asks the server whether the transaction is still open
+    /// after a handler has failed. Defaults to `false`.
     const ENDS_UNNOTICED: bool = false;
 
-    /// Whether the client can roll back to the savepoint of an earlier nested transaction, as sqlx does after a cancelled
-    /// nested commit. Events then share no transaction in which a savepoint remains. Defaults to `true`.
+    /// Whether the client can roll back to the savepoint of an earlier nested transaction, as sqlx does after a
+    /// cancelled nested commit. That could undo the writes of another event in the same transaction. If this is `true`,
+    /// the store therefore checks that a transaction which several events share has no savepoint left. If it has one,
+    /// the events run again, each in its own transaction. Defaults to `true`.
     const REUSES_SAVEPOINTS: bool = true;
 
     /// Returns the maximum number of connections in the pool.
@@ -48,8 +50,8 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
         settings: &str,
     ) -> impl Future<Output = ClientResult<Self::Transaction>> + Send;
 
-    /// Sends `statements` as one message of the simple query protocol. They may commit the transaction, but then they
-    /// also begin another one.
+    /// Sends `statements` as one message of the simple query protocol. If the statements commit the transaction, they
+    /// also begin a new one, so the client still has an open transaction to end.
     fn execute_batch(
         transaction: &mut Self::Transaction,
         statements: &str,
@@ -59,11 +61,12 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// be used again.
     fn roll_back(transaction: Self::Transaction) -> impl Future<Output = ()> + Send;
 
-    /// Ends a transaction that has done nothing, and returns its connection to the pool. If that fails, the connection must
-    /// not be used again.
+    /// Ends a transaction that has done nothing, and returns its connection to the pool. If that fails, the connection
+    /// must not be used again.
     ///
-    /// Such a transaction follows each commit. The default rolls it back, which the server's statistics count as a failure, so
-    /// implement this with a commit.
+    /// Such a transaction follows every commit: the store sends `COMMIT` as SQL, which the client does not notice, and
+    /// begins a new transaction for the client to end. The default implementation rolls it back. The server's
+    /// statistics count that as a failure, so override this method to commit instead.
     fn end_empty(transaction: Self::Transaction) -> impl Future<Output = ()> + Send {
         Self::roll_back(transaction)
     }

@@ -1,4 +1,5 @@
-//! The adapter for SeaORM. The parent module chooses the release, and supplies what differs between releases.
+//! The adapter for SeaORM. It is compiled once for each supported release. The parent module imports that release as
+//! `client`, and supplies the functions that differ between releases.
 //!
 //! SeaORM panics on an array that contains a null, and has no timestamp type without further features. Such values are
 //! therefore bound as text, which the statements cast. SeaORM always prepares a statement that has parameters.
@@ -18,7 +19,7 @@ use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
 adapter!(DatabaseTransaction, run, |_| true);
-// The closure of SeaORM's `transaction` gets only a shared reference.
+// Also allow publishing through a shared reference, which is all that the closure of SeaORM's `transaction` gets.
 adapter!(&DatabaseTransaction, run, |_| true);
 
 impl Lends<DatabaseTransaction> for PostgreSql {}
@@ -110,7 +111,8 @@ impl PgClientPool for DatabaseConnection {
     const ENDS_UNNOTICED: bool = true;
 
     fn max_connections(&self) -> u32 {
-        // SeaORM panics for any other database. `begin_transaction` reports that mistake.
+        // `get_postgres_connection_pool` panics if the connection is not a PostgreSQL one. `begin_transaction` reports
+        // that mistake as an error.
         let pool = is_postgres(self).then(|| self.get_postgres_connection_pool());
         pool.map_or(1, |pool| pool.options().get_max_connections())
     }
@@ -149,7 +151,8 @@ impl PgClientPool for DatabaseConnection {
     }
 
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String> {
-        // A wrapper such as `anyhow::Error` hides the `DbErr`, but not its source.
+        // A wrapper such as `anyhow::Error` prevents a downcast to `DbErr`. But this function is also called for each
+        // `source` of an error, and so receives the inner `RuntimeErr` directly.
         let runtime: &RuntimeErr = match error.downcast_ref() {
             Some(DbErr::Conn(runtime) | DbErr::Exec(runtime) | DbErr::Query(runtime)) => runtime,
             Some(DbErr::ConnectionAcquire(ConnAcquireErr::Timeout)) => {

@@ -3,8 +3,8 @@
 //! Each statement is its own transaction. Behind a pooler it is wrapped in an explicit transaction, because sqlx
 //! sends a statement in two parts and the pooler could switch the server session between them.
 //!
-//! These statements are rare, so their pool normally has one connection. It grows only while statements really overlap, and
-//! [`trim`] shrinks it again.
+//! These statements are rare, so their pool normally has one connection. It grows only while statements really overlap,
+//! and [`trim`] shrinks it again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +54,9 @@ impl Inner {
         Ok(pool)
     }
 
-    /// Returns a pool on which to check the application's connection settings. If the store owns the transaction pool,
-    /// this is the internal pool, so that the transaction pool opens no connection until it is needed.
+    /// Returns a pool on which to check how the application's connections are configured, such as TLS and
+    /// `search_path`. If the store has created the transaction pool itself, the internal pool has the same options and
+    /// is used instead, so that the transaction pool opens no connection until it is needed.
     pub(crate) async fn pool_for_checks(&self) -> Result<&PgPool> {
         if self.owns_pool {
             self.internal_pool().await
@@ -76,7 +77,8 @@ impl Inner {
                     .set_connect_options(adapt_options(plain.clone(), features, &[]));
             }
         };
-        // Boxed, because a future that opens a connection is large, and nearly every call would contain it.
+        // The future that opens a connection is large. Unboxed, it would enlarge the future of nearly every store call,
+        // because they call this function.
         let probed = Box::pin(self.link.probe(&plain, found)).await;
         probed.map_err(|error| store_error("reach the server", error))
     }
@@ -100,8 +102,9 @@ impl Inner {
             .map_err(|error| self.failed(what, error))
     }
 
-    /// Like [`Inner::fetch`], but returns sqlx's error, or `Err(None)` if the Tokio runtime has shut down. The probe
-    /// for a pooler must have run already.
+    /// Runs a statement in its own transaction on the internal pool, and returns sqlx's error, or `Err(None)` if the
+    /// Tokio runtime has shut down. `detect_pooler` must have run already, because the statement needs an explicit
+    /// transaction behind a connection pooler.
     async fn try_fetch(
         &self,
         statement: &Statement,
@@ -173,14 +176,14 @@ pub(crate) async fn trim(pool: PgPool) {
         while pool.num_idle() > 1
             && let Some(connection) = pool.try_acquire()
         {
-            // A failure drops the connection, which closes it too.
+            // Ignore the result. After an error or a timeout the connection is dropped, which also closes it.
             let _ = timeout(SERVER_TIMEOUT, connection.close()).await;
         }
     }
 }
 
-/// Runs a statement and returns its rows. If a schema change has invalidated the prepared statement, it has had no
-/// effect, so it is prepared again and retried once.
+/// Runs a statement and returns its rows. A prepared statement that a schema change has invalidated fails without any
+/// effect, so this function prepares it again and retries once.
 async fn fetch_from(
     pool: &PgPool,
     statement: &Statement,

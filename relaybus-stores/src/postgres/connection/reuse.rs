@@ -1,8 +1,8 @@
 //! Keeps the connection of a committed transaction for a few milliseconds, in case another transaction follows.
 //!
 //! sqlx tests each connection that returns to its pool, which costs a round trip per transaction. A kept connection
-//! skips that. It holds the empty transaction that followed its commit, which has no locks and no snapshot. The next
-//! user ends that transaction in the message that begins its own.
+//! skips that. The store begins an empty transaction after each commit, so a kept connection has one open, without
+//! locks or a snapshot. Its next user ends that transaction and begins its own in one round trip.
 //!
 //! Only connections of the store's own pool are kept, and none behind a pooler. Nothing is kept while the pool is
 //! exhausted, so the application's own queries get their turn.
@@ -16,18 +16,22 @@ use super::checkout::Checkout;
 use super::pooled_transaction::PooledTransaction;
 use crate::postgres::background::{detach, elapsed_since, instant, sleep};
 
-/// A connection that is unused for this long returns to the pool, at the latest after twice this time.
+/// How long the store keeps a connection after a commit, so that the next transaction can reuse it. Reuse avoids the
+/// ping that sqlx sends whenever a connection returns to the pool. An unused connection returns to the pool after one
+/// to two times this duration.
 const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 
-/// The kept connections, each with the time at which it became idle, oldest first.
+/// The connections that the store keeps for reuse after their commits, each with the time at which it became idle,
+/// oldest first.
 type Idle = Vec<(Checkout<PooledTransaction>, Instant)>;
 
 #[derive(Debug)]
 pub(crate) struct ReusableConnections {
     pool: PgPool,
-    /// The kept connections, or `None` while the task that returns them to the pool is not running.
+    /// The connections that are kept after a commit for the next transaction, or `None` while the task that returns
+    /// unused ones to the pool is not running.
     idle: Mutex<Option<Idle>>,
 }
 
@@ -44,12 +48,13 @@ impl ReusableConnections {
     /// Takes the most recently used connection.
     pub(crate) fn take(&self) -> Option<Checkout<PooledTransaction>> {
         let (pooled, since) = self.idle().as_mut()?.pop()?;
-        // Check the idle time here too, because the task that returns idle connections cannot run while the application
-        // blocks the runtime.
+        // Do not reuse a connection that has been idle for too long. A background task normally returns it to the pool
+        // earlier, but that task cannot run while the application blocks the runtime.
         (elapsed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(pooled)
     }
 
-    /// Keeps a connection whose transaction is empty, or returns it to the pool.
+    /// Keeps a connection briefly after its commit, so that the next transaction can skip the pool. The connection
+    /// returns to the pool instead if the pool is exhausted or the connection has been checked out for too long.
     pub(crate) fn put(self: &Arc<Self>, pooled: Checkout<PooledTransaction>) {
         let pool = &self.pool;
         let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
@@ -66,8 +71,9 @@ impl ReusableConnections {
     }
 }
 
-/// The task that returns idle connections. Dropping it returns all of them, because sqlx can only do that while the
-/// runtime exists.
+/// The background task that returns unused kept connections to the pool. If the task is dropped, as at a runtime
+/// shutdown, it returns all kept connections immediately. Later would be too late, because sqlx needs the runtime to
+/// return a connection.
 struct Returning(Arc<ReusableConnections>);
 
 impl Returning {

@@ -16,8 +16,12 @@ use crate::postgres::options::CONNECTION_WAIT;
 
 const POOLER_WAIT: Duration = Duration::from_secs(2);
 
-/// When the first publisher began to wait for a second connection. The background tasks that the publishers wait for
-/// own the value, so it is reset when those tasks end.
+/// The start of the timeout that all publishers share while they wait for a lookup on a second connection. The first
+/// publisher that waits sets this time, and later publishers get only the rest of the timeout.
+///
+/// The time is cleared when any lookup finishes, so the next publisher starts a new timeout. The reference is weak, and
+/// the background tasks that run the lookups own the value. The time is therefore also cleared if all those tasks are
+/// dropped before they finish.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingSince(Mutex<Weak<Instant>>);
 
@@ -35,13 +39,17 @@ impl WaitingSince {
 }
 
 impl Inner {
-    /// Runs `work`, which uses the store's own connections. Returns `None` if the deadline passes first.
+    /// Runs `work`, which needs a second connection while the calling publisher holds a transaction open. Behind a
+    /// pooler, such publishers can occupy every server connection and deadlock. The wait therefore has a deadline,
+    /// which is counted from when the first of the waiting publishers began to wait. Returns `None` once that deadline
+    /// has passed.
     pub(crate) async fn on_second_connection<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let limit: Duration = match (self.link.is_known(), self.link.features().settings) {
-            // Without a pooler, no publisher can occupy the store's own connections.
+            // The store is known to connect without a pooler. Open transactions then cannot occupy the connections that
+            // `work` needs, so it runs without a deadline.
             (true, true) => return Some(Box::pin(work).await),
             (true, false) => POOLER_WAIT,
             (false, _) => CONNECTION_WAIT,
@@ -57,7 +65,8 @@ impl Inner {
     }
 }
 
-/// The error of a publish that has timed out waiting for a second connection.
+/// The error of a publish that needed a second connection to look up its handlers or subscriptions, and timed out
+/// waiting for one.
 pub(crate) fn unavailable() -> Error {
     Error::store_retryable(
         "could not store events, because the transaction cannot look up their handlers and no second connection was available: end the transaction and try again",

@@ -25,13 +25,14 @@ const SETTINGS: [(&str, &str); 6] = [
     ("plan_cache_mode", "force_generic_plan"),
     ("enable_seqscan", "off"),
     ("enable_bitmapscan", "off"),
-    // With few live rows among many dead ones, the planner would read the smallest index and sort.
+    // In a table with few live rows among many dead tuples, the planner would otherwise read the smallest index and
+    // sort, instead of using the index that has the right order.
     ("enable_sort", "off"),
     ("jit", "off"),
 ];
 
-/// A connection that was idle for longer is tested before its use, because the server or a proxy may have closed it.
-/// The default poll interval is shorter.
+/// A connection that has been idle for longer than this is pinged before its next use, because the server or a proxy
+/// may have closed it. The default poll interval is shorter, so an idle dispatcher normally sends no pings.
 const TRUSTED_IDLE: Duration = Duration::from_millis(1_500);
 
 /// A connection that is opened at first use and after each loss.
@@ -44,7 +45,8 @@ pub(crate) struct SessionConnection {
     link: Arc<ServerLink>,
     /// Whether [`SessionConnection::run`] has begun a transaction that is still open.
     in_transaction: bool,
-    /// Set whenever a connection is opened, because the server may have restarted or failed over in the meantime.
+    /// Set whenever a connection is opened. The server may have restarted or failed over in the meantime, so the next
+    /// dispatch cycle discards the session's low-water marks, and clears this flag.
     pub(crate) is_new: bool,
 }
 
@@ -70,8 +72,8 @@ impl SessionConnection {
         self.statement_timeout + SERVER_TIMEOUT
     }
 
-    /// The connect options, with settings that force generic plans over indexes. If the plans depended on table
-    /// statistics, a dispatch cycle could sort an entire backlog.
+    /// The connect options, with settings that make the planner use generic plans and index scans. If the plans
+    /// depended on table statistics, a dispatch cycle could sort an entire backlog.
     fn options(&self) -> PgConnectOptions {
         let timeout = self.statement_timeout.as_millis().to_string();
         let mut settings = vec![
@@ -83,7 +85,8 @@ impl SessionConnection {
         adapt_options(self.login.options(), self.link.features(), &settings)
     }
 
-    /// A `BEGIN` that applies the same settings as `options` to one transaction, for use behind a pooler.
+    /// A `BEGIN` that applies the session's timeout and planner settings to one transaction. It is used behind a
+    /// connection pooler, which does not pass on settings that are sent at connection startup.
     fn begin(&self) -> String {
         let mut text = format!(
             "{BEGIN}; SET LOCAL statement_timeout = {}; SET LOCAL row_security = {}",
@@ -131,7 +134,8 @@ impl SessionConnection {
         self.set(text).await
     }
 
-    /// Runs SQL without parameters, such as `SET LOCAL`, and leaves `in_transaction` unchanged.
+    /// Runs SQL without parameters, such as `SET LOCAL`. To begin or end a transaction, use `run` instead, which
+    /// records whether one is open.
     pub(crate) async fn set(&mut self, text: &'static str) -> sqlx::Result<()> {
         let mut connection = self.take().await?;
         let running = sqlx::raw_sql(text).execute(&mut connection);

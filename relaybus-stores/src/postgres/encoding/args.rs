@@ -32,8 +32,8 @@ impl Binds {
         self
     }
 
-    /// Adds a value without recording a name. The types used here cannot fail to encode, except for an array of more
-    /// than two billion elements.
+    /// Adds a parameter's value. Unlike `bind`, this does not record the parameter's name for the debug checks. The
+    /// types used here cannot fail to encode, except for an array of more than two billion elements.
     pub(crate) fn push<'t, T: Encode<'t, Postgres> + Type<Postgres>>(&mut self, value: T) {
         let added = self.0.add(value);
         debug_assert!(
@@ -72,7 +72,8 @@ impl Time {
     }
 }
 
-/// Writes a literal with a Julian day, which covers the server's whole range and does not depend on `DateStyle`.
+/// Formats the time as `timestamptz` input text. The date is a Julian day number, such as `J2451545`, because that
+/// notation covers all dates that PostgreSQL supports and does not depend on the `DateStyle` setting.
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const DAY: i64 = 86_400_000_000;
@@ -222,8 +223,9 @@ impl Encode<'_, Postgres> for NullTid {
     }
 }
 
-/// Makes sqlx cache the types `tid` and `tid[]` on this connection. Otherwise it would look them up between parsing and
-/// running an unnamed statement, and that lookup would make the server discard the statement.
+/// Makes sqlx cache the types `tid` and `tid[]` (row locations) on a connection that does not use prepared statements.
+/// Otherwise sqlx would look them up between parsing and running an unnamed statement, and that lookup would make the
+/// server discard the statement.
 pub(crate) async fn cache_tid_types(connection: &mut PgConnection) -> sqlx::Result<()> {
     sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
     let binds = Binds::default().with(NullTid("tid")).with(NullTid("tid[]"));
@@ -252,7 +254,9 @@ pub(crate) fn key_lock_id(key: i64) -> i32 {
     i32::try_from(folded).unwrap_or(0)
 }
 
-/// Identifies the monotonic clock with which this process measures leases, as a hash of the clock's name.
+/// Identifies the monotonic clock with which this process measures leases, as a hash of the clock's name. A session
+/// stores this number in its row. A worker with the same number shares the clock, and can compare that session's lease
+/// expiry directly with its own time.
 pub(crate) fn clock_number() -> i32 {
     key_lock_id(key_hash(clock_or_process_name()))
 }

@@ -10,8 +10,8 @@
 //! - Acquiring changes only free lanes, and releasing changes only the session's own lanes. The session computes the
 //!   new bytes, and the statement writes them only if the locked row still has the bytes from which they were computed.
 //!   Otherwise it returns the row, and the session computes them again.
-//! - After a lost response, the session runs a numbered statement and then rereads which lanes it owns. Lanes that
-//!   it was releasing remain marked for release.
+//! - After a lost response, the session first advances its statement number, so that the unanswered statement can no
+//!   longer take effect. It then rereads which lanes it owns. Lanes that it was releasing remain marked for release.
 //! - The lock order is the session's own row, then handlers by number, then deliveries. A transaction that has
 //!   locked a handler's row never waits for a session's row.
 
@@ -100,7 +100,8 @@ impl Inner {
             let (id, load) = (own.id, Load::of(request, &own.name, |lane| lane));
             let busy = || in_flight.busy_lanes(id);
             let decision: Decision = own.lanes.rebalance(&ownership, &load, busy);
-            // Release no lanes while the session's row may list in-flight deliveries that `held` lacks.
+            // Release no lanes while the session's row may list claimed deliveries that this process does not track, as
+            // after a lost response. Their lanes would wrongly look idle.
             let release: LaneSet = if session.in_flight.uncertain {
                 LaneSet::default()
             } else {
@@ -109,7 +110,8 @@ impl Inner {
             if decision.has_new {
                 session.scanner.restart_scans(table.index);
             }
-            // Only a sweep scans every handler, so request one as soon as the session gains lanes.
+            // The deliveries that wait in newly gained lanes must be found soon. Only a sweep scans every handler, so
+            // request one immediately.
             let is_unscanned: bool =
                 (decision.has_new || decision.take > 0) && session.has_turned && !request.sweep;
             let waits = [
@@ -130,8 +132,8 @@ impl Inner {
         }
         self.move_lanes(session, moves).await?;
         full.sort_unstable();
-        // A session asks for lanes only once it has begun its first dispatch cycle, because it might never start
-        // dispatching.
+        // Do not ask other workers for lanes before the session's first dispatch cycle. A session that was opened might
+        // never start dispatching, and no worker would then claim the deliveries in the lanes that it was given.
         if (wants != session.lanes.wants || full != session.lanes.full) && session.has_turned {
             session.lanes.full = full;
             self.write_status(session, wants).await?;
@@ -143,9 +145,9 @@ impl Inner {
         Ok(missing)
     }
 
-    /// Runs the statement `shares`. Returns the lane owners of each handler, the other sessions' reports, and the keys
-    /// of missing liveness locks. Also updates the session's view of pauses, expired leases, open transactions and
-    /// vacuum.
+    /// Reads everything that lane balancing needs in one query. Returns the lane owners of each handler, the other
+    /// sessions' reports on their free slots, and the keys of missing liveness locks. The same query updates what the
+    /// session knows about pauses, expired leases, the oldest open transaction and whether vacuum is held back.
     async fn read_lanes(
         &self,
         session: &mut PostgresSession,
@@ -242,8 +244,8 @@ impl Inner {
     }
 }
 
-/// Parses the lane owners in a row of `shares`. Returns `None` unless the row's handler has the number and name that
-/// the session knows.
+/// Parses one handler's lane owners from a row of the SQL statement `shares`. Returns `None` unless the row's handler
+/// has the number and name that the session knows, which can change when the tables are emptied or restored.
 fn table_of(row: &PgRow, session: &PostgresSession) -> sqlx::Result<Option<LaneOwners>> {
     let id: Option<i16> = row.try_get_unchecked(0)?;
     let Some(index) = id.and_then(|id| session.index_of_number(id)) else {

@@ -1,5 +1,5 @@
-//! The liveness lock: an advisory lock on the listening connection, which lets other workers detect a dead process
-//! without waiting for its lease to expire.
+//! The liveness lock: an advisory lock that a process holds on the connection with which it listens for notifications.
+//! It lets other workers detect a dead process without waiting for its lease to expire.
 //!
 //! When a process dies, the server releases its lock within milliseconds. Once per poll interval, when a worker
 //! checks the lanes, it tries to take the locks of the other sessions. If a lock is free, the worker halts that
@@ -11,12 +11,14 @@
 //! - *Each connection uses a new lock key*, and locks it before the key is written to the rows of the process's
 //!   sessions. A key that was found free therefore stays free. The worker that found it can time the grace period
 //!   on its own clock: at takeover, the session either still has the same free key or is not taken over.
-//! - *A key is valid only for the server start during which it was locked.* Half of the key identifies that start.
-//!   A restart, a failover or a backend crash releases every lock, but causes no takeover.
-//! - *If a live process loses the connection*, the alarm of each of its sessions rings. Each session records in its
-//!   row that it has no liveness lock, and once the server confirms this, only its lease counts. Without a
-//!   confirmation, the session cancels its handlers after [`ALARM_TIME`](relaybus::store::ALARM_TIME), before any
-//!   takeover can happen. Reconnecting does not extend that deadline.
+//! - *A key is valid only for the server start during which it was locked.* The key's low 32 bits identify that start,
+//!   and workers ignore a free lock whose key is from an earlier start. So a restart, a failover or a backend crash
+//!   releases every lock, but causes no takeover.
+//! - *If a live process loses the connection*, each of its sessions gets an *alarm*, a warning that it may be taken
+//!   over. Each session records in its row that it has no liveness lock, and once the server confirms this, only its
+//!   lease counts. Without a confirmation, the session cancels its handlers after
+//!   [`ALARM_TIME`](relaybus::store::ALARM_TIME), before any takeover can happen. Reconnecting does not extend that
+//!   deadline.
 //! - *After a server restart* the alarm is withdrawn, because the old keys are no longer valid.
 //! - *A halt advances the session's statement number*, so that a turn in progress cannot claim from lanes that now
 //!   belong to other workers. A session that finds its number outdated adopts the number in its row, rereads its
@@ -25,9 +27,9 @@
 //!   close the connection. Neither those timeouts nor a silent network release the lock while the process is alive.
 //!   An unreachable worker is detected by its lease instead.
 //!
-//! The model checker for the lease protocol explores these rules with lost connections and restarts at every point.
-//! One combination of two faults can run a delivery twice, as a pause longer than the lease can: the process is
-//! frozen while its connection is cut.
+//! The model checker for the lease protocol explores these rules with lost connections and restarts at every point. A
+//! delivery can still run twice if a process is frozen while its connection is cut, because it cannot cancel its
+//! handlers. The same happens when a process is frozen for longer than its lease.
 //!
 //! Behind a pooler in transaction mode there is no liveness lock, and only the lease counts. The same applies to a
 //! session that was dropped without being closed: its handlers may still be running, and its store still holds the
@@ -45,10 +47,10 @@ use crate::postgres::background::{elapsed_since, instant};
 use crate::postgres::encoding::args::Time;
 use crate::statements::Statement;
 
-/// The time between first finding a liveness lock missing and taking its sessions over: [`ALARM_TIME`], plus time for a
-/// live process to notice that it has lost the connection.
+/// The delay between finding another worker's liveness lock missing and taking over that worker's sessions. A live
+/// worker that has lost the lock needs time to notice that, and then cancels its handlers within [`ALARM_TIME`].
 const GRACE: Duration = ALARM_TIME.saturating_add(Duration::from_millis(500));
-/// The minimum delay between two attempts to take over a session whose grace period has ended.
+/// The minimum delay between two attempts to take over a session whose liveness lock has been missing for [`GRACE`].
 const TAKEOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a liveness lock: its advisory lock key, and the start time of the server on which it was acquired.
@@ -82,8 +84,9 @@ impl LivenessLock {
         self.lock().identity
     }
 
-    /// Registers an alarm to ring when the lock is lost. A session must call this before it reads `identity`, or it
-    /// could miss a loss.
+    /// Registers a session's alarm, which warns its dispatcher of a possible takeover when the liveness lock is lost. A
+    /// session must call this before it reads the current lock (`identity`) and writes the lock's key to its row.
+    /// Otherwise the lock could be lost in between without ringing the session's alarm.
     pub(crate) fn add(&self, alarm: LeaseAlarm) {
         let mut state = self.lock();
         state.alarms.retain(LeaseAlarm::is_heard);
@@ -104,8 +107,9 @@ impl LivenessLock {
         self.lock().sessions > 0
     }
 
-    /// Records a newly acquired lock. If the server has restarted since the previous one, withdraws the alarms, because
-    /// a lock from before a restart cannot cause a takeover.
+    /// Records a newly acquired liveness lock. If the server has restarted since the previous lock, tells the
+    /// dispatchers that the loss of that lock was harmless (`calm`), because other workers take over no session for a
+    /// lock from before a restart.
     pub(crate) fn acquired(&self, identity: LockIdentity) {
         let mut state = self.lock();
         let previous = state.start.replace(identity.start);
@@ -116,7 +120,8 @@ impl LivenessLock {
         }
     }
 
-    /// Records that the lock's connection was lost, and rings the alarm of every session.
+    /// Records that the connection with the liveness lock was lost, and warns every session's dispatcher that other
+    /// workers may take over its deliveries.
     pub(crate) fn lost(&self) {
         let mut state = self.lock();
         if state.identity.take().is_some() {
@@ -124,14 +129,14 @@ impl LivenessLock {
         }
     }
 
-    /// Withdraws the alarms, because the server reports that it is starting up or shutting down, which causes no
-    /// takeover.
+    /// Tells the dispatchers that losing the liveness lock was harmless, so that they need not cancel their handlers.
+    /// The server has reported that it is starting up or shutting down, and a restart causes no takeover.
     pub(crate) fn note_restart(&self) {
         self.lock().alarms.iter().for_each(LeaseAlarm::calm);
     }
 }
 
-/// Acquires a liveness lock with a new random key on the listening connection.
+/// Acquires a liveness lock with a new random key, on the connection that listens for wake-ups (`LISTEN`).
 pub(crate) async fn lock_key(
     listener: &mut PgListener,
     statement: &Statement,
@@ -156,14 +161,15 @@ impl MissingLocks {
         self.0.retain(|key, _| keys.contains(key));
         let is_new = |key: &i64| !self.0.contains_key(key);
         let mut new: Vec<i64> = keys.iter().copied().filter(is_new).collect();
-        // A key can appear several times, because all sessions of a process share it.
+        // A lock key can appear several times, because all sessions of a process share one liveness lock.
         new.sort_unstable();
         new.dedup();
         self.0.extend(new.iter().map(|&key| (key, instant())));
         new
     }
 
-    /// Returns the keys that have been missing for the whole grace period, so that their sessions can be taken over.
+    /// Returns the keys of the liveness locks that have been missing for at least `GRACE`, so that their sessions can
+    /// be taken over. A worker that is still alive has had time to cancel its handlers by then.
     pub(crate) fn past_grace(&self) -> Vec<i64> {
         self.0
             .iter()
@@ -172,8 +178,9 @@ impl MissingLocks {
             .collect()
     }
 
-    /// Returns the time until the next grace period ends. It is at least `TAKEOVER_RETRY_DELAY`, which paces the
-    /// retries of an overdue takeover that found a row locked.
+    /// Returns the time until the next takeover is due, which is `GRACE` after a liveness lock was found missing. A
+    /// takeover can be overdue because it found a row locked. The result is therefore at least `TAKEOVER_RETRY_DELAY`,
+    /// so that the retries do not form a busy loop.
     pub(crate) fn next_grace_end(&self) -> Option<Duration> {
         self.0
             .values()

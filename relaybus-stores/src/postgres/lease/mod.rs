@@ -36,7 +36,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const OPENING: &str = "open a session";
 const CLOSING: &str = "close a session";
 const LOOKING: &str = "look up a delivery";
-/// How many times opening a session tries to allocate a session number when other workers compete for the same one.
+/// Each open session needs a unique number from 1 to 255. Opening a session tries this many times to get one, because
+/// other workers may take the same free number first.
 const NUMBER_ATTEMPTS: usize = 300;
 impl Inner {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
@@ -50,7 +51,9 @@ impl Inner {
         if !request.parking.is_empty() {
             self.require_additions("`on_dead = \"park\"`").await?;
         } else if !self.sql.has_detected() {
-            // Check for schema additions: only the statements that use them respect keys parked by other workers.
+            // Even a session that parks no keys must respect the keys that other workers have parked. The default SQL
+            // statements ignore parked keys, because a schema of release 0.2.0 lacks the columns for them. So detect
+            // the schema, which switches to the statements that match it.
             self.detect_additions().await?;
         }
         if self.builder.scheduling && !self.sql.has_queues() {
@@ -82,7 +85,8 @@ impl Inner {
                 session.scanner.leave_to_queues(index);
             }
         }
-        // Acquire the liveness lock before the session's row refers to it.
+        // Acquire the liveness lock first, so that the session's row can record the lock's key. Other workers use that
+        // key to check whether this worker is alive.
         start_listening(&self.wakeups).await;
         self.wakeups.liveness_lock.add(request.alarm.clone());
         self.insert_session(&mut session, request).await?;
@@ -92,8 +96,8 @@ impl Inner {
         let mut first_turn: TurnRequest<'_> = TurnRequest::new(request.now);
         first_turn.steady = request.steady;
         session.lanes.uncertain = self.share_lanes(&mut session, &first_turn).await.is_err();
-        // Ignore an error here: returning it would drop the session, which would keep its lanes until its lease
-        // expires.
+        // Check whether the clock jumped back before this session opened. Ignore an error: returning it would drop the
+        // session, which would keep its lanes until its lease expires.
         let newest = self.stored_later(&mut session, request.now).await;
         session.clock.last = Some(request.now);
         session.clock.newest = newest.unwrap_or_default();
@@ -200,7 +204,9 @@ impl Inner {
     ) -> Result<()> {
         let failed = |error| store_error(CLOSING, error);
         if self.status_is_stale(session) {
-            // Another worker may have halted the session. Catch up with the row's statement number first.
+            // Another worker may have halted the session, which advances the statement number in the session's row.
+            // Writing the status catches up with that number, so that the closing statement is not rejected as
+            // outdated.
             match self.write_status(session, false).await {
                 Err(Error::SessionLost) => {
                     self.wakeups.liveness_lock.closed();
@@ -216,8 +222,9 @@ impl Inner {
         if let Some(row) = rows.first() {
             let mut own = LockedSession::read(row).map_err(failed)?;
             if !session.in_flight.uncertain {
-                // The row may still list deliveries that have finished since it was written. On a table without the
-                // primary key, searching for them would scan all due deliveries.
+                // Release only the deliveries that are still in flight. The session's row may also list deliveries that
+                // have finished since it was written. Searching for those is needless, and scans all due deliveries if
+                // the deliveries table has no primary key.
                 let held = &session.in_flight.held;
                 own.in_flight.retain(|id| held.contains_key(id));
             }
@@ -255,8 +262,9 @@ impl Inner {
         })
     }
 
-    /// Reads `claims` and the `ctid` of a lease's delivery. Waits up to 500 ms for a transaction that may be completing
-    /// it.
+    /// Reads the fencing counter (`claims`) and the `ctid` of a lease's delivery, which it finds by the lease's due
+    /// time. If a transaction has locked the row and may be completing the delivery, this waits up to 500 ms for the
+    /// outcome.
     pub(crate) async fn row_of(
         &self,
         what: &str,
@@ -275,7 +283,8 @@ impl Inner {
         self.fetch(what, text, binds).await
     }
 
-    /// Returns those of `ids` whose delivery still exists, with any due time or as a dead letter.
+    /// Returns those of `ids` whose delivery still exists. Unlike `row_of`, this also finds a delivery whose due time
+    /// has changed since the claim, or that has become a dead letter.
     pub(crate) async fn locate(&self, ids: &[i64], handlers: &[i16]) -> Result<Vec<i64>> {
         let binds = Binds::default().bind("ids", ids).bind("handlers", handlers);
         let rows = self.fetch(LOOKING, &self.sql.locate, binds).await?;

@@ -10,9 +10,9 @@
 //! 2. Lock every handler row in which the session owns lanes.
 //! 3. Lock the deliveries that the session may have been running. If one is already locked, its handler's
 //!    transaction may still commit. In that case roll back, retry later, and continue with the next dead session.
-//! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for each delivery that
-//!    may have started: every delivery without a key, and the first of each key, unless `AfterCrash` exempts it. From
-//!    its second attempt on, such a delivery backs off as it would after a failure.
+//! 4. Increment `claims` on these deliveries, which invalidates their tokens. Count an attempt for every delivery
+//!    without a key, and the first of each key, unless the crash policy (`AfterCrash`) exempts it. From its second
+//!    attempt on, such a delivery backs off as it would after a failure.
 //! 5. Free the session's lanes and delete its row, which frees its session number.
 //!
 //! The worker that performs the takeover does not receive the deliveries; they are claimed as usual afterwards. If
@@ -43,15 +43,16 @@ use crate::statements::Statement;
 const TAKING_OVER: &str = "take over a session";
 /// The most dead sessions that one sweep takes over.
 const MAX_TAKEOVERS_PER_SWEEP: usize = 32;
-/// A sweep starts no further takeover or halt once it has spent this long on them. Each may scan all due deliveries,
-/// and the session's own lease must not expire meanwhile.
+/// Limits the time that a sweep spends on takeovers or halts: after this long, it starts no further one. Each takeover
+/// or halt may scan all due deliveries, so a long series could let the sweeping session's own lease expire.
 pub(super) const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a failure, takeovers pause for this many times the duration of the failed round, to leave time for
 /// dispatching.
 const BACKOFF_FACTOR: u32 = 10;
 
-/// Begins a transaction that changes lanes. Every worker that acquires lanes waits for the rows that it locks, so a
-/// frozen process must not keep those locks: the server ends the transaction after it has been idle for 500 ms.
+/// Begins a transaction that changes lanes. The transaction locks rows of `handlers`, which every worker needs to
+/// acquire lanes. A frozen process must not keep those locks, so the server ends the transaction after it has been idle
+/// for 500 ms.
 pub(crate) const BEGIN: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '500ms'";
 
@@ -100,7 +101,8 @@ impl HeldRow {
         })
     }
 
-    /// Returns the delivery's handler and key, if it has a key, and its sequence number.
+    /// Returns the input that `may_have_started` needs for this delivery: the pair of handler and ordering key (`None`
+    /// without a key), and the sequence number.
     fn in_its_key(&self) -> (Option<(i16, i64)>, i64) {
         (self.key.map(|key| (self.handler, key)), self.sequence)
     }
@@ -125,7 +127,9 @@ impl<'a> ReleaseReason<'a> {
         Self { crash, now }
     }
 
-    /// The attempts to add to a delivery that may have started, and its new due time if it has one.
+    /// For a delivery that may have started before its worker crashed, returns the number of attempts to add and its
+    /// new due time, if any. Returns `None` if no attempt is counted. `held` is the number of deliveries that the
+    /// crashed session had in flight.
     fn charge(
         &self,
         handler: &HandlerId,
@@ -147,7 +151,7 @@ struct HandlerLanes {
     name: HandlerId,
     /// The lanes that the session owns.
     lanes: LaneSet,
-    /// The new value of the column `owners`, with the session's lanes freed.
+    /// The new value of the handler's column `owners` (one session number per lane), with the session's lanes freed.
     others: Vec<u8>,
 }
 
@@ -165,9 +169,9 @@ impl HandlerLanes {
 }
 
 impl Inner {
-    /// Takes over the sessions whose lease has expired or whose liveness lock has been missing for the grace period,
-    /// and returns how many. A session with a locked delivery, which its handler may be completing, is skipped until
-    /// the next sweep. An error is logged and postpones further takeovers, but does not fail the dispatch cycle.
+    /// Takes over the sessions whose lease has expired or whose liveness lock has been missing for 1.5 seconds, and
+    /// returns how many. A session with a locked delivery, which its handler may be completing, is skipped until the
+    /// next sweep. An error is logged and postpones further takeovers, but does not fail the dispatch cycle.
     pub(crate) async fn take_over_dead(
         &self,
         session: &mut PostgresSession,
@@ -226,8 +230,9 @@ impl Inner {
     ) -> sqlx::Result<bool> {
         connection.run(BEGIN).await?;
         let rows = connection.rows(lock, binds).await?;
-        // All sessions of a process share one liveness lock, so there may be several rows. Pick one pseudo-randomly by
-        // the time, so that a session with a locked delivery cannot block the takeover of the others.
+        // A search by liveness lock can return several sessions, because all sessions of a process share one lock. Pick
+        // one pseudo-randomly, using the current time. If the first were always picked, a locked delivery of that
+        // session would block the takeover of the other sessions.
         let any = usize::from(reason.now.as_micros().to_le_bytes()[0]) % rows.len().max(1);
         let freed = match rows.get(any) {
             Some(row) => {
@@ -321,8 +326,8 @@ impl Inner {
     }
 }
 
-/// Parses the rows of `held_rows`, and keeps the deliveries in lanes that the session still owns. Any others in its
-/// in-flight list may already belong to another session.
+/// Parses the deliveries that an ending session lists as in flight, and keeps those in lanes that it still owns. The
+/// others may already belong to another session.
 fn read_held(rows: &[PgRow], owned: &[HandlerLanes]) -> sqlx::Result<Vec<HeldRow>> {
     let all: std::result::Result<Vec<HeldRow>, _> = rows.iter().map(HeldRow::read).collect();
     let is_owned = |row: &HeldRow| {

@@ -62,8 +62,9 @@ pub(super) fn target_binds(target: &PauseTarget) -> Binds {
 }
 
 impl Inner {
-    /// Reloads the session's set of paused handlers and keys. `shares` is a result row of the statement `shares`, which
-    /// says whether any pauses exist.
+    /// Reloads the session's set of paused handlers and keys. `shares` is a result row of the statement that reads lane
+    /// ownership. Its column `has_pauses` says whether any pauses exist, so the pauses are queried only if there are
+    /// some.
     pub(crate) async fn reload_pauses(
         &self,
         session: &mut PostgresSession,

@@ -17,8 +17,8 @@ pub(crate) struct Candidates {
     pub(crate) before: Timestamp,
     /// The id and the row version (`xmin`) of each event.
     events: VecDeque<(Vec<u8>, i64)>,
-    /// Whether another search could find more events, because this one reached its limit or was made by an earlier
-    /// purge call.
+    /// Whether another search could find more expired events, because this search reached its limit, or because its
+    /// result was left over from an earlier purge call.
     pub(crate) is_partial: bool,
     has_deleted: bool,
 }
@@ -59,8 +59,8 @@ impl Candidates {
         self.events.is_empty()
     }
 
-    /// Whether the purge should continue. It does not search again if none of these events could be deleted, because it
-    /// would find the same locked rows.
+    /// Whether the purge should continue: candidates are left, or another search could find more. The purge does not
+    /// search again if it could delete none of the candidates, because the search would find the same locked rows.
     pub(crate) fn has_more(&self) -> bool {
         !self.is_empty() || (self.is_partial && self.has_deleted)
     }

@@ -2,16 +2,18 @@
 //!
 //! Invariant: an event with a pending or processing delivery keeps its payload.
 //!
-//! - *A publish or an operator adds a delivery meanwhile.* Both lock the event's row, as the first statement here does.
-//!   The second statement sees a delivery that was added before the lock. After the lock, the event is erased and gets none.
+//! - *A publish or an operator adds a delivery meanwhile.* Both lock the event's row. The erasure locks it too, and
+//!   only then checks for deliveries, so it sees any that was added earlier. An event that has been erased gets no new
+//!   delivery.
 //! - *A hand-over or a requeue runs meanwhile.* It changes the delivery's row in place, so every snapshot has the row.
-//! - *Another worker erases the same events.* Locked rows are skipped. If that worker saw this worker's delivery as
-//!   unfinished, neither erases the event, and the next purge does.
+//! - *Another worker erases the same events.* Each worker skips the events that the other has locked. The worker with
+//!   the lock may still see a delivery as unfinished that the other has just completed. Then neither erases the event,
+//!   and the next purge does.
 //!
 //! To find the events that still need their payloads, the store scans the deliveries table if it is small. Otherwise it
-//! looks up each event's deliveries through indexes, as `operate/locate` does. A lookup misses a delivery that release
-//! 0.1.0 or a manual `UPDATE` has delayed. The store therefore checks for those once per pass over all events, and
-//! falls back to scanning if it finds one.
+//! looks up each event's deliveries through indexes, as `operate/locate` does. Such a lookup misses a delivery whose
+//! due time was changed by release 0.1.0 or by a manual `UPDATE`. So each time the store goes through all events, it
+//! checks once for such deliveries, and scans the table if it finds one.
 
 use std::sync::MutexGuard;
 
@@ -69,8 +71,8 @@ impl Inner {
             if by_lookup {
                 binds = binds.bind("keys", keys);
             }
-            // The statement is not prepared, because only a custom plan for these ids matches the deliveries against a
-            // hash table of them.
+            // Do not prepare the statement, so that the server plans it with the actual ids. Only then does the server
+            // put the ids into a hash table. A cached plan would compare each delivery with the whole list.
             let erased = query(&erase, binds)
                 .persistent(false)
                 .execute(&mut *tx)

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use relaybus::{clock::Timestamp, store::TurnRequest};
 
-/// How long after a backward jump each sweep repeats the adjustment. Transactions are assumed to end within this time.
+/// How long after a backward clock jump each sweep corrects due times again. The jump moves due deliveries into the
+/// future, and the worker makes them due again. But the worker cannot see the deliveries of a transaction that was open
+/// during the jump until it commits. Such transactions are assumed to end within this period.
 const RECHECK_PERIOD: Duration = Duration::from_secs(600);
-/// Deliveries stored between the last dispatch cycle and a backward jump are assumed to be stamped at most this much
-/// later than that cycle.
+/// The assumed maximum time between a worker's last dispatch cycle and a backward clock jump. Deliveries that were
+/// stored in that gap are due later than the last time that the worker saw. So the worker corrects due times up to the
+/// time of that cycle plus this duration.
 const SINCE_THE_LAST_TURN: Duration = Duration::from_secs(60);
 
 /// A session's observations of the server's clock, from which it detects backward jumps.
@@ -15,17 +18,20 @@ const SINCE_THE_LAST_TURN: Duration = Duration::from_secs(60);
 pub(crate) struct ClockWatch {
     /// The time of the last dispatch cycle, or of the session's opening before the first cycle.
     pub(crate) last: Option<Timestamp>,
-    /// The storage time of the newest event, if it was in the future when the session opened. The first cycle clears
-    /// it.
+    /// The storage time of the newest event, if it was in the future when the session opened, which shows that the
+    /// clock had jumped back. The first dispatch cycle clears it.
     pub(crate) newest: Option<Timestamp>,
-    /// Set after a backward jump: the monotonic time until which sweeps repeat the adjustment, and the latest due time
-    /// that they adjust.
+    /// Set while sweeps must correct due times after a backward clock jump. The first value is the monotonic time at
+    /// which they stop. The second is the latest due time that they correct.
     recheck: Option<(Timestamp, Timestamp)>,
 }
 
 impl ClockWatch {
-    /// Records the time of a dispatch cycle. Returns `None` unless the cycle must adjust due times. Otherwise returns
-    /// the time from which the clock went back, if this cycle detected the jump, and the latest due time to adjust.
+    /// Records the time of a dispatch cycle. Returns `Some` if the cycle must correct due times after a backward clock
+    /// jump: when it detects the jump, and at the sweeps that follow.
+    ///
+    /// The first value is the latest time seen before the jump, or `None` if an earlier cycle detected the jump. The
+    /// second value is the latest due time to correct.
     pub(crate) fn observe(
         &mut self,
         turn: &TurnRequest<'_>,

@@ -1,16 +1,18 @@
-//! Low-water marks, at which scans start while vacuum is held back. This is pure state without I/O.
+//! Low-water marks: the times at which index scans start while vacuum cannot remove completed deliveries. This is pure
+//! state without I/O.
 //!
 //! An old snapshot keeps the index entries of completed deliveries alive, so a scan from the beginning visits every one
 //! of them. One statement, the *survey*, moves the marks forward over those entries once.
 //!
-//! **Invariant:** in the survey's snapshot, no pending delivery of a handler is due before its mark, and no session's
-//! lease ends before the sessions' mark. A mark ignores lanes, leases and pauses, so a release, a takeover or a resume
-//! cannot invalidate it. These things can, and the next survey accounts for each:
+//! **Invariant:** in the survey's snapshot, no pending delivery of a handler is due before its mark, and no lease ends
+//! before the separate mark for the sessions table. A mark ignores lanes, leases and pauses, so a release, a takeover
+//! or a resume cannot invalidate it. These things can, and the next survey accounts for each:
 //!
 //! - *An insert commits late, or with a due time in the past.* The survey reads new rows by id, which no clock affects.
-//!   It remembers the open transactions, and when one has ended, it reads every id that this one may have drawn.
-//! - *An admin action requeues or hands over deliveries.* Each step is counted in its own transaction. When the count
-//!   has changed, the survey is *full*: it starts at the beginning.
+//!   It remembers which transactions were open. When one has ended, it rereads every delivery id that this transaction
+//!   may have inserted.
+//! - *An admin action requeues or hands over deliveries.* Each of the action's transactions increments a count in the
+//!   audit log. When the count has changed, the survey is *full*: it starts at the beginning.
 //! - *The clock goes back*, and workers move due times with it. The survey is then full too.
 //! - *A failover undoes completions.* The first survey on the new server is full.
 //! - *Rows are edited by hand.* A survey is full every five minutes.
@@ -26,13 +28,15 @@ use crate::postgres::encoding::args::{Binds, Time};
 
 /// The low-water mark of a scan that skips nothing.
 pub(crate) const NO_MARK: Timestamp = Timestamp::from_micros(i64::MIN);
-/// Low-water marks stay at least this far in the past, so that a claim finds a newly published event without waiting
-/// for the marks to be recomputed.
+/// Low-water marks stay at least this far in the past. An event's timestamp is slightly older than its commit, and this
+/// margin normally keeps that timestamp after the marks. A claim then finds a new event before the next survey.
 const MARGIN: Duration = Duration::from_secs(1);
-/// How often the marks are recomputed from the beginning, which picks up rows that were edited by hand.
+/// A survey normally moves the low-water marks forward from their old values. At this interval it recomputes them from
+/// the beginning, which picks up rows that were edited by hand.
 const FULL_EVERY: Duration = Duration::from_secs(300);
-/// How many of the most recently drawn ids the first survey (the query that computes the marks) treats as possibly
-/// uncommitted.
+/// A survey (the query that computes the low-water marks) must look at deliveries that were uncommitted during the
+/// previous one. The first survey cannot know their ids, and assumes that they are among this many most recently
+/// allocated delivery ids.
 const FIRST_OVERLAP: i64 = 1_000;
 
 /// One handler's low-water marks: none of its pending unkeyed or keyed deliveries is due before the respective time.
@@ -41,7 +45,7 @@ pub(crate) struct LowWaterMark {
     pub(crate) unkeyed: Timestamp,
     pub(crate) keyed: Timestamp,
     /// No publisher or operator has changed the keyed deliveries due before this time since the marks were last
-    /// computed.
+    /// computed. Sweeps must reread the keyed deliveries from this time on.
     pub(crate) changed: Timestamp,
 }
 
@@ -50,18 +54,22 @@ pub(crate) struct LowWaterMark {
 pub(crate) struct LowWaterMarks {
     handlers: HashMap<i16, LowWaterMark>,
     sessions: Option<Timestamp>,
-    /// The lowest number of an admin action that can still make changes.
+    /// Surveys detect admin actions by counting the steps in the audit log, from the entry with this number on. The
+    /// first survey chooses a number at or below the oldest unfinished action, which may still requeue deliveries.
+    /// Later surveys keep the number, so that their counts are comparable.
     first_action: Option<i64>,
-    /// The total number of steps of the admin actions from `first_action` on. A change forces a full survey.
+    /// How many steps (transactions) the admin actions from `first_action` on have committed. A step can make
+    /// deliveries pending before the marks, so when this count changes, the marks are recomputed from the beginning.
     steps: Option<i64>,
     /// The server's start time, which reveals a restart or a failover.
     pub(crate) server: String,
-    /// The value of the sequence of delivery ids at the last two surveys, oldest first. A transaction that the last
-    /// survey did not see has ids above the earlier value. The later value would not be safe, because a transaction can
-    /// draw from the sequence before it is assigned a transaction id.
+    /// The last allocated delivery id at each of the last two surveys, oldest first. The next survey looks for new
+    /// deliveries among the ids above the older value. The newer value would not be safe, because a transaction can
+    /// allocate a delivery id before it has a transaction id. The last survey would then have counted that delivery id
+    /// without listing the transaction in `writers`.
     numbers: [i64; 2],
-    /// The transactions that were open at the last survey, each with a lower bound on the delivery ids that it has
-    /// drawn.
+    /// The transactions that were open at the last survey, each with a lower bound on the ids of the deliveries that it
+    /// may have inserted. Once such a transaction has ended, the next survey checks the deliveries above that bound.
     writers: HashMap<i64, i64>,
     surveyed_at: Option<Timestamp>,
     full_at: Timestamp,

@@ -5,7 +5,7 @@ use relaybus::clock::Timestamp;
 /// The lower and upper bound on the rows that one scan of a handler's keyed deliveries reads. Scans grow toward the
 /// upper bound while they find no claimable key.
 pub(crate) const KEYED_ROWS: (usize, usize) = (32, 1_024);
-/// The most keys that one key lookup (`KeyLookup`) reads.
+/// The most ordering keys whose heads one query reads from the index on keys (see `KeyLookup`).
 pub(crate) const MAX_KEYS: usize = 256;
 
 /// A position in the due order of deliveries (due time, then id). A scan reads the rows after this position.
@@ -57,7 +57,7 @@ pub(crate) struct ClaimOptions {
     pub(crate) now: Timestamp,
     /// Starts a sweep, unless one is running or sweeps are backing off after a failure.
     pub(crate) sweep: bool,
-    /// Whether the dispatcher has left out the handlers that no wake-up has named.
+    /// Whether the claim covers only the handlers that a wake-up has named, and leaves out others that have free slots.
     pub(crate) is_partial: bool,
 }
 
@@ -73,16 +73,18 @@ pub(crate) struct ScanRange {
 pub(crate) struct KeyLookup {
     pub(crate) after: i64,
     pub(crate) keys: usize,
-    /// Where the next lookup continues. Set once this lookup has returned.
+    /// Where the handler's next lookup of ordering keys continues. Set once this lookup has returned.
     pub(crate) next: Option<NextKeys>,
 }
 
-/// Where a handler's next key lookup starts, and how many keys it reads.
+/// Where the next *key lookup* of a handler starts, and how many keys it reads. A key lookup finds claimable ordering
+/// keys by reading their heads in key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NextKeys {
     /// The lookup starts after this key. `None` if the previous lookup reached the last key.
     pub(crate) after: Option<i64>,
-    /// The minimum number of keys to read: twice as many as last time if no key was due, and otherwise 0.
+    /// The minimum number of keys to read. If the previous lookup found no claimable key, this is twice that lookup's
+    /// size, to get past blocked keys quickly. Otherwise it is 0.
     pub(crate) keys: usize,
 }
 
@@ -108,7 +110,9 @@ impl HandlerScan {
         }
     }
 
-    /// Records the result of the key lookup: it read `keys` keys, ending with `last`, and `due` of them can be claimed.
+    /// Records the result of a [`KeyLookup`]: it read `keys` ordering keys, ending with the key `last`, and `due` of
+    /// them can be claimed. If the lookup read as many keys as it asked for, the next lookup continues after `last`. If
+    /// `due` is 0, the next lookup asks for twice as many keys.
     pub(crate) fn record_lookup(&mut self, keys: usize, last: Option<i64>, due: usize) {
         if let Some(lookup) = &mut self.keys {
             lookup.next = Some(NextKeys {
@@ -136,15 +140,20 @@ pub(crate) struct ScanPlan {
     pub(crate) continued: Vec<ContinuedKey>,
     pub(crate) limit: usize,
     pub(crate) now: Timestamp,
-    /// Whether recent cycles found no keyed deliveries, so that the cheaper unkeyed statement may be enough.
+    /// Whether recent cycles found no keyed deliveries, so that the cheaper SQL statement, which claims only deliveries
+    /// without a key, may be enough.
     pub(crate) only_unkeyed: bool,
-    /// Whether the keys whose runs have just ended are likely to have enough further events to fill a claim.
+    /// Whether the keys in `continued` are expected to fill the claim by themselves, so that the cycle can skip the
+    /// scan for other ordering keys. It is true initially, and later if the last claim that continued keys took no key
+    /// from a scan, and returned at least as many runs as it continued keys, or reached its limit.
     pub(crate) keys_run_deep: bool,
-    /// How many handlers further along the rotation the next cycle starts, unless this cycle hits the claim limit.
+    /// Cycles take the session's handlers in rotation. The next cycle starts this many handlers further along, unless
+    /// this cycle hits the claim limit.
     pub(crate) step: usize,
     /// Whether a handler that did not fit into this cycle may have more due deliveries.
     pub(crate) leaves_more: bool,
-    /// How many handlers the current rotation of normal cycles still has to scan after this cycle.
+    /// How many handlers still await their scan after this cycle. One cycle may cover only some of the session's
+    /// handlers, so normal (non-sweep) cycles take them in rotation until each has been scanned once.
     pub(crate) unseen: usize,
 }
 
@@ -160,8 +169,8 @@ impl ScanPlan {
         self.limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1).max(longest)
     }
 
-    /// Adds keys that the claim takes directly. If they are likely to fill a handler's slots or the whole claim, the
-    /// scan for further keys is skipped.
+    /// Sets the ordering keys that the claim is given by name, such as those whose run has just ended. If they are
+    /// likely to fill a handler's slots or the whole claim, the scan for further keys is skipped.
     pub(crate) fn continue_keys(&mut self, keys: Vec<ContinuedKey>) {
         let may_fill = self.keys_run_deep && !keys.is_empty();
         for scan in self.handlers.iter_mut().filter(|_| may_fill) {
@@ -176,15 +185,22 @@ impl ScanPlan {
         self.continued = keys;
     }
 
-    /// Whether the cycle can claim only unkeyed deliveries, and merely check whether a keyed delivery is due.
+    /// Whether the cycle should use the cheaper statement, which claims only unkeyed deliveries and merely checks
+    /// whether a keyed delivery is due.
     pub(crate) fn want_only_unkeyed(&self) -> bool {
         self.only_unkeyed && self.continued.is_empty()
     }
 
-    /// Returns the continued keys from which the claim took everything it could. Keys that may have been
-    /// left out for lack of a slot are excluded. If one of a handler's other keys got a slot, its continued keys count
-    /// as served. They rank before the others, except for a key that starts at its head and that the scan also found.
-    /// If such a key got no slot, the cursor stays in place and the next scan finds it again.
+    /// Returns the keys in `continued` that the next claim need not look up again, because this claim took all it could
+    /// from them. A key qualifies in two cases:
+    ///
+    /// - Its handler had a slot left over, and the claim reached neither its limit on runs nor its byte limit.
+    /// - The claim gave one of the handler's slots to a key that only the scan found. Keys in `continued` normally get
+    ///   their slots before such a key.
+    ///
+    /// The second case has an exception: a continued key with `after` = -1 has no priority if the scan found it too.
+    /// Returning that key is still safe. If it got no slot, the scan's cursor stays in place, and the next scan finds
+    /// the key again.
     pub(crate) fn exhausted(&self, result: &ScanResult) -> Vec<(usize, i64)> {
         let is_cut = result.hit_byte_limit || result.runs() >= self.limit;
         let had_its_turn = |key: &&ContinuedKey| {
@@ -208,7 +224,9 @@ pub(crate) struct KeyedResult {
     pub(crate) last: Cursor,
     /// The number of keys whose head could be claimed, whether or not it got a slot.
     pub(crate) heads: usize,
-    /// The number of distinct keys in other sessions' lanes. Counted only for a scan of the maximum size.
+    /// How many distinct ordering keys among the scanned rows belong to other sessions' lanes. A [`KeyLookup`] would
+    /// have to visit those keys without being able to claim them, so it replaces the scan by due time only if they are
+    /// few. Counted only for a scan with the maximum row limit.
     pub(crate) foreign_keys: usize,
 }
 
@@ -220,7 +238,8 @@ pub(crate) struct HandlerResult {
     pub(crate) last: Option<Cursor>,
     /// The number of keys of which a run was claimed.
     pub(crate) keys: usize,
-    /// Whether one of those keys came from the scan, rather than from the continued keys (`ScanPlan::continued`).
+    /// Whether one of the claimed keys was discovered by the scan, rather than given to the claim by name
+    /// (`ScanPlan::continued`).
     pub(crate) has_new_key: bool,
     pub(crate) scan: Option<KeyedResult>,
 }

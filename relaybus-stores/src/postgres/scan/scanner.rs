@@ -1,4 +1,5 @@
-//! Plans the scan of the next dispatch cycle (turn): which handlers, from which position, and how many rows.
+//! Plans how the next dispatch cycle (turn) scans for due deliveries: for which handlers, from which position in due
+//! order (the *cursor*), and how many rows.
 //!
 //! This is pure state without I/O. A turn gets its plan from [`Scanner::plan`], the server runs the scan, and
 //! [`Scanner::record`] records the result. If a turn fails, the same scan is planned again.
@@ -8,24 +9,26 @@
 //! 1. *Continue from the cursor.* If a scan returned as many rows as it requested, the next scan starts after its
 //!    last row. Otherwise the next scan starts slightly before the current time.
 //! 2. *Sweep regularly.* Deliveries that commit late or are released end up before the cursor. So a sweep starts at
-//!    least once per second, and scans each handler from beginning to end in separate turns. While claims are full,
-//!    every second turn is a normal one. If a turn of a sweep fails, the sweep ends and the interval before the
-//!    next sweep doubles. Completions and lease renewals must not be blocked by a scan that exceeds the statement
-//!    timeout. A sweep that a partial claim begins covers only its handlers, so it does not postpone the sweep of all.
+//!    least once per second, and scans each handler from beginning to end in separate turns. While turns may be leaving
+//!    due deliveries unclaimed, the sweep uses only every second turn. If a turn of a sweep fails, the sweep ends and
+//!    the interval before the next sweep doubles. Otherwise a scan that keeps timing out would block the completions
+//!    and lease renewals in the same statement. A sweep of only some handlers does not postpone the next sweep of all.
 //! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
 //!    deliveries, from each. The next turn starts after the handlers that were served.
-//! 4. *Keep full claims cheap.* While claims are full, a few handlers are enough to fill the next one. If no
-//!    deliveries with a key were found, only every eighth claim checks for them.
+//! 4. *Keep full claims cheap.* A claim is *full* if it gets as many runs as its limit allows. While claims are full, a
+//!    few handlers are enough to fill the next one. If no deliveries with a key were found, only every eighth claim
+//!    checks for them.
 //! 5. *Skip blocked keys.* Scanning deliveries with a key discovers keys. If a scan finds no claimable key, the
 //!    next scan reads twice as many rows. If even the largest scan finds none, deliveries queued behind blocked
 //!    keys are hiding the rest. The search then looks up the first delivery of each key, one key at a time, until
 //!    the next sweep tries a scan again.
-//! 6. *Claim freed keys directly*, from their first delivery, regardless of the cursor. While such keys fill the
-//!    claims, the scan for other keys is skipped.
-//! 7. *Start at the low-water marks*, while there are any. A blocked key would hold its handler's mark back, so a sweep
-//!    then also skips the keyed deliveries that earlier sweeps have passed. Rule 6 finds those when their key's run
-//!    ends. They are swept again after a late commit, an admin action or a change of lanes, and if a freed key is not
-//!    claimed between two sweeps.
+//! 6. *Claim freed keys directly.* A key is *freed* when its run ends. Such keys are claimed from their first delivery,
+//!    regardless of the cursor. While such keys fill the claims, the scan for other keys is skipped.
+//! 7. *Skip completed deliveries that vacuum cannot remove*, by starting at the positions from `low_water_marks`. The
+//!    pending deliveries of a blocked key keep the low-water mark from advancing. So while marks are in use, a sweep
+//!    also skips the keyed deliveries that earlier sweeps found claimed or blocked. Rule 6 claims the skipped
+//!    deliveries when their key's run ends. A sweep reads them again after a late commit, an admin action or a change
+//!    of lanes, and if a freed key is not claimed between two sweeps.
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
 //! randomized tests in `starvation_tests` check this.
@@ -46,18 +49,21 @@ use super::plan::{
 };
 use super::sweep::SweepSchedule;
 
-/// How far back a scan starts after the previous one has caught up, if the age of the oldest open transaction is
-/// unknown.
+/// After a scan has reached the end of the due deliveries, the next scan starts in the past, to find deliveries that
+/// commit late. It goes back this far if the age of the oldest open transaction is unknown.
 const LOOK_BACK: Duration = Duration::from_secs(30);
-/// How much earlier than the start of its transaction an event's timestamp may be. This allows for clock skew and for
-/// time that the publisher spent waiting.
+/// To find deliveries that commit late, scans go back to the start of the oldest open transaction, and this much
+/// further. An event's timestamp can be earlier than that start, because of clock skew or time that the publisher spent
+/// waiting.
 const LOOK_BACK_MARGIN: Duration = Duration::from_secs(1);
 /// The most handlers that one claim scans.
 const WINDOW: usize = 64;
-/// While claims are full, a claim scans only the handlers that are expected to fill it, plus this many.
+/// After a claim that reached its limit, the next claim scans only as many handlers as are expected to fill it, plus
+/// this many.
 const SPARE_HANDLERS: usize = 4;
-/// The smallest share of a claim that a handler gets when several handlers have a backlog. Deliveries that were
-/// published together are then read together, and no handler waits for the whole backlog of another.
+/// When several handlers have a backlog, a claim's limit is divided among them, so that no handler waits for the whole
+/// backlog of another. Each share is at least this many rows, so that deliveries that were published together are still
+/// read together.
 const FAIR_ROWS: usize = 20;
 /// While claims are filled by unkeyed deliveries alone, only one claim in this many checks for due keyed deliveries.
 const KEYED_CHECK_EVERY: u8 = 8;
@@ -68,9 +74,10 @@ const MAX_FREED: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct Scanner {
     handlers: Vec<Cursors>,
-    /// The position in the handler rotation at which the next cycle starts: one for normal cycles, one for sweeps.
+    /// A cycle may scan only some handlers, so the handlers take turns. These are the positions in the handler list at
+    /// which the next normal cycle and the next sweep cycle start, indexed by `Pass`.
     first: [usize; 2],
-    /// How many handlers the current rotation of normal cycles has not scanned yet.
+    /// How many handlers normal (non-sweep) cycles still have to scan before each handler has been visited once.
     unseen: usize,
     sweep: SweepSchedule,
     /// The kind of the last cycle.
@@ -81,9 +88,11 @@ pub(crate) struct Scanner {
     last_claim_was_full: bool,
     /// Whether the last claim found no keyed deliveries.
     only_unkeyed: bool,
-    /// See `ScanPlan::keys_run_deep`.
+    /// Whether the keys whose runs have just ended are likely to have enough further deliveries to fill a claim. A
+    /// claim can then skip the scan for other keys (rule 6).
     keys_run_deep: bool,
-    /// The number of claims that have skipped the check for keyed deliveries since the last one that made it.
+    /// How many claims have skipped the check for due keyed deliveries. The count wraps to 0 at `KEYED_CHECK_EVERY`,
+    /// and that claim runs the check (rule 4).
     keyed_checks_skipped: u8,
     /// The start of the oldest transaction that was open at the last sweep, minus a safety margin. `None` if unknown.
     open_since: Option<Timestamp>,
@@ -110,8 +119,9 @@ impl Scanner {
             return ScanPlan::default();
         }
         let pass = self.choose_pass(&mut free, claim);
-        // Normal cycles and sweep cycles each have their own position in the rotation. With a shared one, each kind
-        // would get the same handlers every time while the two alternate.
+        // A cycle may scan only some handlers, so the handlers take turns. Normal cycles and the cycles of a sweep each
+        // keep their own position in that rotation. With a shared position, each kind would get the same handlers every
+        // time while the two kinds alternate.
         let first = self.first[pass as usize] % free.len();
         free.rotate_left(first);
         let has_backlog = |one: &&Capacity| self.handlers[one.handler].has_backlog;
@@ -237,8 +247,11 @@ impl Scanner {
             || all.any(|handler| handler.next_keys.after.is_some())
     }
 
-    /// Advances the handler rotation past the handlers that this cycle served, and returns their number. The rotation
-    /// stays in place if the cycle detected due keyed deliveries without scanning them.
+    /// Moves the starting point of the rotation in which handlers take turns at being scanned first. Returns how many
+    /// of the plan's handlers count as visited.
+    ///
+    /// If the cycle detected due keyed deliveries without scanning them, the starting point stays, so that the next
+    /// cycle scans the same handlers.
     fn advance_rotation(
         &mut self,
         plan: &ScanPlan,
@@ -261,9 +274,11 @@ impl Scanner {
             KeyedScan::Probed { is_due } => !is_due,
             KeyedScan::Scanned => plan.handlers.iter().all(HandlerScan::scans_keyed),
         };
-        // A scan that is full of other sessions' rows may hide rows in this session's lanes.
+        // A scan of keyed deliveries also reads other sessions' lanes. If it returned many rows, it may have stopped
+        // before it reached rows in this session's lanes.
         let may_be_owned = |scan: &KeyedResult| scan.owned > 0 || scan.rows >= KEYED_ROWS.0;
-        // If the next cycle continues a sweep of keyed deliveries, it needs the statement that can claim them.
+        // If the next cycle continues a sweep of keyed deliveries, this function must return `false`. Otherwise that
+        // cycle would use the cheaper SQL statement `turn_unkeyed`, which cannot claim deliveries with a key.
         let awaits_sweep = |scan: &HandlerScan| self.handlers[scan.handler].swept_keyed.is_some();
         let is_swept_next = self.sweep.is_running && plan.pass == Pass::Normal;
         checked
@@ -272,8 +287,9 @@ impl Scanner {
             && !(is_swept_next && plan.handlers.iter().any(awaits_sweep))
     }
 
-    /// Returns the cursor from which a handler is scanned once it has caught up: just before the start of the oldest
-    /// open transaction. A delivery that commits later either lies after this cursor or is found by the next sweep.
+    /// Returns where a handler's next scan starts after a scan has reached the end of its due deliveries: just before
+    /// the start of the oldest open transaction. A delivery that commits later either lies after this cursor or is
+    /// found by the next sweep.
     fn caught_up_cursor(&self, now: Timestamp) -> Cursor {
         let from = self.open_since.unwrap_or_else(|| now.before(LOOK_BACK));
         Cursor::new(from.min(now), 0)
@@ -302,8 +318,9 @@ impl Scanner {
         self.handlers[handler].set_mark(mark);
     }
 
-    /// Whether the last cycle was a sweep that started at a low-water mark, and so may have skipped the deliveries of a
-    /// freed key.
+    /// Whether another cycle must follow to claim the keys whose run has ended (`freed`). A sweep cycle does not claim
+    /// these keys directly. If their handler has a low-water mark, the sweep's scan can miss them too, because it skips
+    /// the keyed deliveries that earlier sweeps have seen.
     pub(crate) fn has_skipped_keys(&self) -> bool {
         let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
         self.last == Pass::Sweep && self.freed.keys().any(is_marked)
@@ -321,7 +338,8 @@ impl Scanner {
     pub(crate) fn key_freed(&mut self, handler: usize, key: i64, lane: u8) {
         self.freed.insert((handler, key), (lane, false));
         if self.freed.len() > MAX_FREED {
-            // There are too many keys to remember. Restart the keyed scans from the beginning, which finds them all.
+            // The session cannot remember more keys whose run has ended, and their next deliveries may lie before the
+            // scan cursors. Restart the scans of keyed deliveries from the beginning, which finds them all.
             self.freed.clear();
             for handler in &mut self.handlers {
                 handler.keyed = Cursor::START;
@@ -330,13 +348,15 @@ impl Scanner {
         }
     }
 
-    /// Forgets a freed key, because a claim has taken its next run or found nothing to take.
+    /// Stops claiming an ordering key directly, by removing it from `freed`. Call this when a claim has taken the key's
+    /// next run, or has found nothing to take.
     pub(crate) fn key_claimed(&mut self, handler: usize, key: i64) {
         self.freed.remove(&(handler, key));
     }
 
-    /// Returns up to `limit` freed keys for this cycle to claim directly, and forgets those in lanes that the session
-    /// has lost. Returns none for a sweep cycle, which finds keys by scanning.
+    /// Returns up to `limit` ordering keys whose run has ended, for this cycle to claim by name, because their next
+    /// deliveries may lie before the scan cursor. Forgets such keys in lanes that the session has lost. Returns none
+    /// for a cycle of a sweep, which finds keys by scanning.
     pub(crate) fn freed_keys(
         &mut self,
         plan: &ScanPlan,

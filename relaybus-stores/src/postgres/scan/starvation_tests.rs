@@ -242,7 +242,8 @@ impl World {
         result
     }
 
-    /// Returns the keys to claim directly: those found by key lookups, and those whose run ended earlier.
+    /// Returns the ordering keys that the claim takes directly, without finding them in its scan: the claimable keys
+    /// from each handler's key lookup, and the keys whose run has ended.
     fn keys(&mut self, plan: &mut ScanPlan) -> Vec<ContinuedKey> {
         let mut all = Vec::new();
         for scan in &mut plan.handlers {

@@ -1,4 +1,5 @@
-//! Decides when a sweep begins, and backs off after a failed one. See rule 2 in `scanner`.
+//! Decides when a session begins a sweep, which rescans all due deliveries for any that committed late or were
+//! released. After a failed sweep, it waits longer before the next.
 
 use std::time::Duration;
 
@@ -18,11 +19,12 @@ pub(super) struct SweepSchedule {
     /// handlers.
     swept_at: Option<Timestamp>,
     all_swept_at: Option<Timestamp>,
-    /// The longer interval between sweeps that applies from a failure until a sweep has finished.
+    /// Replaces `SWEEP_INTERVAL` after a sweep has failed, and doubles with each further failure, up to
+    /// `MAX_SWEEP_INTERVAL`. It is cleared when a sweep finishes.
     backoff: Option<Duration>,
     pub(super) is_running: bool,
-    /// Whether the last cycle was part of a sweep and has not returned a result. The next cycle treats that as a
-    /// failure.
+    /// Set when a dispatch cycle plans a scan for the sweep, and cleared when the scan's result is recorded. If it is
+    /// still set at the next cycle, the sweep has failed.
     pub(super) awaits_result: bool,
 }
 
@@ -38,7 +40,8 @@ impl SweepSchedule {
         let interval = self.backoff.unwrap_or(SWEEP_INTERVAL);
         let is_over = |last: Timestamp| claim.now < last || claim.now.since(last) >= interval;
         let is_time = match claim.is_partial {
-            // No partial sweep during a backoff: its success would end a backoff that another handler caused.
+            // During the backoff after a failed sweep, only a claim for all handlers may start a sweep. A partial sweep
+            // could leave out the handler whose scan failed, succeed, and so end the backoff too early.
             true => self.backoff.is_none() && self.swept_at.is_none_or(is_over),
             false => self.all_swept_at.is_none_or(is_over),
         };

@@ -1,8 +1,9 @@
 //! Upgrading tables that are in use.
 //!
 //! Invariant: no publisher or worker waits for the upgrade longer than one lock timeout (see `schema`), and a starting
-//! process waits only for the steps that its code cannot run without. Which other steps are missing is read from
-//! PostgreSQL's system catalog.
+//! process waits only for the steps that its code cannot run without. The remaining steps, such as index builds, are
+//! optional. `setup` runs them in the background, whereas `complete_setup` waits for them. The store reads from
+//! PostgreSQL's system catalog which optional steps are missing.
 //!
 //! Interleavings:
 //! - *A long transaction uses a table.* The `ALTER TABLE` times out, which frees everyone queued behind
@@ -10,12 +11,13 @@
 //! - *Several processes start at once.* One takes the upgrade lock. The others poll for it: a blocked lock
 //!   statement would hold a snapshot, and a concurrent index build waits for older snapshots. They start
 //!   as soon as the tables are usable, without waiting for indexes.
-//! - *The upgrading process stops or dies.* Its lock ends with its connection, and a polling process or the next `setup`
-//!   continues. It drops an invalid index concurrently, because a plain `DROP INDEX` would stall writers behind a dump.
+//! - *The upgrading process stops or dies.* Its lock ends with its connection, and a polling process or the next
+//!   `setup` continues. If an interrupted build has left an invalid index, the upgrade drops that index concurrently. A
+//!   plain `DROP INDEX` would wait for long readers such as `pg_dump`, and writers would queue behind it.
 //! - *An index is being built without the upgrade lock*, by a migration tool or by the backend of a dead process. That
 //!   index is invalid until it is finished, so the upgrade polls until the build has ended.
-//! - *The backfill updates a delivery that a worker has claimed.* The row moves, and the worker finds it
-//!   again by its index entry, as after a table rewrite (see `settle`). The backfill skips locked rows.
+//! - *The upgrade fills a new column in a delivery that a worker has claimed.* That changes the row's physical
+//!   location, so the worker finds it again through the index (see `settle`). The upgrade skips locked rows.
 //!
 //! The upgrade lock is transaction-scoped and held by an idle transaction on a connection of its own,
 //! so it also works through a pooler in transaction mode.
@@ -41,15 +43,17 @@ use crate::postgres::sql::BEGIN;
 use crate::revision::{REVISION, session_revisions};
 
 const UPGRADING: &str = "upgrade the tables";
-/// The first key of the advisory lock that an upgrade holds. It differs from the key of the lock for creating tables,
-/// because older releases wait for that lock in a blocking statement.
+/// The first of the two keys of the advisory lock that a schema upgrade holds. The upgrade cannot reuse `SETUP_LOCK`,
+/// under which tables are created, because older releases wait for `SETUP_LOCK` in a blocking statement. That statement
+/// holds a snapshot, and a concurrent index build waits for older snapshots, so each would wait for the other.
 const UPGRADE_LOCK: i32 = 0x7262_7570;
-/// Used instead of [`UPGRADE_LOCK`] when only the objects for scheduling are added, because that must not wait for
-/// another process's index builds.
+/// The advisory lock that replaces [`UPGRADE_LOCK`] when `setup` only adds the objects for `scheduling(true)`. A
+/// service cannot start without these objects, and another process may hold [`UPGRADE_LOCK`] for the whole of a long
+/// index build.
 const SCHEDULING_LOCK: i32 = 0x7262_7571;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
-/// How long one step is retried before `setup` fails.
+/// How long `setup` retries one step of a schema upgrade, for example after lock timeouts, before it fails.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The SQLSTATEs after which a step is retried: a lock timeout, a deadlock, a serialization failure, and the unique
 /// violation that occurs when another connection creates the same table first.
@@ -91,7 +95,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The steps that remain until the end of `stage`, with the indexes last.
+    /// Returns the schema changes that are still missing, up to and including those of the upgrade's `stage`. Index
+    /// builds come last.
     async fn pending(&self, stage: Stage) -> Result<Vec<Step>> {
         self.pending_from(self.existing_marker().await?.revision, stage)
             .await
@@ -129,7 +134,8 @@ impl Inner {
         Ok(pending)
     }
 
-    /// Applies the pending steps, or waits while another process applies them.
+    /// Applies the missing schema changes up to and including those of `stage`, or waits while another process applies
+    /// them.
     async fn upgrade_to(&self, stage: Stage) -> Result<()> {
         let work = async {
             let mut backoff = POLL_INTERVAL;
@@ -143,7 +149,8 @@ impl Inner {
                 };
                 if let Some(lock) = self.try_lock(class).await? {
                     let applied = self.apply_pending(stage).await;
-                    // A failed commit means a lost connection, which also releases the lock.
+                    // Release the upgrade's advisory lock by ending the transaction that holds it. Ignore a failed
+                    // commit: it means that the connection is lost, which releases the lock too.
                     let _ = lock.commit().await;
                     return applied;
                 }
@@ -186,7 +193,9 @@ impl Inner {
         let pool = self.internal_pool().await?;
         let mut tx = pool.begin_with(BEGIN).await.map_err(failed)?;
         let key = key_lock_id(key_hash(&self.names.table("")));
-        // A simple query leaves no portal open, whose snapshot an index build would wait for.
+        // This transaction stays idle for the whole upgrade to hold the lock, so disable its timeouts. Use the simple
+        // query protocol, because the extended one leaves a portal open, whose snapshot a concurrent index build would
+        // wait for.
         let text = format!(
             "set_config(name, '0', true) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'transaction_timeout'); \
              SELECT pg_try_advisory_xact_lock({class}, {key})"
@@ -201,7 +210,7 @@ impl Inner {
     /// settings.
     async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
-        // Detached, so that the settings below never return to the pool.
+        // Detach the connection from the pool, so that no other statement gets it with its timeouts disabled.
         let pool = self.internal_pool().await?;
         let mut connection = pool.acquire().await.map_err(failed)?.detach();
         if self.link.features().settings {
@@ -238,7 +247,9 @@ impl Inner {
 
     async fn apply(&self, connection: &mut PgConnection, step: Step) -> sqlx::Result<()> {
         if let Some(name) = step.index() {
-            // A concurrent build releases its lock and ends its progress report before it commits the index as valid.
+            // Wait for any index build by another connection, because its index looks invalid and would be dropped
+            // below. A concurrent build releases its lock and ends its progress report before it commits the index as
+            // valid, so also wait for that commit.
             let is_committing = index_exists(
                 name,
                 "EXISTS (SELECT FROM pg_locks WHERE transactionid = pg_index.xmax)",
@@ -278,8 +289,8 @@ impl Inner {
     /// wrong one.
     async fn reject_duplicate_ids(&self) -> Result<()> {
         let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
-        // The check can fail for lack of a privilege or by a timeout. Building the primary key then detects any
-        // duplicates.
+        // Continue if the query itself fails, for lack of a privilege or by a timeout. If there are duplicates,
+        // building the primary key will fail later and report them.
         match self.select(self.internal_pool().await?, duplicates).await {
             Ok(true) => Err(self.duplicate_ids()),
             _ => Ok(()),
@@ -299,8 +310,10 @@ impl Inner {
         ))
     }
 
-    /// Records the revision of this code for a session that has just opened, and removes the records of
-    /// sessions that have ended. A missing record only delays a finalization, so a failure is logged.
+    /// Records which schema revision this release implements, for a session that has just opened, and removes the
+    /// records of sessions that have ended. `finalize_upgrade` uses the records to check that no worker of an older
+    /// release is running. A missing record only makes that check fail while the session lasts, so an error is only
+    /// logged.
     pub(crate) async fn record_session_revision(&self, session: &mut PostgresSession) {
         const RECORDING: &str = "record the session's schema revision";
         let binds = session.binds().bind("revision", REVISION);
@@ -328,8 +341,8 @@ impl Inner {
         require_indexes(&self.missing_index_names().await?)
     }
 
-    /// Finalizes the upgrade: raises the minimum reader so that older releases cannot start, and then drops the index
-    /// that only they need.
+    /// Finalizes the upgrade: raises the stored minimum revision of the code that may use the tables, so that older
+    /// releases cannot start, and then drops the index that only they need.
     pub(crate) async fn finalize(&self) -> Result<()> {
         let binds = Binds::default().bind("revision", REVISION);
         let statement = &self.sql.raise_minimum_reader;
@@ -355,7 +368,8 @@ fn is_retryable(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| RETRYABLE.contains(&code.as_str()))
 }
 
-/// Whether the primary key cannot be built, because a sequence that was behind has given two deliveries one id.
+/// Whether the error means that the deliveries' primary key cannot be built, because two of them have the same id. That
+/// happens if the sequence for ids was behind, as after a restore.
 fn has_duplicate_ids(error: &sqlx::Error) -> bool {
     error.as_database_error().is_some_and(|error| {
         error.is_unique_violation()

@@ -1,10 +1,12 @@
 //! Completes deliveries and commits their handler's transaction in one round trip.
 //!
-//! One message calls the function in `sql/complete_function.sql` and then commits. A message with several statements
-//! cannot have parameters, but the function keeps its plans, also behind a pooler. Its arguments are only numbers and
-//! times. Tables without the function use `complete_in` and a separate commit.
+//! One message to the server calls the function in `sql/complete_function.sql` and then commits. A message with several
+//! statements cannot have parameters, so the arguments, which are only numbers and times, are written as literals. The
+//! server still caches the plans of the queries inside the function, even behind a connection pooler. If the schema
+//! lacks the function, the store uses `complete_in` and a separate commit.
 //!
-//! It must not be a procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each distinct `CALL`.
+//! The function must not become a stored procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each
+//! distinct `CALL`.
 //!
 //! Invariant: the commit runs only if every delivery was deleted under its fencing token, in the transaction that the
 //! store began. The function raises an error otherwise, and the server then skips the rest of the message.
@@ -14,8 +16,11 @@
 //! | A takeover comes first | It has incremented `claims`, so the function raises an error. |
 //! | A takeover comes during the message | It finds a row locked, and tries again later. |
 //! | The response is lost | The commit is in doubt, and the bus inspects the deliveries. |
-//! | The message is delayed until after that inspection | The bus releases the deliveries or runs them again. Only the first write under each token succeeds, and the message needs all of them. |
+//! | The message is delayed until after that inspection | The fencing tokens decide, as described below. |
 //! | A statement after the commit fails | The server has already confirmed the commit, so it counts. |
+//!
+//! While a message is delayed, the bus releases its deliveries or runs them again. Only the first write under each
+//! fencing token succeeds. If the bus has used even one of the tokens first, the delayed message fails as a whole.
 
 use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering;
@@ -43,7 +48,8 @@ pub(crate) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
 }
 
 impl Inner {
-    /// The statement that completes the request's deliveries or fails, or `None` if the function is not available.
+    /// Builds a call of the SQL function that completes the request's deliveries, and raises an error if it cannot.
+    /// Returns `None` if the database does not offer that function, so the caller must complete and commit separately.
     async fn completion_call(&self, request: &CommitRequest<'_>) -> Result<Option<String>> {
         let mut leases: Vec<&Lease> = request.completed.iter().map(|one| &one.lease).collect();
         let is_available = self.has_complete_function.load(Ordering::Relaxed);

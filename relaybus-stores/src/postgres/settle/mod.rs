@@ -10,11 +10,12 @@
 //!   retries later. An earlier takeover has incremented `claims`, so the completion matches no row.
 //! - If the handler has ended the transaction that the store began, nothing is completed. See
 //!   `connection/transaction`.
-//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The deliveries of a settled
-//!   run for which no attempt was counted are known not to have, so they may *rejoin* runs in any session. To record
-//!   that, the settlement copies their new `claims` to `error_id`, which is otherwise used only by dead letters. A
-//!   takeover or an admin action of any release increments `claims`, which ends the exception, and dead-lettering
-//!   overwrites `error_id`.
+//! - A delivery that was claimed before runs alone, because it may have crashed its worker. The exception is a delivery
+//!   that its worker settled as part of a longer run, and that stays pending with no attempt counted. It caused no
+//!   crash, so it may *rejoin* a run in any session. To mark such a delivery, the settlement sets `error_id`, which
+//!   otherwise only dead letters use, to the new value of `claims`. The mark is valid only while the two columns are
+//!   equal. Dead-lettering, a takeover and an admin action all increment `claims`, in every relaybus release, and so
+//!   remove the mark.
 //!
 //! Races: a repeated settlement finds a different value of `claims` and changes nothing. If a table rewrite has
 //! moved a row, the row is located again through the index.
@@ -44,10 +45,12 @@ const SETTLING: &str = "record the outcome of deliveries";
 /// If an event has no recorded completion time, a purge assumes that it was completed within this many seconds of being
 /// stored. The table `meta` has the same value as `slack_seconds`.
 pub(super) const SLACK_SECONDS: u64 = 3_600;
-/// Workers start recording completion times this many seconds before `SLACK_SECONDS` requires it. The margin exceeds a
-/// statement's timeout plus clock skew.
+/// A safety margin in seconds, by which `LATE_AFTER` is shorter than `SLACK_SECONDS`. It exceeds a statement's timeout
+/// plus clock skew. A completion whose time is not recorded therefore commits within `SLACK_SECONDS` of the event's
+/// storage, as purges assume.
 const SLACK_MARGIN: u64 = 600;
-/// The time of a completion is recorded only if its event was stored more than this long ago.
+/// A purge counts an event's retention period from its last completion. To save a write, the time of a completion is
+/// recorded only if the event was stored more than this long ago.
 const LATE_AFTER: Duration = Duration::from_secs(SLACK_SECONDS - SLACK_MARGIN);
 
 /// The changes that the statement `settle` makes to one delivery.
@@ -60,7 +63,8 @@ struct SettledRow {
     due: Option<Time>,
     error: Option<String>,
     error_id: Option<i32>,
-    /// Whether the session holds the delivery under this lease, and not under a newer one.
+    /// Whether the session still has the delivery in flight under the lease that is being settled. `false` if the
+    /// session no longer holds the delivery, or has claimed it again under a newer lease.
     held: bool,
 }
 
@@ -92,7 +96,9 @@ impl SettledRow {
         }
     }
 
-    /// Lets the delivery be claimed in a run again, if it stays pending and no attempt is counted. See the module docs.
+    /// A delivery that was claimed before normally runs alone, because it may have crashed its worker. If this one
+    /// stays pending and no attempt is counted, mark it as safe to claim in a run again, by storing its new `claims`
+    /// value in the column `error_id`, which otherwise only dead letters use.
     fn let_rejoin(&mut self) {
         if !self.dead && self.charge == 0 {
             self.error_id = self.claims.checked_add(1);
@@ -110,7 +116,8 @@ fn column<'e, T>(settled: &[&'e SettledRow], of: impl Fn(&'e SettledRow) -> T) -
 }
 
 impl Inner {
-    /// Returns the cutoff for late completions: a completion's time is recorded only if its event was stored before it.
+    /// A purge assumes that an event was completed soon after it was stored, unless a completion time is recorded. So
+    /// completing a delivery must record that time if the event was stored before the cutoff that this returns.
     pub(super) fn late_before(&self, now: Timestamp) -> Timestamp {
         now.before(LATE_AFTER)
     }
@@ -179,8 +186,8 @@ impl Inner {
             .collect())
     }
 
-    /// Returns the `ctid` of a lease's delivery, and whether the session holds it. If it does not, the `ctid` is
-    /// queried.
+    /// Returns the `ctid` of a lease's delivery, and whether the session has that delivery in flight under this lease.
+    /// The session remembers the `ctid` of such a delivery. For any other, this queries the database.
     async fn tid_of(&self, session: &PostgresSession, lease: &Lease) -> Result<(Tid, bool)> {
         match session.in_flight.holds(lease) {
             Some(held) => Ok((held.tid, true)),
@@ -225,8 +232,9 @@ impl Inner {
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
         if std::mem::replace(&mut session.in_flight.uncertain, true) {
-            // An earlier claim had an unknown outcome. This settlement clears `uncertain`, so the next
-            // dispatch cycle would not know that it must drop the low-water marks.
+            // An earlier claim had an unknown outcome, so the low-water marks may hide pending deliveries and must be
+            // dropped. Normally the next dispatch cycle does that when it sees `uncertain`. This settlement clears that
+            // flag, so it must drop the marks itself.
             self.drop_marks(session);
         }
         let rows = session.query(SETTLING, statement, binds).await?;

@@ -1,27 +1,30 @@
 -- The statements that store events with their deliveries. They also run through the application's own client, so each
 -- parameter is cast to the type of its `PgValue`, and JSON may arrive as text.
 --
--- Variants with the part `fresh` are for newly generated ids, which cannot exist yet. The others skip existing events.
--- A statement stores nothing unless its guard, `may_store` or `may_store_one`, is true.
+-- Variants with the template section `fresh` are for newly generated ids, which cannot exist yet. The others skip
+-- existing events. A statement stores nothing unless its guard, `may_store` or `may_store_one`, is true.
 --
 -- Common parameters:
 -- - `now` is the time of storing, or null to use the server's clock.
 -- - `due` is the due time. If `now` is null, it is the delay instead, encoded as a time after the Unix epoch.
 -- - `version` is the version of the publisher's subscriptions, or null to skip that check.
--- - `key_locks` is the mode for locking ordering keys: 0 for few keys, 2 for many, and 1 if the statement must count
---   the transaction's keys and decide. `append/key_locks.rs` describes the protocol.
+-- - `key_locks` says how ordering keys are locked: 0 means with advisory locks. 2 means with rows of `busy_keys`,
+--   because the transaction has too many keys for advisory locks (*many-keys mode*). 1 means that the statement must
+--   count the transaction's keys and decide. `append/key_locks.rs` describes the protocol.
 --
 -- The steps that take locks are MATERIALIZED, so that the planner neither delays a lock nor omits one whose result is
 -- unused.
 --
 -- A delivery without a key gets `updated_at` if its due time may differ from its event's time of storing, because
--- `operate/locate.rs` can then only find it through the index on such rows.
+-- `operate/locate.rs` then cannot find the delivery by its due time. It uses the index of rows with `updated_at`
+-- instead.
 
 -- name: append_one
--- Stores one event that has no ordering key or is unordered.
+-- Stores one event that needs no ordering: it has no ordering key, or its publisher has exempted it from ordering.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key wake required version alias
 WITH e AS (
-  -- e: inserts the event, if the guard holds. The main statement then inserts one delivery per handler.
+  -- e: inserts the event, if the transaction is still open and the publisher's subscriptions are current
+  -- (`may_store_one`). The main statement then inserts one delivery per handler.
   INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key{#revised}, due_at{/revised})
   SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, :handlers, :type, :source, :correlation, :causation,
     :headers::json, :payload::json, :key{#revised}, {>delayed_until}{/revised} WHERE {>may_store_one}{^fresh}
@@ -33,7 +36,9 @@ SELECT nextval({numbers_literal}), {>available_at}, :lane, h, :id, {>size},
 FROM (SELECT unnest(:handlers::smallint[]) AS h FROM e) e
 
 -- name: append_one_keyed
--- Stores one event with an ordering key. Stores nothing while this or any other transaction is in many-keys mode.
+-- Stores one event with an ordering key, and locks the key with an advisory lock. A transaction in many-keys mode locks
+-- keys with rows of `busy_keys` instead, which this statement does not check. So the statement stores nothing while any
+-- transaction, including this one, is in that mode. The caller must then use a statement that locks the key's row.
 -- binds: id now occurred handlers type source correlation causation headers payload due lane key key_number lock_class slot key_locks
 -- binds: wake required version alias
 WITH locks AS MATERIALIZED (
@@ -41,7 +46,8 @@ WITH locks AS MATERIALIZED (
   SELECT pg_advisory_xact_lock(:lock_class::int, :slot::int) AS slot
   WHERE CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>locked_key_count} + 1)::text, true)::int <= {most_key_locks} ELSE true END
 ), s AS MATERIALIZED (
-  -- s: draws the event's sequence number under that lock, if the event may be stored.
+  -- s: allocates the event's sequence number while the ordering key is locked, so that the numbers of one key follow
+  -- commit order. It has no row if the event must not be stored.
   SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>no_many_keys_marker} AND {>may_store_one}
 ), e AS (
   -- e: inserts the event. The main statement then inserts one delivery per handler.
@@ -60,16 +66,21 @@ FROM s, {^fresh}e, {/fresh}unnest(:handlers::smallint[]) AS h
 (:version::bigint IS NULL OR {#revised}pg_sequence_last_value({subscriptions_version_literal}) = :version::bigint{/revised}{^revised}to_regclass('{subscriptions_version}') IS NULL{/revised})
 
 -- name: in_transaction
--- True, or an error if the statement lacks the transaction that `append/atomicity.rs` requires. It detects autocommit
--- by timestamps: there, one protocol message both begins the transaction and creates the statement's portal, so the two
--- times are equal. The error comes from reading a setting that does not exist.
+-- Raises an error if the caller's transaction has ended, so that an event cannot commit without its data. Otherwise it
+-- is true. `required` is 0 for no check, 1 for any transaction, and 2 for a transaction that the store has marked with
+-- the setting `relaybus.transaction`.
+--
+-- To detect autocommit mode, it compares the start of the transaction with the creation time of this statement's portal
+-- (listed in `pg_cursors`). The two are equal in that mode, because one protocol message creates both. Plain SQL has no
+-- `RAISE`, so the expression causes the error by reading a setting that does not exist.
 CASE WHEN :required::smallint = 0 OR current_setting('relaybus.transaction', true) = 'open' THEN true
   WHEN :required::smallint = 1 AND NOT EXISTS (SELECT 1 FROM pg_cursors WHERE name = '' AND creation_time = transaction_timestamp()) THEN true
   ELSE current_setting('relaybus.transaction_has_ended') IS NULL END
 
 -- name: notifies_again
--- Always true. As a side effect, a transaction that `notify` has already allowed to notify also sends a notification
--- for these events, which saves a round trip.
+-- Sends a wake-up (`NOTIFY`) as part of the insert, which saves a round trip. The expression is always true. Only a few
+-- transactions may notify at a time, because their commits take a server-wide lock. So it notifies only if an earlier
+-- publish in this transaction got that permission: `notify` then set `relaybus.notifies` to on.
 CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true) = 'on'
   THEN pg_notify({channel_literal}, :wake::text)::text IS NOT NULL ELSE true END
 
@@ -77,20 +88,24 @@ CASE WHEN :wake::text IS NOT NULL AND current_setting('relaybus.notifies', true)
 {>in_transaction} AND {>notifies_again} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM {events} WHERE id = :alias::bytea){/fresh}
 
 -- name: may_store
--- The guard of a batch: the transaction is open, the subscriptions are current, and no event is stored under one of the
--- batch's aliases. Each alias is looked up separately, because a join could be planned as a sequential scan while the
--- table is small.
+-- Whether a batch may be stored: the transaction is open, the subscriptions are current, and no event is stored under
+-- one of the batch's aliases. An alias is the fallback id under which an event is stored when another source has taken
+-- its id. A stored alias therefore means that the batch contains a duplicate. Each alias is looked up separately,
+-- because a join could be planned as a sequential scan while the table is small.
 {>in_transaction} AND {>notifies_again} AND {>is_current}{^fresh} AND NOT EXISTS (SELECT 1 FROM unnest(:aliases::bytea[]) a WHERE (SELECT true FROM {events} x WHERE x.id = a)){/fresh}
 
 -- name: delayed_until
 CASE WHEN :due::timestamptz <> coalesce(:now::timestamptz, 'epoch') THEN {>available_at} END
 
 -- name: append_batch
--- Stores a batch of events, which arrives as one array for each column. An array is empty if every row has the usual
--- value, which is then `type`, `source`, `same_handlers`, `now`, `due` or null.
--- `handlers` has one element per delivery, and `firsts` and `lasts` give each event's slice of it.
--- The other columns of the deliveries are `event_ids`, `lanes`, `due_times`, `sizes`, `key_numbers` and `places`, the
--- position of each delivery's event in the batch.
+-- Stores a batch of events, which arrives as one array for each column. To keep the message small, some arrays may be
+-- empty. Every row then gets a default: the parameter `type`, `source`, `same_handlers`, `now` or `due` for the
+-- matching column, and null for other columns.
+--
+-- `handlers` has one element per delivery, and `firsts` and `lasts` give each event's slice of that array. The other
+-- columns of the deliveries are `event_ids`, `lanes`, `due_times`, `sizes`, `key_numbers` and `places`. `places` holds
+-- the position of each delivery's event in the batch.
+--
 -- Without `fresh`, the statement returns the positions of the events that it has inserted.
 -- binds: now ids stored occurred types sources correlations causations headers payloads firsts lasts handlers type source same_handlers event_dues
 -- binds: event_ids lanes due_times due sizes keys unordered key_numbers places lock_class slots key_locks wake required version aliases
@@ -98,8 +113,8 @@ WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^
   -- s: has a row only if the batch may be stored. With keys, the row holds the events' sequence numbers, drawn under
   -- the key locks.
   SELECT array_agg(number) AS numbers FROM (
-    -- 0 stands for "no sequence number", because each subscript into an array that contains a null scans all earlier
-    -- elements.
+    -- An event without a sequence number gets 0 instead of null, to keep `numbers[..]` fast. If an array contains a
+    -- null, PostgreSQL scans all earlier elements for each subscript.
     SELECT CASE WHEN k.key IS NOT NULL AND k.unordered IS DISTINCT FROM 1 THEN nextval({numbers_literal}) ELSE 0 END AS number
     FROM (SELECT unnest(:keys::text[]) AS key, unnest(:unordered::smallint[]) AS unordered) k, open) n HAVING count(*) > 0
 ), {/keyed}e AS (
@@ -119,7 +134,8 @@ WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^
   -- Insert in id order, so that two batches with the same ids cannot deadlock.
   ORDER BY id ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 ){^fresh}, d AS ({/fresh}
--- d: inserts the deliveries of the events that were inserted. With `fresh`, this is the main statement.
+-- d: inserts the deliveries of the events that were inserted. In the variant for newly generated ids (`fresh`), this is
+-- the main statement instead of a CTE.
 INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size{#keyed}, sequence, key{/keyed}, updated_at{>queue_columns})
 SELECT nextval({numbers_literal}), {>available_at_by_column}, lane, handler, id, nullif(size, 0){#keyed}, nullif(sequence, 0), key{/keyed},
   CASE WHEN {#keyed}key IS NULL AND {/keyed}(coalesce(due, :due::timestamptz) <> coalesce(:now::timestamptz, 'epoch')
@@ -138,45 +154,55 @@ FROM ({^fresh}
 SELECT t.ord FROM unnest(:ids::bytea[]) WITH ORDINALITY AS t(id, ord) JOIN e ON e.id = t.id{/fresh}
 
 -- name: lock_few_keys
--- Locks a batch's ordering keys with one advisory lock each. The batch is not stored while this or any other
--- transaction is in many-keys mode.
+-- Locks a batch's ordering keys with one advisory lock each. A transaction in many-keys mode locks keys with rows of
+-- `busy_keys` instead, which this fragment does not check. So the batch is not stored while any transaction, including
+-- this one, is in that mode.
 few AS MATERIALIZED (
-  -- few: whether the transaction stays within its limit of advisory locks. In mode 1, this also updates the count.
+  -- few: whether the transaction stays within its limit of advisory locks on ordering keys. If `key_locks` is 1, the
+  -- caller does not know the transaction's total, so this adds the batch's keys to a count in a local setting.
   SELECT CASE :key_locks::int WHEN 1 THEN set_config('relaybus.keys', ({>locked_key_count} + cardinality(:slots::int[]))::text, true)::int <= {most_key_locks}
     ELSE true END AS few
 ), locks AS MATERIALIZED (
   -- locks: takes the advisory lock of each key, in ascending order.
   SELECT count(*) AS held FROM (SELECT pg_advisory_xact_lock(:lock_class::int, slot) FROM few, (SELECT unnest(:slots::int[]) AS slot) s WHERE few) y
 ), open AS MATERIALIZED (
-  -- open: has a row if the batch may be stored, which is checked after the locks are taken.
+  -- open: has a row if the batch may be stored. It reads `locks`, so that it checks for transactions in many-keys mode
+  -- only after the keys are locked. `append/key_locks.rs` explains why that order matters.
   SELECT 1 FROM few, locks WHERE few AND CASE WHEN cardinality(:slots::int[]) = 0 THEN true ELSE {>no_many_keys_marker} END AND {>may_store}
 )
 
 -- name: lock_many_keys
--- Locks a batch's ordering keys with one row of `busy_keys` each, for use while some transaction is in many-keys mode.
--- If this transaction has few keys itself, it takes their advisory locks too.
+-- Locks a batch's ordering keys by writing one row of `busy_keys` for each. This is needed while any transaction is in
+-- *many-keys mode*: it has too many keys for advisory locks, which would fill the server's lock table. If this
+-- transaction has few keys itself, it takes their advisory locks too.
 many AS MATERIALIZED (
-  -- many: whether this transaction itself is in many-keys mode.
+  -- many: whether this transaction itself has too many ordering keys to keep an advisory lock on each.
   SELECT :key_locks::int = 2 OR :key_locks::int = 1 AND {>locked_key_count} > {most_key_locks} AS many
 ), mark AS MATERIALIZED (
-  -- mark: in that mode, takes the marker (advisory lock -1, shared), and raises the count so that the mode lasts.
+  -- mark: if this transaction has too many keys for advisory locks, takes the shared advisory lock -1, which tells
+  -- other publishers to lock rows of `busy_keys` too. It also raises the transaction's count of keys above the limit,
+  -- so that its later statements lock rows as well.
   SELECT count(*) AS marks
   FROM (SELECT pg_advisory_xact_lock_shared(:lock_class::int, -1), set_config('relaybus.keys', '1000000000', true) FROM many WHERE many) y
 ), passed AS MATERIALIZED (
-  -- passed: waits for each key's advisory lock. In many-keys mode, it skips keys whose row it owns, and does not keep a
-  -- lock that is free.
+  -- passed: waits until no other transaction holds a key's advisory lock. A transaction with few keys takes each lock
+  -- and keeps it. A transaction with too many keys (`many`) must not fill the server's lock table, so it only tests
+  -- each lock, by taking and releasing it. Only if another transaction holds the lock does it wait for the lock and
+  -- keep it until the end. It skips the keys whose row in `busy_keys` it already owns.
   SELECT slot, CASE
     WHEN many AND EXISTS (SELECT 1 FROM {busy_keys} h WHERE h.slot = s.slot AND h.owner = pg_current_xact_id()) THEN ''
     WHEN many AND pg_try_advisory_lock(:lock_class::int, slot) THEN pg_advisory_unlock(:lock_class::int, slot)::text
     ELSE pg_advisory_xact_lock(:lock_class::int, slot)::text END AS waited
   FROM many, mark, (SELECT unnest(:slots::int[]) AS slot) s
 ), held AS (
-  -- held: locks each key's row. The sort makes `passed` finish before the first row is locked. Otherwise this could
-  -- deadlock with a transaction that holds an advisory lock and waits for that row.
+  -- held: locks each key's row in `busy_keys`. The sort makes the step `passed` take all its advisory locks before the
+  -- first row is locked. Otherwise this could deadlock with a transaction that holds an advisory lock and waits for
+  -- that row.
   INSERT INTO {busy_keys} (slot, owner) SELECT slot, pg_current_xact_id() FROM passed WHERE waited IS NOT NULL ORDER BY slot
   ON CONFLICT (slot) DO UPDATE SET owner = EXCLUDED.owner RETURNING 1
 ), open AS MATERIALIZED (
-  -- open: has a row if the batch may be stored, which is checked after the rows are locked.
+  -- open: has a row if the batch may be stored. It counts the rows of `held`, so that every key is locked before the
+  -- next step draws sequence numbers.
   SELECT count(*) AS keys FROM held HAVING {>may_store}
 )
 
@@ -185,20 +211,23 @@ many AS MATERIALIZED (
 coalesce(nullif(current_setting('relaybus.keys', true), ''), '0')::int
 
 -- name: no_many_keys_marker
--- Whether no transaction is in many-keys mode, that is, whether the marker (advisory lock -1) is free. The check takes
--- the lock and releases it in one expression, so that nothing runs in between. Two concurrent checks can mistake each
--- other for such a transaction. That only selects the slower statement, and the second try makes it rare.
+-- Whether the advisory lock -1 is free. A transaction holds it while it has so many ordering keys that it locks them
+-- with rows of `busy_keys`, which other publishers must then lock too. The check takes the lock and releases it in one
+-- expression, so that nothing runs in between. Two concurrent checks can mistake each other for such a transaction,
+-- which only makes the publisher use a slower statement. The check tries the lock twice to make that rare.
 CASE WHEN pg_try_advisory_lock(:lock_class::int, -1) THEN pg_advisory_unlock(:lock_class::int, -1)
   WHEN pg_try_advisory_lock(:lock_class::int, -1) THEN pg_advisory_unlock(:lock_class::int, -1) ELSE false END
 
 -- name: available_at
--- A delivery's due time. If `now` is null, it is the server's time plus the delay, so the publisher's clock has no
--- effect.
+-- A delivery's due time. If the parameter `now` is null, `due` holds a delay, encoded as a time after the Unix epoch.
+-- The delay is then added to the server's time, so the publisher's clock has no effect.
 CASE WHEN :now::timestamptz IS NOT NULL THEN :due::timestamptz WHEN :due::timestamptz = 'epoch'::timestamptz THEN statement_timestamp()
   ELSE (statement_timestamp() AT TIME ZONE 'UTC' + (:due::timestamptz - 'epoch'::timestamptz)) AT TIME ZONE 'UTC' END
 
 -- name: available_at_by_column
--- Like `available_at`, but prefers each row's column `due`, which is null if all rows are due at the same time.
+-- The due time of a delivery in a batch. It comes from the row's column `due`, or from the parameter `due` if that
+-- column is null. If `now` is null, `due` holds a delay, encoded as a time after the Unix epoch. The delay is then
+-- added to the server's time.
 CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
   WHEN coalesce(due, :due::timestamptz) = 'epoch'::timestamptz THEN statement_timestamp()
   ELSE (statement_timestamp() AT TIME ZONE 'UTC' + (coalesce(due, :due::timestamptz) - 'epoch'::timestamptz)) AT TIME ZONE 'UTC' END
@@ -209,24 +238,28 @@ CASE WHEN :now::timestamptz IS NOT NULL THEN coalesce(due, :due::timestamptz)
 nullif(greatest(pg_column_size(:payload::json) + coalesce(pg_column_size(:headers::json), 0), 4096), 4096)
 
 -- name: lock_events
--- Locks stored events in id order, as every statement does. The headers show whether an event is erased. `copies` adds the
--- columns that distinguish a duplicate from another event with the same id.
+-- Locks stored events in id order, as every statement does to avoid deadlocks. It returns the headers so that the
+-- caller can recognize an erased event, whose headers were replaced with a marker. The template section `copies` adds
+-- the columns that distinguish a duplicate from another event with the same id.
 SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, source, payload::text,
   CASE WHEN isfinite(coalesce(occurred_at, created_at)) THEN (extract(epoch FROM coalesce(occurred_at, created_at)) * 1000000)::bigint END
   {/copies}{^copies}{^revised}NULL::timestamptz AS {/revised}due_at {/copies}FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
 
 -- name: add_handlers
 -- Adds deliveries to stored events, for handlers that never had one, and returns the ids of those events. It skips an
--- event to which another transaction has added one of the handlers meanwhile. Setting `updated_at` puts deliveries with
--- a key into the index of returned deliveries, which may be older than a completed delivery of their key: see
--- `scan/key_marks`.
+-- event to which another transaction has added one of the handlers meanwhile.
+--
+-- Each added delivery gets `updated_at`, which puts it into the index `returned` if it has a key. A claim may start its
+-- search after a key's completed deliveries, and an added delivery can have a lower sequence number. The claim then
+-- finds the added delivery through that index.
 -- binds: ids handlers sequences key_numbers lanes due_times due now
 WITH n AS MATERIALIZED (
   -- n: the deliveries to add, one per row.
   SELECT * FROM unnest(:ids::bytea[], :handlers::smallint[], :sequences::bigint[], :key_numbers::bigint[], :lanes::smallint[], :due_times::timestamptz[])
     WITH ORDINALITY AS t(id, handler, sequence, number, lane, due, ord)
 ), u AS (
-  -- u: appends the handlers to each event's list, unless the list already has one of them.
+  -- u: appends the handlers to each event's list. It skips an event whose list already has one of these handlers, so
+  -- that no handler gets a second delivery.
   UPDATE {events} e SET handlers = e.handlers || x.added FROM (SELECT id, array_agg(handler ORDER BY ord) AS added FROM n GROUP BY id) x
   WHERE e.id = x.id AND NOT e.handlers && x.added
   RETURNING e.id, nullif(greatest(octet_length(e.payload::text) + coalesce(octet_length(e.headers::text), 0), 4096), 4096) AS size{#queues},
@@ -241,7 +274,8 @@ WITH n AS MATERIALIZED (
 SELECT id FROM u
 
 -- name: require_transaction
--- A probe that fails outside a transaction. It blocks nothing extra, because the insert takes the same lock anyway.
+-- Checks that a transaction is open: `LOCK TABLE` fails outside a transaction. The insert that follows takes the same
+-- lock, so this check blocks no additional statements.
 LOCK TABLE {events} IN ROW EXCLUSIVE MODE
 
 -- name: begin_batch
@@ -254,10 +288,10 @@ ROLLBACK TO SAVEPOINT relaybus_append
 RELEASE SAVEPOINT relaybus_append
 
 -- name: notify
--- Adds a notification to the application's transaction. Such a transaction holds a server-wide lock while its commit is
--- flushed, so it notifies only if it gets one of three advisory locks, and returns 0 otherwise. The three locks change
--- every second, so that long transactions cannot keep them from short ones. Their numbers are -2 or lower, so they
--- cannot collide with the key locks or the many-keys marker.
+-- Adds a wake-up (`NOTIFY`) to the application's transaction. A transaction that notifies holds a server-wide lock
+-- while its commit is flushed. To limit their number, this one notifies only if it gets one of three advisory locks,
+-- and the statement returns 0 otherwise. The three locks change every second, so that long transactions cannot keep
+-- them from short ones. Their numbers are -2 or lower, because publishers use -1 and above to lock ordering keys.
 SELECT count(*) FROM (
   SELECT pg_notify({channel_literal}, :wake::text), set_config('relaybus.notifies', 'on', true)
   FROM (SELECT -2 - 3 * (extract(epoch FROM statement_timestamp())::bigint % 86400)::int AS first) l

@@ -1,9 +1,11 @@
 -- Parked keys. A parked dead letter is a row in which both `dead` and `parked` are true. That row alone blocks the key:
--- claims skip all deliveries of the key with a higher sequence number. Every statement that dead-letters a delivery
--- sets or clears `parked`, because a requeue by release 0.2.0 leaves the old value in place.
+-- claims skip all deliveries of the key with a higher sequence number. Release 0.2.0 does not clear `parked` when it
+-- requeues a delivery, so a pending row can have a stale value. Every statement that dead-letters a delivery therefore
+-- sets or clears `parked`.
 
 -- name: is_parked
--- The cast keeps the planner from using the indexes that cover all dead letters.
+-- Whether the row `p` is a dead letter that parks its key. The cast keeps the planner from using the indexes that cover
+-- all dead letters, so that it uses the smaller index of parked ones.
 p.parked AND p.dead::int = 1
 
 -- name: parks
@@ -15,13 +17,15 @@ p.parked AND p.dead::int = 1
 {#revised}, parked = NULL{/revised}
 
 -- name: first_parked
--- Selects the first parked dead letter, on a session's connection. Sorts are disabled there, so the planner uses the
--- index of parked dead letters, the only one with this order. While that index is still being built, it reads an index
--- of all dead letters. The cast in `is_parked` would prevent that, and each claim would scan the table.
+-- Selects the first dead letter that parks its key. This runs with sorts disabled, so the planner uses the index of
+-- parked dead letters, the only one with this order. Unlike `is_parked`, this condition does not cast `p.dead`, so that
+-- the planner can fall back to an index of all dead letters while the index of parked ones is being built. With the
+-- cast, each claim would scan the table during the build.
 p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 
 -- name: parked_at
--- The sequence number of the first parked dead letter of the handler and key of `u`.
+-- The sequence number of the first dead letter that parks the handler and ordering key in the including statement's row
+-- `u`, or null if that key is not parked.
 (SELECT p.sequence FROM {deliveries} p WHERE p.handler = u.handler AND p.key = u.key AND {>first_parked})
 
 -- name: parked_of_the_key

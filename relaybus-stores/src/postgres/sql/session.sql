@@ -12,7 +12,8 @@ ON CONFLICT (no) DO NOTHING RETURNING no, epoch
 SELECT 255 - count(*) AS free FROM {sessions}
 
 -- name: ends
--- The lease expiry of session `s` on its worker's monotonic clock, in microseconds.
+-- The lease expiry of session `s` on its worker's monotonic clock, in microseconds. `ahead` is the offset that the
+-- worker adds to that clock to store the expiry as a wall-clock time.
 ((extract(epoch FROM s.lease_expires_at) * 1000000)::bigint - s.ahead)
 
 -- name: others
@@ -31,7 +32,8 @@ SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner
 -- name: locks_since
 -- The time since which the server has kept its advisory locks, in microseconds: its start, or its last recovery from a
 -- backend crash. Such a crash releases all locks and resets the statistics, but does not change the start time. A
--- manual reset of the statistics looks the same, and merely invalidates the existing liveness locks.
+-- manual reset of the statistics is mistaken for such a crash. That is safe: the existing liveness locks are then
+-- ignored, and only the leases of their sessions count.
 (extract(epoch FROM greatest(pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time())) * 1000000)::bigint
 
 -- name: start_in_key
@@ -40,7 +42,8 @@ SELECT s.turn, u.owner, u.no FROM {sessions} s LEFT JOIN u ON true WHERE s.owner
 ({>locks_since} & 4294967295)
 
 -- name: lock_missing
--- Whether the liveness lock of session `s` is missing: it is free, and was acquired since the server last started. The
+-- Whether session `s` has lost its liveness lock. The lock must be free, and its key must date from the current server
+-- start. A restart frees every lock, so a free lock from an earlier start does not show that its worker has died. The
 -- start time is more expensive to read, so it is checked only if the lock is free.
 CASE WHEN s.life IS NULL THEN false
     WHEN pg_try_advisory_xact_lock_shared(s.life) THEN s.life & 4294967295 = {>start_in_key} ELSE false END
@@ -65,13 +68,16 @@ SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.owner = :owner AN
 UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING owner, no, in_flight, scan_to
 
 -- name: halt
--- Advances a session's statement number by 2^40, so that any statement it has already sent claims nothing.
+-- Halts a session whose liveness lock is missing, so that statements which its worker has already sent claim nothing. A
+-- worker numbers its statements, and a statement claims only if its number is higher than the column `turn` in the
+-- session's row. Adding 2^40 puts `turn` far above the number of any statement that is still on its way.
 UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 
 -- name: shares
--- Returns the lane owners of each of the session's handlers, one row per handler. One of the rows also has the leases
--- of the other sessions, and the free-slot reports of those that are alive. `pg_stat_get_activity` replaces the view
--- `pg_stat_activity`, which joins two catalogs for every connection.
+-- Returns what a session needs to balance lanes: the lane owners of each of its handlers, one row per handler. One of
+-- the rows also has the leases of the other sessions, and what the live ones report about their free slots. The
+-- function `pg_stat_get_activity` is cheaper than the view `pg_stat_activity`, which joins two catalogs for every
+-- connection.
 -- binds: owner ended sessions_mark earlier_xid
 WITH live AS MATERIALIZED (
   SELECT owner, no, handlers, wants, cardinality(in_flight) > 0 AS holds, life, lease_expires_at, ahead, lease, clock
@@ -82,8 +88,9 @@ WITH live AS MATERIALIZED (
     {>ends} AS ends, coalesce(s.lease, 0) * 1000::bigint AS lease, coalesce(s.clock, 0)::bigint AS clock
   FROM live s WHERE s.owner <> :owner
 ), o AS MATERIALIZED (
-  -- o: the age of the oldest open transaction that may have written or is waiting for a lock. `hidden` means that the
-  -- age is unreliable, because other users' transactions or prepared transactions are not included.
+  -- o: the age of the oldest open transaction that may have written or is waiting for a lock. Scans for due deliveries
+  -- go back that far, to find those that commit late. `hidden` means that the age is unreliable, because other users'
+  -- transactions or prepared transactions are not included.
   SELECT extract(epoch FROM clock_timestamp()
       - min(a.xact_start) FILTER (WHERE a.backend_xid IS NOT NULL OR a.wait_event_type = 'Lock'))::float8 AS age,
     coalesce(bool_or(a.backend_type IS NULL), false) OR EXISTS (SELECT 1 FROM pg_prepared_xacts p WHERE p.database = current_database()) AS hidden
@@ -102,8 +109,8 @@ LEFT JOIN x ON h.id IS NULL OR h.id = me.handlers[1]
 WHERE me.owner = :owner
 
 -- name: move_lanes
--- Replaces each handler's lane owners with `after` if they still equal `before`. Returns each handler's resulting
--- owners.
+-- Changes which sessions own the handlers' lanes, as a compare-and-swap: a handler's column `owners` is set to `after`
+-- only if it still equals `before`. Returns each handler's resulting `owners`, and whether the swap happened.
 -- binds: owner turn handlers before after
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING no
@@ -125,8 +132,11 @@ WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) >
 EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
 
 -- name: held_rows
--- The deliveries that a session may be running. The cast keeps the planner from using the due-order indexes. Tables of
--- revision 3 have no primary key, so there `a` and `b` each scan one of those indexes instead.
+-- Selects the deliveries that a session may be running: those whose ids are in `in_flight`. The CTE `by_id` looks them
+-- up by primary key. Its cast `dead::int` keeps the planner from choosing an index by due time instead.
+--
+-- In schema revision 3, the deliveries table has no primary key. The statement then reads the CTEs `a` (deliveries
+-- without a key) and `b` (with a key) instead. Each scans an index by due time, up to `scan_to`.
 -- binds: handlers scan_to in_flight
 WITH by_id AS MATERIALIZED (
   SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d

@@ -24,8 +24,10 @@ SELECT EXISTS (SELECT 1 FROM me) AS alive, (SELECT array_agg(id) FROM u) AS appl
 d.key IS {#keyed}NOT {/keyed}NULL
 
 -- name: complete
--- Deletes one completed delivery, found through the due-order index. Also records a late completion for purges, and
--- copies the delivery to the history table if that is enabled.
+-- Deletes one completed delivery, found through the index by due time, and copies it to the history table if that is
+-- enabled. A purge counts the retention period from the event's last completion, and assumes that this was soon after
+-- the event was stored (see `retention/purge.rs`). The statement therefore records the completion time only for an
+-- older event: one that was stored before `late_before`.
 WITH done AS (
   DELETE FROM {deliveries} d
   WHERE d.handler = :handler AND d.available_at = :due_at::timestamptz AND d.id = :id AND d.claims = :claims AND NOT d.dead
@@ -49,18 +51,20 @@ SELECT id FROM done
 -- Completes a delivery in its handler's transaction. Returns 1 if this is still the transaction that the store began,
 -- and the delivery's id if the row was deleted.
 --
--- It also sets a TCP timeout. This response is all that the client has left to read, so a missing acknowledgement means
--- that its machine is down, and the row must not stay locked for the default quarter of an hour. The timeout is set
--- only on Linux, because servers on other systems would log that they do not support it.
+-- It also sets a TCP timeout of 15 seconds, so that the delivery's row does not stay locked for TCP's default of a
+-- quarter of an hour if the worker's machine goes down. The server then closes the connection if the data that it sent
+-- stays unacknowledged that long. A slow worker cannot cause that, because only this small response is left to send,
+-- and a running machine acknowledges it even before the worker reads it. The timeout is set only on Linux, because
+-- servers on other systems would log that they do not support it.
 -- binds: late_before now handler due_at id claims
 {>complete}
 SELECT (current_setting('relaybus.transaction', true) IS NOT DISTINCT FROM 'open')::int::bigint, (SELECT id FROM done),
   CASE WHEN version() LIKE '%linux%' THEN set_config('tcp_user_timeout', '15000', true) END
 
 -- name: lock_delivery
--- Returns a delivery's fencing counter and ctid, after waiting for any transaction that may be completing it. That
--- transaction may be abandoned, so the lock timeout keeps the caller from occupying one of the store's few connections
--- for long. The caller retries after a timeout.
+-- Returns a delivery's fencing counter and ctid, after waiting for any transaction that may be completing it. If that
+-- transaction was abandoned, the wait could be long and would occupy one of the store's few connections. So the
+-- statement sets a short lock timeout. The caller retries after a timeout.
 -- binds: handler due_at id
 SELECT claims, ctid AS tid FROM {deliveries} d
 WHERE d.handler = :handler AND d.available_at = :due_at AND d.id = :id AND NOT d.dead AND {>by_key}
@@ -125,8 +129,9 @@ WITH me AS MATERIALIZED (
 SELECT count(*) AS moved FROM u
 
 -- name: is_to_be_brought_forward
--- Selects the deliveries that a clock jump has delayed: those that were already due at `was_due`, those of events
--- without a delay and, if `retries` is set, scheduled retries.
+-- Selects the deliveries whose due time is in the future only because the clock jumped back: those that were already
+-- due at `was_due`, the time of the previous dispatch cycle, those of events without a delay and, if `retries` is set,
+-- scheduled retries.
 d.available_at > :now::timestamptz AND d.available_at <= :latest::timestamptz
       AND get_bit(h.mask, d.lane) <> 0 AND d.id <> ALL(:in_hand::bigint[])
       AND (d.available_at <= :was_due::timestamptz OR (:retries::boolean AND d.claims > 0)

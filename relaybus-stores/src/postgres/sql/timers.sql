@@ -5,8 +5,9 @@
 -- Otherwise the planner would read that whole index to find one name whenever it believes that the table is empty.
 
 -- name: put_timer
--- Sets a timer, or empties it if `body` is null. Returns 0 if no timer was pending, 1 if one was, and 2 if that timer's
--- `max_wait` has passed. `RETURNING` cannot read the old row, so the column `replaced` records whether it had a body.
+-- Sets a timer. A null `body` keeps the row, but means that the timer is not pending. Returns 0 if no timer of this
+-- name was pending before, 1 if one was, and 2 if one was and `max_wait` has passed since it was first set. `RETURNING`
+-- cannot read the old row, so the column `replaced` records whether the old row had a body.
 -- binds: name body now due max_wait required
 INSERT INTO {timers} AS t (name, due_at, first_set_at, body, replaced)
 SELECT :name::text, {>available_at}, coalesce(:now::timestamptz, statement_timestamp()), :body::text, false WHERE {>in_transaction}
@@ -16,7 +17,8 @@ ON CONFLICT (name) DO UPDATE SET replaced = t.body IS NOT NULL, body = excluded.
 RETURNING CASE WHEN NOT t.replaced THEN 0 WHEN {>end_of_max_wait} <= coalesce(:now::timestamptz, statement_timestamp()) THEN 2 ELSE 1 END::bigint
 
 -- name: end_of_max_wait
--- `max_wait` is null, or a duration that is encoded as a time after the Unix epoch.
+-- The latest time to which a pending timer can be postponed: `max_wait` after it was first set, or null if `max_wait`
+-- is null. The duration `max_wait` is bound as a timestamp: the Unix epoch plus that duration.
 ((t.first_set_at AT TIME ZONE 'UTC' + (:max_wait::timestamptz - 'epoch'::timestamptz)) AT TIME ZONE 'UTC')
 
 -- name: take_timers
@@ -29,9 +31,12 @@ DELETE FROM {timers} WHERE name = ANY(ARRAY(
 RETURNING {>stored_timer}
 
 -- name: list_timers
--- The subqueries hide the bounds and the inner limit from the planner. It then expects to need a tenth of the matching
--- rows, and walks the index in order. With visible values and outdated statistics, it would read and sort every due
--- timer for each page. The outer limit keeps the estimated cost below the threshold of JIT compilation.
+-- Lists one page of timers, ordered by due time and name. The plan should read the index in that order and stop when
+-- the page is full. With outdated statistics, the planner could instead read and sort every due timer for each page.
+--
+-- To prevent that, the bounds and the inner limit are wrapped in `(SELECT ...)`, which hides their values from the
+-- planner. For an unknown limit, the planner assumes that a tenth of the matching rows is needed, and so prefers the
+-- index. The outer limit is visible, which keeps the estimated cost too low to trigger JIT compilation.
 -- binds: after_due after_name due_by limit
 SELECT {>stored_timer} FROM (
   SELECT name, due_at, body FROM {timers}

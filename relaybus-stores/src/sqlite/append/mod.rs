@@ -4,13 +4,14 @@
 //! inserted into a view whose trigger writes the event and its deliveries (`schema.sql`). That is a single statement,
 //! so a dropped future cannot leave an event without deliveries in a transaction that the caller commits anyway.
 //!
-//! Order: SQLite assigns `seq` under the write lock, so `seq` follows commit order. The events of a batch are written
-//! in the given order. Events with newly generated ids are written in groups, and events whose id may already exist are
-//! written one at a time.
+//! Order: SQLite assigns each event's sequence number (`seq`) under the write lock, so the numbers follow commit order.
+//! The events of a batch are written in the given order. Events with newly generated ids are written in groups, and
+//! events whose id may already exist are written one at a time.
 //!
-//! An event that cannot be stored at all, such as an oversized one, is rejected before the first statement. If an id
-//! belongs to an event of another type, its insert does nothing, and the batch's earlier events are rolled back to a
-//! savepoint. The transaction holds the write lock, so the result of looking up an id stays valid until the insert.
+//! An event that cannot be stored at all, such as an oversized one, is rejected before the first statement. If an
+//! event's id is already stored with another event type, its insert does nothing, and the batch's earlier events are
+//! rolled back to a savepoint. The transaction holds the write lock, so the result of looking up an id stays valid
+//! until the insert.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ const CONSTRAINT_NOT_NULL: u32 = 1299;
 /// The number of bind parameters per event.
 const BINDS_PER_EVENT: usize = 13;
 
-/// A piece of a batch that is written by one call.
+/// A piece of a batch of events that is written in one round trip to SQLite.
 enum Chunk<'a> {
     /// Events with newly generated ids, which cannot be duplicates.
     Fresh(&'a [NewEvent]),
@@ -59,7 +60,7 @@ enum FollowUp<'a> {
     Handlers(&'a NewEvent),
 }
 
-/// Splits a batch into pieces that take one call each, and keeps the order of the events.
+/// Splits a batch into pieces that take one round trip to SQLite each, and keeps the order of the events.
 fn chunks(events: &[NewEvent]) -> impl Iterator<Item = Chunk<'_>> {
     events
         .chunk_by(|a, b| a.fresh_id && b.fresh_id)
@@ -77,7 +78,8 @@ pub(super) fn needs_savepoint(batch: &AppendBatch) -> bool {
     batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
 }
 
-/// Builds the calls that write a batch in its own transaction. [`needs_savepoint`] must be false for the batch.
+/// Builds the SQL scripts that write a batch in its own transaction. The scripts cannot undo events that they have
+/// written before an id conflict rejects the batch, so [`needs_savepoint`] must be false for the batch.
 fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
     let chunks: Vec<Chunk<'_>> = chunks(&batch.events).collect();
     let mut calls = Vec::with_capacity(chunks.len());
@@ -90,7 +92,8 @@ fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
 
 impl Inner {
     /// Rejects a connection without an open transaction, because the events would commit on their own. The store's own
-    /// transactions need no check, because their hooks reject such a commit.
+    /// transactions need no check, because the store installs a SQLite commit hook on their connections that rejects
+    /// such a commit.
     pub(super) async fn require_open(
         &self,
         connection: &mut SqliteConnection,
@@ -106,7 +109,8 @@ impl Inner {
         Err(without_transaction(first))
     }
 
-    /// Whether a write on `connection` cannot commit on its own.
+    /// Whether `connection` is in a transaction, so that a write does not autocommit. A transaction of the store needs
+    /// no check: see [`Self::require_open`].
     pub(super) async fn has_transaction(
         &self,
         connection: &mut SqliteConnection,
@@ -176,8 +180,10 @@ impl Inner {
         }
     }
 
-    /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false
-    /// for the batch. Returns `None` if nothing was written because the batch needs [`Self::append_in`].
+    /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false, so the
+    /// batch is either a single event or has only newly generated ids. Returns `None`, with nothing written, if the
+    /// single event is a duplicate whose missing deliveries need a second statement. The caller then uses
+    /// [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
         let calls = calls_alone(&self.sql, batch);
         let results = self.writer.run(Role::Foreground, calls).await;

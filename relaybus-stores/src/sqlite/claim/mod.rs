@@ -1,23 +1,24 @@
 //! A session's dispatch cycle: complete finished deliveries, renew the lease, take over dead sessions and claim due
 //! deliveries.
 //!
-//! A cycle with completions or a renewal normally needs one call: a transaction on the write connection that renews,
-//! completes, reads the due deliveries with their payloads, and marks them as claimed. Any other cycle first checks
-//! with a plain read whether anything is due, so an idle worker does not take the write lock.
+//! A cycle with completions or a renewal normally needs one round trip to SQLite. That is a single transaction, which
+//! renews, completes, reads the due deliveries with their payloads, and marks them as claimed. Any other cycle first
+//! checks with a plain read whether anything is due, so an idle worker does not take the write lock.
 //!
 //! Invariant: the returned deliveries are read and marked as claimed in one transaction, and SQLite has only one
 //! writer. No other session can therefore claim them in between.
 //!
 //! Races, and how each is handled:
 //! - *The result is lost*, because the future is dropped. Rows are then claimed, but no handler runs them. The session
-//!   sets `in_flight_uncertain` before it sends the call, so its next cycle first releases every row of the session for
-//!   which this process has not returned a lease.
+//!   therefore sets the flag `in_flight_uncertain` before each claim. If its next cycle finds the flag still set, it
+//!   first releases the claimed deliveries that the dispatcher never received.
 //! - *A completion matches no delivery*, because the session was taken over or an earlier result was lost. The whole
 //!   transaction is rolled back, and the completions are repeated one at a time to find the result of each.
 //! - *A delivery is inserted between a head and its followers after the claim.* The run continues with the followers
-//!   that it has, because each completion promotes the next one by its `seq`. The new delivery runs afterwards.
-//! - *Another worker has fenced the session.* The cycle claims nothing. Its completions still apply to the rows that
-//!   the session still owns.
+//!   that it claimed. Each completion names the run's next delivery by its sequence number, and makes that delivery the
+//!   key's head. The new delivery runs afterwards.
+//! - *Another worker has begun a takeover, and marked the session as ended.* The cycle claims nothing. Its completions
+//!   still apply to the rows that the session still owns.
 
 mod queues;
 pub(super) mod result;
@@ -88,13 +89,17 @@ impl Inner {
                 turn.more = true;
                 break;
             }
-            // Skip the probe for due deliveries if this cycle only searches queues and has no handler to claim for.
+            // To avoid the write lock, a cycle with no completions or renewal first checks with a plain read (`is_due`)
+            // whether anything is due. `only_searches` skips even that read: the cycle claims nothing and only looks
+            // for priority or tenant queues that have deliveries. The pauses must be loaded already, because `is_due`
+            // would otherwise load them.
             let only_searches =
                 handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
             if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {
                 continue;
             }
-            // In a session's first cycle, the pauses have only just been loaded, so filter the handlers again.
+            // Remove paused handlers again. In a session's first cycle, the list of pauses may have been loaded only
+            // after `handlers` was chosen.
             handlers.retain(|slots| session.may_claim(slots));
             let plan = match &request.claim {
                 Some(claim) if !handlers.is_empty() => {
@@ -122,7 +127,7 @@ impl Inner {
     }
 
     /// Returns whether one of the handlers has a due delivery, without taking the write lock. Fails with `SessionLost`
-    /// if the session is fenced or deleted.
+    /// if a takeover has fenced the session (marked it as ended) or deleted it.
     async fn is_due(
         &self,
         session: &mut SqliteSession,
@@ -224,7 +229,8 @@ impl Inner {
             });
             self.untrack([&done.lease]);
         }
-        // Repeat the renewal, which was rolled back with the batch, and check that the session is still alive.
+        // The lease renewal was rolled back together with the failed batch of completions, so repeat it. This also
+        // checks that the session has not been taken over.
         let call = statement::turn(self, session.id, request, &[], None);
         let results = self.write("renew a session", vec![call]).await?;
         let result = results.first().map_or(&[][..], Vec::as_slice);
@@ -241,8 +247,9 @@ impl SqliteSession {
         slots.limit > 0 && !paused.is_some_and(|paused| paused.blocks(&slots.handler, None))
     }
 
-    /// Splits the claimable handlers into groups of at most [`MAX_HANDLERS_PER_STATEMENT`]. Always returns at least one
-    /// group, which may be empty. The first group rotates from cycle to cycle, so that no group starves.
+    /// Splits the claimable handlers into groups of at most [`MAX_HANDLERS_PER_STATEMENT`], one for each claim
+    /// statement. Always returns at least one group, which may be empty. The first group rotates from cycle to cycle,
+    /// because it can use up the claim's limit and would starve the others.
     fn groups<'a>(&mut self, claim: Option<&ClaimRequest<'a>>) -> Vec<Vec<&'a HandlerSlots>> {
         let claimable: Vec<&HandlerSlots> = match claim {
             Some(claim) if claim.limit > 0 => claim

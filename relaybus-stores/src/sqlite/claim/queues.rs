@@ -1,8 +1,9 @@
-//! Fetches from the queues of scheduled handlers. The dispatcher chooses the queues.
+//! Claims deliveries for *scheduled* handlers: those whose deliveries are divided into queues by priority and tenant.
+//! The dispatcher chooses the queues.
 //!
-//! A claim from queues is an ordinary dispatch cycle whose candidates come from the table `queued`. That table also
-//! contains the heads of keys, so it covers all claimable deliveries of a scheduled handler, and other claims leave
-//! such handlers out.
+//! A claim from queues is an ordinary dispatch cycle whose candidates come from the table `queued`. That table lists
+//! all claimable deliveries of a scheduled handler: those without a key, and the head of each key. A claim that does
+//! not use queues therefore skips scheduled handlers.
 
 use relaybus::event::Priority;
 use relaybus::store::Run;
@@ -44,7 +45,9 @@ fn entry(row: &SqliteRow) -> sqlx::Result<QueueEntry> {
     Ok(QueueEntry::new(queue, due_at))
 }
 
-/// Adds the binds of `queued_candidates`. The statement has `padded` queue reads, and the unused ones are padded.
+/// Binds the parameters of the SQL fragment `queued_candidates`, which selects due deliveries from the priority and
+/// tenant queues that the dispatcher chose. The statement has room for `padded` queues, and each unused place gets a
+/// null name and a limit of 0.
 pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padded: usize) {
     binds.push("handler", claim.handler.as_str());
     let skipped = json_list(claim.skipped_tenants.iter().map(String::as_str));
@@ -52,9 +55,14 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
     binds.push("paused", paused);
     for index in 0..padded {
         let read = claim.reads.get(index);
-        // A read's cursor is the position up to which the queue may be skipped. SQLite keeps no index entries of
-        // deleted rows, so only the high-priority queue gains from it, by not rereading skipped tenants. The default
-        // queue must ignore it, because a key's next head can be older than the previous one.
+        // `read.after` is a position at which the dispatcher suggests resuming the scan. Only the high-priority queue
+        // resumes there: all tenants share it, so a scan from the start would reread the deliveries of rate-limited
+        // tenants. The other queues are read from the start, which costs nothing extra, because SQLite keeps no index
+        // entries of deleted rows.
+        //
+        // Resuming would even be wrong for the default queue (normal priority, no tenant). That queue also holds each
+        // ordering key's first pending delivery. When that delivery completes, the key's next delivery enters the
+        // queue, and its due time can lie before `read.after`.
         let cursor = read
             .filter(|read| read.queue.priority() == Priority::High)
             .and_then(|read| read.after);
@@ -65,7 +73,9 @@ pub(super) fn bind(binds: &mut Binds, claim: &QueueClaim, paused: KeyList, padde
     }
 }
 
-/// Sets the queue on the head of each run, by the same rule with which the triggers fill the table `queued`.
+/// Records on the first delivery of each run which queue it came from: the default queue (normal priority, no tenant)
+/// if the delivery has an ordering key, otherwise the queue that its headers name. This must match the SQL triggers
+/// that fill the table `queued`.
 pub(super) fn name_queues(runs: &mut [Run]) {
     for head in runs.iter_mut().filter_map(|run| run.deliveries.first_mut()) {
         head.queue = Some(match head.lease.key {

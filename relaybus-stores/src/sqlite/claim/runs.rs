@@ -49,8 +49,9 @@ impl Claim {
 }
 
 impl Inner {
-    /// Records the leases of `runs` as held. Call this only after the whole dispatch cycle has succeeded, so that the
-    /// rows claimed by a failed cycle stay unknown and the next cycle releases them.
+    /// Records in memory that the dispatcher has received the deliveries of `runs`. Call this only after the whole
+    /// dispatch cycle has succeeded. A failed cycle can leave claimed rows that no handler will run, and the next cycle
+    /// releases every claimed row that is missing from this record.
     pub(super) fn track_leases(&self, runs: &[Run]) {
         if runs.is_empty() {
             return;
@@ -72,7 +73,8 @@ impl Inner {
         }
     }
 
-    /// Decodes the result row of the statement `turn`. Returns `None` if the session is fenced or deleted.
+    /// Decodes the result row of a dispatch cycle's transaction into the claimed heads and their followers. Returns
+    /// `None` if a takeover has fenced the session (marked it as ended) or deleted it.
     pub(super) fn read_claim(
         &self,
         outcomes: &[Outcome],
@@ -183,7 +185,7 @@ impl Inner {
 /// claimed before, or is too large.
 ///
 /// A head that was claimed before runs alone, so that another crash counts an attempt only for the delivery that was
-/// running. `budget` is the claim's remaining byte budget, and the follower that exhausts it is the last one included.
+/// running. `budget` is how many more bytes the claim may load. The follower that uses it up is the last one included.
 fn run_of(
     head: ClaimedRow,
     followers: Vec<ClaimedRow>,

@@ -1,14 +1,16 @@
-//! Makes a busy worker pause regularly, so that connections which bypass the fair lock (`fair_lock`), such as the
-//! application's own pool, can get SQLite's write lock. Such a pause is called a *break*.
+//! Makes a busy worker pause regularly, so that connections which no store has opened, such as the application's own
+//! pool, can get SQLite's write lock. Such a pause is called a *break*.
 //!
 //! SQLite's busy handler makes those connections poll for the write lock every 100 ms, and fail after five seconds. A
 //! worker with a backlog passes the lock from one transaction to the next within microseconds, so every poll could
-//! miss. The worker therefore accumulates break time, a fifth of the time for which it holds the lock, and takes the
-//! break once it exceeds the polling interval. Several connections that compete for one break can still miss it, so the
-//! share rises to a half after a break in which another connection wrote.
+//! miss.
 //!
-//! Half of the time in which the lock was free anyway is deducted, so a worker that leaves the lock free for 30% of the
-//! time takes no breaks. Neither does a worker whose file has no such connections.
+//! For each second that it holds the lock, the worker therefore owes a break of 200 ms. It takes the break once it owes
+//! 110 ms, so that a poll falls into it. If another connection wrote during a break, more may be waiting, so the worker
+//! then owes 500 ms per second instead.
+//!
+//! Each second in which the lock is free anyway reduces the break by 500 ms, so a worker that leaves the lock free for
+//! 30% of the time takes no breaks. On Linux, a worker also takes none if only stores have the file open.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -18,8 +20,9 @@ use crate::background::{elapsed_since, instant, sleep};
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
-/// After a transaction this long, a waiting connection might time out during the next one. The worker then awaits the
-/// search for other connections before it decides on a break, instead of using the previous search's result.
+/// After a transaction this long, the worker waits for a new search for the application's own connections before it
+/// decides whether to take a break for them. Normally it uses the previous search's result, which misses a connection
+/// that was opened since. That connection could time out if the worker ran another long transaction without a break.
 const LONG_HOLD: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug)]
@@ -32,9 +35,10 @@ pub(crate) struct Breaks {
 struct Account {
     owed: Duration,
     was_long: bool,
-    /// The number of breaks so far.
+    /// How many breaks (pauses that leave the write lock to the application's own connections) have ended so far.
     taken: u64,
-    /// Whether another connection wrote during the last break.
+    /// Whether another connection wrote to the database during the last break. More writers may then be waiting, so the
+    /// worker owes 500 ms of break for each second that it holds the write lock, instead of 200 ms.
     was_used: bool,
     free_since: Instant,
 }
@@ -57,16 +61,17 @@ impl Breaks {
         self.neighbours.has_others()
     }
 
-    /// Records that a writer of this process wants the write lock. Half of the time for which the lock was free is
-    /// deducted from the break time owed.
+    /// Records that a writer of this process wants the write lock, which ends a period in which the lock was free.
+    /// Other connections could write during that period, so half of its length is deducted from `owed`, the time for
+    /// which the worker must pause for them.
     pub(crate) fn wanted(&self) {
         let mut account = self.account();
         let since: Instant = std::mem::replace(&mut account.free_since, instant());
         account.owed = account.owed.saturating_sub(elapsed_since(since) / 2);
     }
 
-    /// Records that the write lock is free again, and adds a share of `held`, the time for which a worker held it, to
-    /// the break time owed.
+    /// Records that the write lock is free again after a worker held it for `held`. A share of that time is added to
+    /// `owed`, the time for which the worker must pause so that the application's own connections can write.
     pub(crate) fn released(&self, held: Duration) {
         let mut account = self.account();
         let share: Duration = held / if account.was_used { 2 } else { 5 };
@@ -75,7 +80,9 @@ impl Breaks {
         account.free_since = instant();
     }
 
-    /// Sleeps for the break time owed, if that has reached [`MIN_BREAK`] and the file has other connections.
+    /// Pauses the worker so that connections which no store has opened, such as the application's pool, can get the
+    /// write lock. It sleeps only if such connections exist and the accumulated pause time, `owed`, has reached
+    /// [`MIN_BREAK`].
     pub(crate) async fn take(&self) {
         let owed: Duration = self.account().owed;
         if owed >= MIN_BREAK {
@@ -87,7 +94,8 @@ impl Breaks {
                 let (number, written_at) = (self.account().taken, self.neighbours.written_at());
                 sleep(owed).await;
                 let mut account = self.account();
-                // Several writers can join one break, and the first to return ends it.
+                // Several writers can sleep through the same break. Only the first to wake counts the break and resets
+                // `owed`.
                 if account.taken == number {
                     account.taken += 1;
                     account.owed = Duration::ZERO;

@@ -4,20 +4,22 @@ use std::path::{Path, PathBuf};
 
 use relaybus::store::stable_hash;
 
-/// The path of a file whose name is that of the database with a suffix.
+/// Returns the path of a file next to the database: the database's path with `suffix` appended.
 pub(crate) fn beside(database: &Path, suffix: &str) -> PathBuf {
     let mut name = database.as_os_str().to_owned();
     name.push(suffix);
     name.into()
 }
 
-/// The name of the threads on which sqlx runs the stores' connections to this file. Linux keeps 15 bytes of it.
+/// The name of the threads on which sqlx runs the stores' connections to this file. The store finds these threads in
+/// `/proc` to distinguish its connections from the application's. Linux keeps 15 bytes of the name.
 pub(crate) fn thread_name(path: &Path) -> String {
     let hash = stable_hash(&path.to_string_lossy());
     format!("relaybus-{:06x}", hash >> 40)
 }
 
-/// Whether this process may write to the file. Opening it to find out would release SQLite's locks.
+/// Whether this process may write to the file. It does not open the file to find out, because closing any descriptor of
+/// a file releases all of the process's POSIX locks on it, including SQLite's.
 #[cfg(unix)]
 pub(crate) fn is_writable(path: &Path) -> bool {
     rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok()

@@ -1,30 +1,38 @@
-//! Installs SQLite's commit hook, rollback hook and progress handler on the connections of the store's transactions. If
-//! a transaction ends early, the hooks prevent a partial commit, without the cost of an extra statement.
+//! Prevents a partial commit when one of the store's transactions ends early, for example because a handler runs
+//! `ROLLBACK` and then continues to write. The checks run in SQLite's callbacks (the commit hook, rollback hook and
+//! progress handler), so they cost no extra statement.
 //!
-//! Invariant: such a connection commits only when the store asks for it, and only the transaction that the store began.
-//! SQLite turns every other commit into a rollback. That includes the application's `COMMIT`, and the implicit commit
-//! of a statement that runs after the transaction has ended.
+//! Invariant: a connection with these callbacks commits only when the store asks for it, and only the transaction that
+//! the store began. SQLite turns every other commit into a rollback. That includes the application's `COMMIT`, and the
+//! implicit commit of a statement that runs after the transaction has ended.
 //!
 //! Each transaction gets a sequential number while it holds the write lock, so only the transaction with the latest
-//! number can still be open. Before the store commits, it sets a *permit* for that number, which the commit hook
-//! consumes.
+//! number can still be open. Before the store commits, it permits one commit for that number, and the commit hook
+//! rejects any other.
 //!
-//! | Interleaving | Rule |
-//! | --- | --- |
-//! | Application code rolls back and begins again | The connection remembers the number, and never commits under it. |
-//! | A rollback hook runs after the next transaction has begun on another connection | It records that number on its own connection, where it has no effect. It also raises a false suspicion, so callers confirm one with a statement. |
-//! | Application code has replaced the commit hook | The permit stays unused, and the store reports a commit unless it saw a rollback. |
-//! | A transaction is dropped inside a long statement | The statement is interrupted, which frees the write lock. |
+//! Special cases:
+//! - *Application code rolls back and begins again.* The connection remembers the number of the transaction that was
+//!   rolled back, and rejects a commit for that number.
+//! - *A rollback hook runs late, after the next transaction has begun on another connection.* The hook then records the
+//!   new transaction's number as rolled back, although that transaction can still commit. Before the store treats a
+//!   transaction as rolled back, `check_open` therefore asks SQLite whether it is still open.
+//! - *Application code has replaced the commit hook.* The store's hook then never uses the permitted commit. If
+//!   `COMMIT` succeeds, the store still reports success, unless the rollback hook has recorded a rollback of the
+//!   transaction.
+//! - *A transaction is dropped during a long statement.* The progress handler interrupts the statement, which frees the
+//!   write lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use sqlx::sqlite::SqliteConnection;
 
-/// The number of virtual machine instructions between checks for an interruption, which is about a millisecond.
+/// The number of SQLite virtual machine instructions between two calls of the progress handler, about a millisecond's
+/// worth. The progress handler interrupts the running statement if its transaction was dropped.
 const STEPS_BETWEEN_CHECKS: i32 = 100_000;
 
-/// The state that a store shares with its hooks. Each field holds the number of a transaction, and numbers start at 1.
+/// The state that a store shares with the commit hook, rollback hook and progress handler that it installs in SQLite.
+/// Transactions are numbered from 1 as they begin, and each field holds such a number.
 #[derive(Debug, Default)]
 pub(crate) struct Hooks {
     latest: AtomicU64,
@@ -68,7 +76,8 @@ impl Hooks {
         Ok(())
     }
 
-    /// Assigns the next number to a transaction that has just taken the write lock.
+    /// Numbers a transaction that has just taken the write lock. SQLite's commit and rollback hooks use the number to
+    /// distinguish it from earlier transactions.
     pub(crate) fn began(self: &Arc<Self>) -> CommitGuard {
         CommitGuard {
             hooks: Arc::clone(self),
@@ -78,8 +87,8 @@ impl Hooks {
     }
 }
 
-/// One transaction's view of the hooks. Dropping it before [`CommitGuard::commit`] interrupts the transaction's
-/// statements.
+/// Lets one transaction pass the store's SQLite commit hook, which rejects all other commits. Dropping the guard before
+/// [`CommitGuard::commit`] interrupts the transaction's running statement, which frees the write lock.
 #[derive(Debug)]
 pub(crate) struct CommitGuard {
     hooks: Arc<Hooks>,
@@ -88,12 +97,14 @@ pub(crate) struct CommitGuard {
 }
 
 impl CommitGuard {
-    /// Whether the transaction may have been rolled back.
+    /// Whether the rollback hook has run since this transaction began. That is no proof of this transaction's rollback,
+    /// because the hook of an earlier transaction can run late on another connection.
     pub(crate) fn may_be_rolled_back(&self) -> bool {
         self.hooks.rolled_back.load(SeqCst) >= self.number
     }
 
-    /// Permits one commit while `commit` runs. Returns its result if SQLite committed.
+    /// Runs the future `commit`, and meanwhile lets one commit pass the store's commit hook, which otherwise rejects
+    /// every commit. Returns the future's result, or `None` if the transaction had already ended and was not committed.
     pub(crate) async fn commit<T>(
         mut self,
         commit: impl Future<Output = sqlx::Result<T>>,

@@ -1,8 +1,10 @@
-//! Detects other connections to the database file, without locking that file. It relies on Linux, which lists locks,
-//! open files and threads in `/proc`.
+//! Detects connections to the database file that no store has opened, such as the application's pool. A busy worker
+//! must pause regularly to let those connections write. The search takes no lock on the file: it reads the locks, open
+//! files and threads that Linux lists in `/proc`.
 //!
-//! `/proc` omits the processes of other containers. A store that publishes through one of the application's connections
-//! therefore also holds a shared lock on a marker file, which every process can test.
+//! `/proc` omits the processes of other containers. So when a store publishes through one of the application's
+//! connections, it announces that connection by holding a shared lock on a separate file. Every process can test that
+//! lock.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -21,15 +23,15 @@ const WRITER_BYTE: u64 = 120;
 /// The offset of the byte in the `-shm` file that a process locks for as long as it has a connection open.
 const CONNECTED_BYTE: u64 = 128;
 const MARKER_SUFFIX: &str = ".relaybus-pool";
-/// The shortest time between two searches for other connections.
+/// The shortest time between two searches of `/proc` for connections to the file that no store has opened.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tracks whether the file has *other connections*: those that no store has opened, such as the application's pool.
 #[derive(Debug)]
 pub(crate) struct Neighbours {
     path: PathBuf,
-    /// The result of the last search for other connections. It is always true outside Linux, where the store cannot
-    /// search.
+    /// Whether the last search of `/proc` found a connection that no store has opened. It is always true outside Linux,
+    /// where the store cannot search.
     has_others: AtomicBool,
     searched_at: Mutex<Option<Instant>>,
     marker: Mutex<Option<File>>,
@@ -56,7 +58,8 @@ impl Neighbours {
         log.modified().ok()
     }
 
-    /// Starts a background search for other connections, unless one started within [`SEARCH_INTERVAL`]. Linux only.
+    /// Starts a background search for connections to the file that no store has opened, such as the application's pool,
+    /// unless one started within [`SEARCH_INTERVAL`]. Linux only.
     pub(crate) fn search(self: &Arc<Self>) -> Option<JoinHandle<()>> {
         let mut searched_at = self
             .searched_at
@@ -73,7 +76,9 @@ impl Neighbours {
         }))
     }
 
-    /// Announces to all workers that this process has other connections, for as long as the store exists.
+    /// Announces that the application writes through its own connections, so that busy workers pause to let them get
+    /// the write lock. It locks a marker file for as long as the store exists, which workers in other containers can
+    /// see too.
     pub(crate) fn announce(&self) {
         let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
         if IS_LINUX && marker.is_none() {
@@ -94,8 +99,9 @@ fn is_marked(path: &Path) -> bool {
     File::open(beside(path, MARKER_SUFFIX)).is_ok_and(|marker| marker.try_lock().is_err())
 }
 
-/// Whether any process has more connections to the file than its stores have opened. Each connection has one descriptor
-/// of the write-ahead log, and each connection of a store also has a thread with a known name, so the two are counted.
+/// Whether any process has more connections to the file than its stores have opened. Every connection has one
+/// descriptor of the write-ahead log, but only a store's connection has a thread with the name from `thread_name`. A
+/// process with more such descriptors than such threads therefore has another connection.
 fn has_other_connections(path: &Path) -> bool {
     let (log, name): (PathBuf, String) = (beside(path, "-wal"), thread_name(path));
     let has_others = |process: u32| {
@@ -108,7 +114,8 @@ fn has_other_connections(path: &Path) -> bool {
                 .map(|entry| entry.path())
         };
         let files = entries("fd").filter(|file| fs::read_link(file).is_ok_and(|file| file == log));
-        // The files of another user's process are hidden, but its lock proves one connection.
+        // `/proc` hides the descriptors of another user's process. But the process has locked `CONNECTED_BYTE`, so it
+        // has at least one connection.
         let connections: usize = files.count().max(1);
         let threads = entries("task").filter(|thread| name_in(thread).as_ref() == Some(&name));
         connections > threads.count()
@@ -124,8 +131,9 @@ fn name_in(folder: &Path) -> Option<String> {
 /// The processes that have locked a byte of the `-shm` file, or `None` if the system does not list locks.
 fn lock_holders(path: &Path, byte: u64) -> Option<Vec<u32>> {
     let (_, inode): (u64, u64) = identity(&beside(path, "-shm"))?;
-    // A line reads `1: POSIX ADVISORY WRITE 4711 fe:00:5358201 120 120`. The device is not compared, because some file
-    // systems report another one there than in `stat`.
+    // A line reads `1: POSIX ADVISORY WRITE 4711 fe:00:5358201 120 120`, where `fe:00` is the device and `5358201` the
+    // inode. Only the inode is compared, because on some file systems the device differs between `/proc/locks` and
+    // `stat`.
     let holder = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [_, "POSIX", _, _, process, file, first, last] = fields[..] else {

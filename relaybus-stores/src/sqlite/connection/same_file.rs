@@ -13,9 +13,10 @@ impl Inner {
         *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
     }
 
-    /// Like [`Self::check_file`], but only requires the file to exist if its identity is not recorded yet. The store
-    /// calls this before it starts a write, so that even a process without a dispatcher, which never sweeps, does not
-    /// publish into an unlinked file. It costs one `stat` call.
+    /// Fails if the database file was deleted or replaced. If the store has not recorded the file's inode yet, this
+    /// only checks that the file exists. Sweeps also check the file ([`Self::check_file`]), but a process without a
+    /// dispatcher never sweeps. The store therefore calls this before it starts a write, so that such a process does
+    /// not publish into an unlinked file. It costs one `stat` call.
     pub(crate) fn recheck_file(&self) -> Result<()> {
         let known = self
             .file

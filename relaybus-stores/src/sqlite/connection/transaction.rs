@@ -2,7 +2,7 @@
 //!
 //! Invariant: a transaction commits entirely or not at all, and dropping it rolls it back. It starts with
 //! `BEGIN IMMEDIATE`, so it never fails when it upgrades from reading to writing. Like every write of the store, it
-//! first waits at the fair lock (`fair_lock`).
+//! first waits its turn among the file's writers (see `fair_lock`).
 //!
 //! Failures, and how each is handled:
 //! - *The transaction ends early*, through a cancelled nested transaction, a `COMMIT` or `ROLLBACK` in application
@@ -10,7 +10,8 @@
 //!   nothing more: see `hooks`.
 //! - *Application code changes the connection*, with a `PRAGMA` or a temporary table. The connection is closed
 //!   afterwards: see `pool`.
-//! - *The future of a completion is dropped midway.* The transaction can then only be rolled back.
+//! - *The future that completes a delivery in the transaction is dropped midway.* The transaction can then only be
+//!   rolled back.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -82,8 +83,8 @@ impl HandleOf<Sqlite> for SqliteTransaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Open,
-    /// A completion is running in the transaction. If a later call finds this state, that completion's future was
-    /// dropped.
+    /// A statement that marks deliveries as completed is running. If a later method call finds this state, the
+    /// statement's future was dropped midway, and the transaction can only be rolled back.
     Running,
     /// A statement failed with an error after which SQLite may have rolled the transaction back.
     Failed,
@@ -137,7 +138,8 @@ impl Inner {
         let role: Role = if options.completes {
             Role::Handler
         } else if options.lock_timeout.is_some() {
-            // A firing of timers. A backlog of those must take breaks, or it would starve the application's connections.
+            // Only a transaction that fires timers sets `lock_timeout`. The background role makes a backlog of timers
+            // take breaks (see `breaks`), so that the application's connections can still get the write lock.
             Role::Background
         } else {
             Role::Foreground
@@ -198,8 +200,9 @@ impl SqliteTransaction {
         }
     }
 
-    /// Commits by running `call`, which must end with the statement `checked_commit`, and may first complete a
-    /// delivery.
+    /// Commits by running the SQL script `call`, which may first complete a delivery. It must end with
+    /// `checked_commit`, which reads the connection's settings, to decide whether the connection can be reused, and
+    /// then runs `COMMIT`.
     pub(crate) async fn commit_with(mut self, call: Call) -> std::result::Result<(), CommitError> {
         if let Err(error) = self.check_open().await {
             self.rollback().await.map_err(CommitError::RolledBack)?;
@@ -226,7 +229,7 @@ impl SqliteTransaction {
             Err(error) if in_doubt(&error) => CommitError::InDoubt(failed(error)),
             Err(error) => CommitError::RolledBack(failed(error)),
         };
-        // A deferred foreign key, for example, fails the commit and leaves the transaction open.
+        // A failed commit can leave the transaction open, for example if it violates a deferred foreign key.
         roll_back(self.transaction).await;
         Err(error)
     }
@@ -290,6 +293,6 @@ impl StoreTransaction for SqliteTransaction {
 /// Rolls back with a raw `ROLLBACK` instead of sqlx's method, because application code may have left sqlx with a wrong
 /// count of nested transactions.
 async fn roll_back(mut transaction: StoreConnection) {
-    // It fails if the transaction has already ended, and then nothing is left to undo.
+    // Ignore the error: `ROLLBACK` fails if the transaction has already ended, and then nothing is left to undo.
     drop(sqlx::raw_sql("ROLLBACK").execute(&mut **transaction).await);
 }

@@ -3,10 +3,12 @@
 //! Reusing one connection keeps its page cache warm. A pool rotates through its connections, and SQLite empties a
 //! connection's page cache whenever another connection has written.
 //!
-//! Invariant: a connection is kept only after a successful `COMMIT`, which ends all savepoints, and only if the same
-//! call found its settings unchanged. Every other connection returns to the pool, which checks it too. The store begins
-//! and commits with its own statements on a kept connection, so sqlx believes that one transaction stays open. Nested
-//! transactions therefore still become savepoints, and dropping the connection still rolls back.
+//! Invariant: a connection is kept only after a successful `COMMIT`, which ends all savepoints, and only if application
+//! code has left its settings unchanged. Every other connection returns to the pool, which checks it too.
+//!
+//! sqlx sees one transaction that stays open for as long as the connection is kept, because the store sends `BEGIN` and
+//! `COMMIT` as plain statements. sqlx therefore still turns nested transactions into savepoints, and still rolls back
+//! when the connection is dropped.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -49,8 +51,8 @@ impl TransactionPool {
         }
     }
 
-    /// Begins a transaction with `BEGIN IMMEDIATE`, on the kept connection if there is one, or else on one from the
-    /// pool.
+    /// Begins a transaction with `BEGIN IMMEDIATE`. It reuses the previous transaction's connection if that was kept,
+    /// because its page cache is warm, and otherwise takes one from the pool.
     pub(super) async fn begin(&self) -> sqlx::Result<StoreConnection> {
         let Some((mut kept, _)) = self.kept().take() else {
             let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
@@ -60,8 +62,8 @@ impl TransactionPool {
         Ok(kept)
     }
 
-    /// Keeps a connection for the next transaction, if its settings are unchanged. `outcomes` are the results of the
-    /// call that committed, which ended with the statement `checked_commit`.
+    /// Keeps a connection for the next transaction, unless application code has changed its settings. `outcomes` are
+    /// the results of the SQL script that committed, and include a fingerprint of those settings.
     pub(super) fn committed(&self, connection: StoreConnection, outcomes: &[Outcome]) {
         let is_reusable: bool = connection.is_in_transaction()
             && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
@@ -80,8 +82,8 @@ impl TransactionPool {
         closed
     }
 
-    /// Returns the kept connection to the pool. It enters a Tokio runtime first, because sqlx spawns a task to return a
-    /// connection, and panics outside a runtime.
+    /// Gives the pool back the connection that was kept for the next transaction. sqlx spawns a task to return a
+    /// connection, and panics outside a Tokio runtime, so this function enters a runtime first.
     fn return_kept(&self) {
         if let Some((connection, runtime)) = self.kept().take() {
             let runtime: Handle = Handle::try_current().unwrap_or(runtime);

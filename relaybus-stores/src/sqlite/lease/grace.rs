@@ -1,8 +1,13 @@
 //! Decides when an expired lease is no evidence of a crash, because its worker had no chance to renew it.
 //!
-//! A long wait for the write lock or a schema change starts a grace period, in which this session does not take over
-//! live processes. Both causes can recur indefinitely. A worker whose lease stays expired for a whole lease duration is
-//! therefore taken over anyway, unless this store's own writes were locked out during that time.
+//! No worker can renew while a long transaction holds the write lock. A restored backup, which shows as a schema
+//! change, brings back old expiry times. After either, a session starts a *grace period*, in which it does not take
+//! over live processes.
+//!
+//! Grace periods could follow each other forever, and a frozen worker would never be taken over. A worker whose lease
+//! stays expired for a whole lease duration is therefore taken over even in a grace period (see `overdue`). That timer
+//! restarts if this store's own writes fail or wait very long for the write lock, because the worker could not have
+//! renewed during such a wait.
 
 use std::time::Duration;
 
@@ -10,12 +15,14 @@ use relaybus::clock::Timestamp;
 
 use crate::sqlite::connection::writer::SlowWrites;
 
-/// The grace period, in which a session does not take over a live process whose lease has expired. Its times are
-/// monotonic.
+/// The grace period, in which a session does not take over a live process whose lease has expired, because that process
+/// may have had no chance to renew. The timestamps in this type are monotonic.
 #[derive(Debug)]
 pub(crate) struct Grace {
     lease: Duration,
-    /// The store's totals of slow writes as of the previous dispatch cycle.
+    /// How long this store's writes have probably waited for the write lock in total, and how many of those writes
+    /// failed, as of the previous dispatch cycle. If either number has grown since, the lock may also have kept other
+    /// workers from renewing their leases.
     blocked: SlowWrites,
     until: Option<Timestamp>,
 }
@@ -29,12 +36,17 @@ impl Grace {
         }
     }
 
-    /// Starts a grace period if, since the last call, a slow write of the store failed or the slow writes added up to a
-    /// sixth of a lease.
-    /// Returns whether they were locked out: a slow write failed, or the waits added up to two thirds of a lease.
+    /// Starts a grace period, in which this session delays the takeover of live workers, if the write lock may have
+    /// kept them from renewing their leases. `total` is the running total of this store's own waits for that lock. The
+    /// period starts if, since the last call, a waiting write failed or the waits added up to a sixth of a lease.
     ///
-    /// A transaction must hold the write lock for two thirds of a lease to make a lease expire. Every session tries to
-    /// renew during the first half of that time, so every session notices such a transaction.
+    /// Returns `true` if this store could hardly have renewed a lease itself: a waiting write failed, or the waits
+    /// added up to two thirds of a lease.
+    ///
+    /// The threshold of a sixth catches every transaction that is long enough to make a lease expire. Workers renew
+    /// after every third of a lease, so such a transaction holds the lock for at least two thirds of a lease. This
+    /// session also tries to renew at most one third after the transaction began. Its renewal therefore waits for at
+    /// least the remaining third, which is above the threshold.
     pub(super) fn note(&mut self, total: SlowWrites, now: Timestamp) -> bool {
         let before: SlowWrites = std::mem::replace(&mut self.blocked, total);
         let waited: Duration = total.time.saturating_sub(before.time);
@@ -45,7 +57,8 @@ impl Grace {
         has_failed || waited >= self.lease / 3 * 2
     }
 
-    /// Starts a grace period of two thirds of a lease, which gives other workers two chances to renew.
+    /// Starts a grace period, in which this session delays the takeover of live workers whose leases have expired. It
+    /// lasts two thirds of a lease, which gives them two chances to renew.
     pub(super) fn start(&mut self, now: Timestamp) {
         self.until = Some(now.after(self.lease / 3 * 2));
     }

@@ -2,9 +2,9 @@
 //!
 //! # Ownership of a delivery
 //!
-//! A claimed row of `ready` has its owner's id in `session`. The owner's row in `sessions` shows whether the session is
-//! still alive, which means `expires_at >= 0`. The fencing token of a delivery is its `session` together with `claims`,
-//! and every write by the owner compares both.
+//! The table `ready` holds the deliveries that are claimed or can be claimed. A claimed row has its owner's id in
+//! `session`. The owner's row in `sessions` shows whether the session is still alive, which means `expires_at >= 0`.
+//! The fencing token of a delivery is its `session` together with `claims`, and every write by the owner compares both.
 //!
 //! # Parts of the lease protocol that SQLite's single writer makes unnecessary
 //!
@@ -12,9 +12,9 @@
 //!   abandoned statement cannot execute after a later one.
 //! - *Lanes.* Sessions do not divide the deliveries among themselves. A session marks each row that it claims.
 //! - *Lock ordering and snapshot rules.* There is only one lock, and nothing else writes while a session holds it.
-//! - *Scan cursors.* A claim scans from the start, so it cannot overlook a delivery. Only the high-priority queue
-//!   resumes at the dispatcher's cursor (`claim/queues.rs`). The scan filters out claimed
-//!   rows, and followers are in another table.
+//! - *Scan cursors.* A claim scans from the start, so it cannot overlook a delivery. The scan filters out claimed rows,
+//!   and followers are in another table. Only the high-priority queue resumes at the dispatcher's cursor: see
+//!   `claim/queues.rs`.
 //! - *Rules for a handler's open transaction during a takeover.* That transaction holds the write lock, so the
 //!   takeover's writes run entirely before or after it.
 //!
@@ -25,12 +25,13 @@
 //! # Takeover
 //!
 //! 1. A small transaction fences the expired session by setting `expires_at = -1`. The session can then neither claim
-//!    nor renew, and a completion does not give it the next delivery of the key.
+//!    nor renew, and completing a delivery no longer makes it the owner of the key's next delivery.
 //! 2. The session's rows are read without the write lock, because this scans all of `ready`. The fenced session cannot
 //!    gain rows meanwhile.
 //! 3. One transaction releases the rows and deletes the session's row. It matches each row by primary key, `claims` and
-//!    session, and raises `claims`. A claimed row of `ready` may have started, so an attempt is counted unless
-//!    `AfterCrash::counts` exempts it. From the second attempt on, the retry is delayed as after a failure.
+//!    session, and raises `claims`. The handler may have started on any of these rows, so each normally counts an
+//!    attempt (`AfterCrash::counts` has the exceptions). From the second attempt on, the retry is delayed as after a
+//!    failure.
 //!
 //! Races:
 //! - *The session resumes between the steps.* Its completions still apply until step 3 releases their rows, but it
@@ -49,10 +50,12 @@
 //!
 //! # Restores
 //!
-//! Restoring a backup can bring back rows that are marked with a live session, which has since finished them. A restore
-//! also raises SQLite's schema version, so the session's next sweep releases the rows for which it holds no lease. If
-//! the session is still running such a delivery under another fencing token, the row stays until the write of its
-//! result matches nothing. The sweep after that releases it.
+//! Restoring a backup can bring back rows that are marked as claimed by a live session, although that session has
+//! finished those deliveries since the backup. A restore also raises SQLite's schema version, so the session's next
+//! sweep notices the restore, and releases the rows that the session is not running.
+//!
+//! The session may also be running a restored delivery, but under a newer fencing token than the restored row has. The
+//! write of that attempt's result then matches no row, which makes the session's next sweep release the row.
 //!
 //! # Dead processes
 //!
@@ -92,8 +95,8 @@ impl Inner {
         let clock = crate::machine::clock_name().unwrap_or_default();
         let ended = self.sessions_of_previous_clock(clock).await?;
         let lock = self.liveness_locks.acquire(&request.owner);
-        // Without a liveness lock, append a space to the name. It then does not end in a random part, so other workers
-        // do not look for a lock file.
+        // Other workers find a session's lock file by the random hexadecimal digits at the end of its name. If the
+        // liveness lock could not be taken, append a space, so that they look for no file and rely on the lease alone.
         let owner = if lock.is_some() {
             request.owner.clone()
         } else {
@@ -146,8 +149,9 @@ impl Inner {
         })
     }
 
-    /// Returns a JSON list of the sessions to expire because the file records a different monotonic clock than `clock`,
-    /// as after a reboot. Sessions whose liveness lock is held are left out.
+    /// Returns the names of the sessions to expire, as a JSON list. If the file records a monotonic clock other than
+    /// `clock`, as after a reboot, the stored lease expiries are meaningless. The list then has every session whose
+    /// liveness lock is not held.
     async fn sessions_of_previous_clock(&self, clock: &str) -> Result<String> {
         let binds = Binds::default().with("clock", clock);
         let text = &self.sql.fixed.sessions_of_another_clock;
@@ -156,7 +160,8 @@ impl Inner {
         Ok(json_list(owners.iter().map(String::as_str)))
     }
 
-    /// Returns the session's id and SQLite's schema version.
+    /// Inserts the session's row. Returns the session's id and SQLite's schema version, whose later changes show that a
+    /// backup may have been restored.
     async fn insert_session(&self, binds: Binds) -> Result<(i64, i64)> {
         let operation = "open a session";
         let outcomes = self
@@ -169,15 +174,16 @@ impl Inner {
     }
 
     pub(crate) async fn close_session(&self, session: SqliteSession, now: Timestamp) -> Result<()> {
-        // Release the deliveries before fencing the session. Any worker may take over a fenced session, and a takeover
-        // would count an attempt for each of them.
+        // Release the deliveries before fencing the session, which marks it as ended. Any worker may take over a fenced
+        // session as if it had crashed, and would count an attempt for each delivery that it still has.
         let held = self.rows_of(session.id).await?;
         if !held.is_empty() {
             self.release(&held, ReleaseReason::Unstarted, now).await?;
         }
         self.fence(session.id, i64::MAX).await?;
-        // Scan again only if the session can have gained a row since the first scan: through a claim whose result is
-        // outstanding, or through a completion that promoted a follower.
+        // Reading a session's claimed rows scans a whole table, so repeat it only if the session can have gained a row
+        // since the first read: through a claim whose result never arrived, or through a completion that passed the
+        // next delivery of its key to the session.
         let rows = match held.is_empty() && !session.in_flight_uncertain {
             true => Vec::new(),
             false => self.rows_of(session.id).await?,

@@ -1,7 +1,7 @@
 //! Loads a session's copy of the paused handlers and keys, at its first dispatch cycle and at each sweep.
 //!
-//! Claims use this copy instead of the table `pauses`. Pausing therefore costs nothing while nothing is paused, and a
-//! claim never returns a delivery that the store has reported to the dispatcher as paused.
+//! Claims use this copy instead of the table `pauses`. A claim therefore does no extra work while nothing is paused,
+//! and a claim never returns a delivery that the store has reported to the dispatcher as paused.
 
 use relaybus::store::PauseSet;
 use relaybus::store::operate::PauseTarget;
@@ -15,7 +15,7 @@ use crate::sqlite::encoding::args::json_list;
 /// The paused keys of a handler as JSON, if it has any.
 pub(crate) type KeyList = Option<String>;
 
-/// Decodes the pauses from the results of a call whose last statement is `paused`.
+/// Decodes the paused handlers and keys from the results of a SQL script that ends with the query `paused`.
 pub(crate) fn read(outcomes: &[Outcome]) -> sqlx::Result<PauseSet> {
     last_rows(outcomes).iter().map(target).collect()
 }

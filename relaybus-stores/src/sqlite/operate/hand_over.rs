@@ -1,7 +1,9 @@
 //! Reassigns the deliveries of one handler to another, inside one transaction of an admin action.
 //!
-//! The row limit goes to heads first, and followers get only what remains, so each key moves starting with its earliest
-//! delivery. Dead letters move last, except that a parked one moves together with its marker row (see `parked`).
+//! One transaction moves a limited number of deliveries. Heads count toward that limit first, and followers get only
+//! what remains, so each key moves starting with its earliest delivery. Dead letters move last. The exception is a dead
+//! letter that parks its key, which moves together with the marker row that keeps its place in the key's order (see
+//! `parked`).
 
 use relaybus::registry::HandlerId;
 use sqlx::Row;
@@ -11,7 +13,8 @@ use crate::sqlite::connection::call::{Call, changes, first_row, last_rows, run};
 use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
-/// The index of the statement that deletes the moved rows, in `hand_over_followers` and in `hand_over_dead`.
+/// The position of the final `DELETE` in the SQL scripts that reassign followers and dead letters to another handler
+/// (`hand_over_followers` and `hand_over_dead`). Its row count is the number of reassigned deliveries.
 const DELETE_FOLLOWERS: usize = 4;
 const DELETE_DEAD: usize = 2;
 
@@ -24,8 +27,8 @@ pub(super) async fn hand_over(
     to: &HandlerId,
     limit: u64,
 ) -> sqlx::Result<Option<u64>> {
-    // With equal handlers, every event already lists `to`, so the statements would delete the deliveries without
-    // copying them.
+    // The SQL deletes the deliveries of `from`, and copies only those whose event has had no delivery for `to`. If the
+    // two handlers are the same, it would delete all of them and copy none.
     if from == to {
         return Ok(Some(0));
     }
@@ -43,7 +46,8 @@ pub(super) async fn hand_over(
     let call = |statement, limit| Call::new(statement, up_to(limit).with("to", to.as_str()));
     let counted = run(connection, Call::new(&sql.count_heads, up_to(limit))).await?;
     let heads: u64 = first_row(&counted).map_or(Ok(0), |row| row.try_get(0))?;
-    // The statement finds followers through their heads, so the followers must move before the heads do.
+    // Move the followers (the deliveries behind each key's head) first. `hand_over_followers` finds them through their
+    // heads, so the heads must still belong to `from`.
     let followers = run(connection, call(&sql.hand_over_followers, limit - heads)).await?;
     let moved = run(connection, call(&sql.hand_over_heads, heads)).await?;
     let mut headless = Vec::new();

@@ -1,6 +1,7 @@
 //! Durable subscriptions on SQLite. [`relaybus::store::subscriptions`] describes the protocol.
 //!
-//! An append reads the version while it holds the only write lock, and keeps that lock until its transaction ends.
+//! The subscriptions have a version, by which a publisher detects that its cached list of handlers is outdated. A
+//! publisher reads that version while it holds the only write lock, and keeps that lock until its transaction ends.
 //! Advancing the version needs the same lock, so afterwards no open transaction has read an earlier version.
 
 use relaybus::event::{EventId, EventType};
@@ -23,10 +24,10 @@ use crate::statements::Statement;
 
 const CHANGING: &str = "change the subscriptions";
 const RENEWING: &str = "renew the subscriptions of the worker's handlers";
-/// The prefix of a subscription's row name in `meta`. The event type and the handler follow, separated by a space,
-/// which an event type cannot contain.
+/// Each durable subscription is a row of the name-value table `meta`, whose name starts with this prefix. The event
+/// type and the handler follow, separated by a space, which an event type cannot contain.
 const PREFIX: &str = "subscription ";
-/// The tag that identifies the cursors of `scan_events`.
+/// The prefix of the pagination cursors of `scan_events`. It lets that list reject another list's cursor.
 const SCAN: &str = "s";
 
 impl SubscriptionStore for Inner {
@@ -67,8 +68,9 @@ impl SubscriptionStore for Inner {
         })
     }
 
-    /// Opens the write connection, which switches the file to WAL mode. `start` needs this for a file that a migration
-    /// tool created, because `verify` changes nothing.
+    /// Switches the file to WAL mode during `bus.start()`, by opening the write connection. Normally `setup` has
+    /// already switched it. But if a migration tool created the tables, the bus may only verify them, which does not
+    /// change the journal mode.
     fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
         Box::pin(async {
             let opened = self.writer.open().await;
@@ -158,7 +160,7 @@ fn subscription(row: &SqliteRow) -> sqlx::Result<Subscription> {
     Ok(subscription)
 }
 
-/// Returns `None` if another program wrote an id that cannot be decoded.
+/// Reads an event's summary from a row. Returns `None` if another program wrote an event id that cannot be decoded.
 fn summary(row: &SqliteRow) -> sqlx::Result<Option<EventSummary>> {
     let event_type = EventType::stored(row.try_get::<String, _>("type")?);
     let stored_at = Timestamp::from_micros(row.try_get("created_at")?);

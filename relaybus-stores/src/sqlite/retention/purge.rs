@@ -4,17 +4,18 @@
 //! the cutoff, and no delivery was added since those facts were read. The newest event is never deleted, so that its
 //! sequence number is not reused.
 //!
-//! Candidates are selected without the write lock, one range of sequence numbers at a time. Each delete then matches
-//! the event by its `seq` and by the `handlers` that were read. Adding a delivery to an old event changes `handlers`,
-//! so the delete skips that event. A requeue only moves a dead letter, which had already excluded its event.
+//! Candidates are selected without the write lock, one range of sequence numbers at a time. Each delete therefore
+//! requires that the event's column `handlers`, its list of handlers, has not changed since the selection. Adding a
+//! delivery to an old event changes that list, so the delete skips the event. A concurrent requeue is harmless, because
+//! an event with a dead letter is not a candidate.
 //!
-//! The time of a completion is recorded only if it is more than [`SLACK`] after the event was stored. Without that
-//! record, retention counts from the event's creation plus `SLACK`. An event is therefore never deleted too early, and
-//! at most `SLACK` too late.
+//! To save a write, the time of a completion is recorded only if it is more than [`SLACK`] after the event was stored.
+//! Without that record, retention counts from the event's creation plus `SLACK`. An event is therefore never deleted
+//! too early, and at most `SLACK` too late.
 //!
-//! Events are numbered in the order of their times, unless the clock was set back. After a whole range of recent
-//! events, the regular purge therefore only samples the rest. A few old events between two samples wait until their
-//! neighbours expire. An operator's purge reads every event.
+//! Events are numbered in the order of their times, unless the clock was set back. Once a whole range is too recent to
+//! delete, the automatic purge therefore checks only a sample of the later events. A few old events between two samples
+//! wait until their neighbours expire. An operator's purge reads every event.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,8 +30,9 @@ use crate::sqlite::connection::call::{Call, Outcome, changes};
 use crate::sqlite::encoding::args::{Binds, integer};
 use crate::sqlite::inner::Inner;
 
-/// A completion within this time after its event was stored is not recorded in `event_completions`, which saves a
-/// write.
+/// Retention counts from an event's last completion. To save a write, the store does not record a completion that comes
+/// within `SLACK` after the event was stored. Without a record, the purge assumes that the event was completed `SLACK`
+/// after it was stored.
 pub(crate) const SLACK: Duration = Duration::from_secs(60);
 /// The maximum number of events or dead letters that a regular purge deletes in one transaction.
 const ROWS_PER_TRANSACTION: usize = 128;
@@ -39,7 +41,8 @@ const ROWS_PER_STEP: usize = 500;
 /// The upper bound for the row limit of one [`PurgeRequest`].
 const MAX_ROWS: usize = 10_000;
 
-/// Returns `now` minus [`SLACK`]. A completion at `now` must be recorded if its event was stored before that time.
+/// Returns `now` minus [`SLACK`]. Retention counts from an event's last completion, but to save a write, a completion
+/// at `now` is recorded only if its event was stored before the returned time.
 pub(crate) fn late_completion_threshold(now: Timestamp) -> i64 {
     now.before(SLACK).as_micros()
 }
@@ -47,12 +50,13 @@ pub(crate) fn late_completion_threshold(now: Timestamp) -> i64 {
 /// Delete statements for rows that were selected without the write lock. Each one checks that its row still qualifies.
 #[derive(Debug, Default)]
 pub(crate) struct Deletes {
-    /// One call per dead letter or event. Its first statement deletes that row.
+    /// One SQL script per dead letter or event to purge. The script's first statement deletes that row.
     pub(crate) calls: Vec<Call>,
     pub(crate) more: bool,
     /// The event sequence number after which the next purge continues, once these deletes are committed.
     cursor: Option<i64>,
-    /// Whether every scanned event was stored at or after the cutoff, so that the purge may skip ahead.
+    /// Whether every scanned event is too recent to delete. Later events are normally newer still, so the purge may
+    /// then sample them instead of reading each one.
     is_recent: bool,
 }
 

@@ -1,9 +1,10 @@
 //! Upgrading tables of an earlier revision.
 //!
-//! The transaction of `setup` adds the missing columns and leaves a `backfill` row in `meta`. The existing rows are
-//! then filled in batches, each in its own write transaction, so publishers get the write lock in between. The
-//! `backfill` row is deleted last: after a crash, the next `setup` fills what is left. Until then, operators' lookups
-//! and error groups are incomplete, and no event is purged or erased. Claims do not read these columns.
+//! The transaction of `setup` adds the missing columns and records that they still need values, as a row named
+//! `backfill` in the table `meta`. The existing rows are then filled in batches, each in its own write transaction, so
+//! publishers get the write lock in between. The `backfill` row is deleted last: after a crash, the next `setup` fills
+//! what is left. Until then, operators' lookups and error groups are incomplete, and no event is purged or erased.
+//! Claims do not read these columns.
 
 use relaybus::Result;
 use relaybus::registry::HandlerId;
@@ -22,7 +23,7 @@ use crate::statements::Statement;
 const UPGRADING: &str = "upgrade the tables";
 
 /// Reads the schema version from `meta`, or returns `None` if the store's tables do not exist. It also returns `None`
-/// for another application's table with that name, which the module `tables` then rejects.
+/// if the table with the name of `meta` belongs to another application. The module `tables` rejects such a table.
 pub(crate) async fn marker_of(
     connection: &mut SqliteConnection,
     sql: &Sql,
@@ -130,8 +131,8 @@ impl Inner {
         }
     }
 
-    /// Writes one batch, then sleeps for as long as the write took. The application's own connections do not queue at
-    /// the fair lock, and would otherwise never get the write lock.
+    /// Writes one batch, then sleeps for as long as the write took. The application's own connections only poll for the
+    /// write lock, instead of queueing for it as stores do, and would never get it without this gap.
     async fn write_batch(&self, statement: &Statement, rows: &[String]) -> Result<()> {
         if !rows.is_empty() {
             let began = instant();
@@ -142,7 +143,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The revision that each session has recorded, by owner.
+    /// Returns each session's name with the schema revision that its code implements. This reveals workers of an older
+    /// release.
     pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
         self.settings().await.map(session_revisions)
     }

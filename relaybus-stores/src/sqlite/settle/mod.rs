@@ -3,9 +3,9 @@
 //! Invariant: each write matches the delivery by its full primary key, its session and `claims`, and changes nothing if
 //! they differ. Ending a claim without completing the delivery raises `claims`, which invalidates the fencing token.
 //!
-//! If a write matches no row, a separate read determines whether to report `Gone` or `Lost`. The delivery can change
-//! between the write and that read. This is harmless, because both results tell the dispatcher that its claim has
-//! ended.
+//! If a write matches no row, a separate read determines which of the results `Settled::Gone` and `Settled::Lost` to
+//! report. The delivery can change between the write and that read. This is harmless, because both results tell the
+//! dispatcher that its claim has ended.
 //!
 //! Order: an earlier delivery of a key can arrive while the key's head is claimed, for example through a requeue. When
 //! that claim ends, the earlier delivery becomes the head.
@@ -72,7 +72,8 @@ impl Inner {
             .await?;
         let mut settled = Vec::with_capacity(settlements.len());
         for (index, settlement) in settlements.iter().enumerate() {
-            // The first statement after any `BEGIN` changes a row only if the fencing token still matched.
+            // Find out whether the fencing token still matched: only then does the script's first write change a row.
+            // That write is the script's first statement, or its second if the script starts with `BEGIN`.
             let outcome = results
                 .get(index)
                 .and_then(|outcomes| outcomes.get(usize::from(position(index).begins())));
@@ -166,8 +167,9 @@ impl Inner {
         self.settlement_call("bury", row, binds, position)
     }
 
-    /// Builds the call for the statement `text`, which is `reschedule` or `bury`. If the delivery has a key, the call
-    /// also makes the key's earliest pending delivery its head.
+    /// Builds the SQL script that ends a claim, from the template named `text`: `reschedule` makes the delivery pending
+    /// again, and `bury` dead-letters it. If the delivery has a key, the script also makes the key's earliest pending
+    /// delivery its head.
     fn settlement_call(
         &self,
         text: &'static str,
@@ -241,7 +243,8 @@ impl Inner {
         now: Timestamp,
     ) -> Result<bool> {
         while let Some(first) = completed.first() {
-            // Powers of two keep the number of prepared statements small.
+            // Each number of completions needs its own prepared statement. To keep those statements few, send the
+            // completions in groups whose sizes are powers of two.
             let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
             let binds = self.completion_binds(first, &completed[..count], now);
             let statement = self.sql.variant("complete_in", &[("done", count)]);

@@ -2,9 +2,11 @@
 //!
 //! File system notifications report every commit on the file. That includes this store's commits, for which it has
 //! already woken its dispatchers, and commits that only touch the application's own tables. A wake-up costs a claim, so
-//! it should follow only *foreign* commits that stored events or released deliveries. Two numbers reveal those: the
-//! highest event sequence number minus the number of events that this store has stored, and the counter `handed_back`
-//! in `meta`.
+//! it should follow only *foreign* commits: those of other writers that stored events or released deliveries. The store
+//! detects them by watching two numbers:
+//! - The number of foreign events, which is the highest event sequence number minus the events that this store has
+//!   stored.
+//! - The counter `handed_back` in the table `meta`, which a writer increments when it releases deliveries.
 //!
 //! Invariant: this store counts its own events before it commits them. During a commit, the computed number of foreign
 //! events can therefore be too low for a moment, but never too high. While no commit is in progress, the numbers are
@@ -17,8 +19,8 @@
 //!   treats it as a foreign commit.
 //! - *The application publishes in a transaction that it began itself.* The store does not see that commit, so its
 //!   events count as foreign.
-//! - *Events are rolled back to a savepoint.* They still count as this store's, until a check with no commit in
-//!   progress resets the baseline.
+//! - *Events are rolled back to a savepoint.* They still count as this store's, so the number of foreign events is too
+//!   low. The next check with no commit in progress corrects it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -30,7 +32,8 @@ use crate::sqlite::connection::call::{Call, rows, run};
 use crate::sqlite::encoding::args::Binds;
 use crate::statements::Statement;
 
-/// Counts the events that this store has committed, so that they can be told apart from those of other writers.
+/// Counts the events that this store has committed, so that the file watcher can tell them apart from those of other
+/// writers. Only the latter need a wake-up, because the store wakes its dispatchers itself when it commits.
 #[derive(Debug, Default)]
 pub(crate) struct OwnCommits {
     events: AtomicI64,
@@ -51,15 +54,16 @@ impl OwnCommits {
         self.open_is_due.store(false, Ordering::Release);
     }
 
-    /// Records the events that were just written in the open transaction.
+    /// Counts the events that were just written in the open transaction, and notes whether any is due immediately.
+    /// [`Self::committing`] uses both when the transaction commits.
     pub(crate) fn wrote(&self, batch: &AppendBatch, appended: &Appended) {
         self.open.fetch_add(stored(appended), Ordering::AcqRel);
         self.open_is_due
             .fetch_or(is_due(batch, appended), Ordering::AcqRel);
     }
 
-    /// Counts the open transaction's events just before it commits. Also returns whether any of them is due
-    /// immediately.
+    /// Adds the open transaction's events to this store's own count just before it commits, so that the file watcher
+    /// never mistakes them for another writer's. Also returns whether any of them is due immediately.
     pub(crate) fn committing(self: &Arc<Self>) -> (Commit, bool) {
         (
             self.storing(self.open.swap(0, Ordering::AcqRel)),
@@ -67,7 +71,8 @@ impl OwnCommits {
         )
     }
 
-    /// Counts `events` as this store's just before a commit that stores at most that many.
+    /// Adds `events` to this store's own count just before a commit that stores at most that many. Counting first
+    /// ensures that the file watcher never mistakes them for another writer's and causes a needless wake-up.
     pub(crate) fn storing(self: &Arc<Self>, events: i64) -> Commit {
         self.commits[0].fetch_add(1, Ordering::AcqRel);
         self.events.fetch_add(events, Ordering::AcqRel);
@@ -78,19 +83,22 @@ impl OwnCommits {
     }
 }
 
-/// A guard for a commit in progress. If it is dropped without `done` or `stored`, the outcome counts as unknown.
+/// A guard for a commit in progress. If it is dropped without `done` or `stored`, the outcome is unknown, so the file
+/// watcher's next check wakes the dispatchers in case events were stored.
 pub(crate) struct Commit {
     own: Arc<OwnCommits>,
     events: Option<i64>,
 }
 
 impl Commit {
-    /// Records that the commit stored all the counted events.
+    /// Records that the commit succeeded. The store's own event count needs no correction, because the commit stored
+    /// exactly the events that were counted in advance.
     pub(crate) fn done(mut self) {
         self.events = None;
     }
 
-    /// Records that the commit succeeded, and subtracts the counted events that turned out to be duplicates.
+    /// Records that the commit succeeded. All of its events were counted as stored beforehand, so this subtracts those
+    /// that turned out to be duplicates.
     pub(crate) fn stored(mut self, appended: &Appended) {
         if let Some(events) = self.events.take() {
             self.own
@@ -134,15 +142,18 @@ pub(crate) struct ForeignCommits {
 #[derive(Clone, Copy)]
 struct CommitCounters {
     greatest: i64,
-    /// The number of events that other writers have stored: `greatest` minus this store's own events.
+    /// The number of events that other writers have stored: the highest event sequence number (`greatest`) minus the
+    /// number that this store has stored.
     others: i64,
     handed_back: i64,
-    /// Whether no commit of this store was in progress during the read. Otherwise `others` may be too low.
+    /// Whether no commit of this store was in progress during the read. The store counts its own events before it
+    /// commits them, so during a commit the number attributed to other writers (`others`) may be too low.
     is_exact: bool,
 }
 
 impl ForeignCommits {
-    /// Creates the detector, with the file's current numbers as its baseline.
+    /// Creates the detector. It reads the file's highest event sequence number and its counter of released deliveries,
+    /// against which the first check for other writers' commits compares.
     pub(crate) async fn new(readers: SqlitePool, query: Statement, own: Arc<OwnCommits>) -> Self {
         let mut others = Self {
             readers,
@@ -164,7 +175,8 @@ impl ForeignCommits {
         let row = rows(&outcomes).first()?;
         let greatest: i64 = row.try_get_unchecked(0).ok()?;
         let handed_back: i64 = row.try_get_unchecked(1).ok()?;
-        // Load the counter after reading the file, so that it includes every event of this store that the read saw.
+        // Load this store's own event count after reading the file, so that it includes every own event that the read
+        // saw. Otherwise such an event would be attributed to another writer.
         let others = greatest - self.own.events.load(Ordering::Acquire);
         Some(CommitCounters {
             greatest,

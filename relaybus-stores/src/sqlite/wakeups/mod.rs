@@ -6,8 +6,8 @@
 //! Every commit of any process writes to the write-ahead log (`-wal`), so file system notifications report all commits,
 //! including the application's. SQLite deletes and recreates the log, so the store watches the directory instead of the
 //! file. A notification only triggers a check of whether another writer has made deliveries due (`foreign_commits`),
-//! and that check decides whether to wake. It runs immediately after the first notification, then at most once per
-//! [`DEBOUNCE`], and again after each quiet period in [`RECHECK_DELAYS`].
+//! and that check decides whether to wake. It runs immediately after the first notification, and then at most once per
+//! [`DEBOUNCE`]. When the notifications stop, it is repeated after each delay in [`RECHECK_DELAYS`].
 //!
 //! macOS and Windows may report a write only when the file is closed or flushed, and the log stays
 //! open. There, the store also checks every [`FALLBACK_POLL_INTERVAL`].
@@ -39,10 +39,12 @@ const RECHECK_DELAYS: [Duration; 3] = [
     Duration::from_secs(2),
 ];
 
-/// How often the store checks for commits that the system has not reported. A check is one read without the write lock.
+/// How often the store polls for commits outside Linux, where a write may cause no file system notification. Each poll
+/// is one read without the write lock.
 const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Drops all change events, so that `cargo xtask release platforms` tests the worst case of other systems.
+/// Whether to ignore all file system notifications. This is true only when `cargo xtask release platforms` runs on
+/// Linux and simulates the worst case of other systems, where only polling finds other writers' commits.
 const DROPS_EVENTS: bool = cfg!(target_os = "linux") && !IS_LINUX;
 
 /// Watches the database's directory for commits of other writers, until it is dropped.
@@ -80,8 +82,8 @@ fn watch_folder(path: &Path, wake: WakeUp, mut detector: ForeignCommits) -> Opti
     let signal = Arc::clone(&changed);
     let mut rested_at = instant();
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        // React to writes to the log, and to `need_rescan`, which means that notifications were lost. Errors from the
-        // watcher are ignored.
+        // React to writes to SQLite's write-ahead log, and to `need_rescan`, which means that notifications were lost.
+        // Errors from the watcher are ignored.
         let concerns = event.is_ok_and(|event| {
             let kind = matches!(
                 event.kind,
@@ -95,8 +97,9 @@ fn watch_folder(path: &Path, wake: WakeUp, mut detector: ForeignCommits) -> Opti
         });
         if concerns && !DROPS_EVENTS {
             signal.notify_one();
-            // While this thread sleeps, the system merges the events of further writes. It then passes on the queued
-            // events without sleeping again.
+            // Debounce by sleeping: the operating system meanwhile merges the notifications of further writes. Those
+            // queued notifications arrive right after the sleep, and must not each cause another sleep. So sleep only
+            // if the previous sleep has not just ended.
             if elapsed_since(rested_at) > DEBOUNCE / 10 {
                 #[allow(clippy::disallowed_methods, reason = "the watcher's own thread")]
                 std::thread::sleep(DEBOUNCE);
