@@ -32,6 +32,8 @@ pub(crate) struct Subscribers {
 pub(crate) struct Known {
     /// The number of the reload that read them, or 0 if a publisher read them.
     reload: u64,
+    /// False only for the empty cache with which a bus begins.
+    pub(crate) is_read: bool,
     pub(crate) version: i64,
     pub(crate) subscriptions: Vec<Subscription>,
     /// The bus's own and the subscribed handlers, for the types that have subscriptions.
@@ -75,6 +77,7 @@ impl Subscribers {
     ) -> Arc<Known> {
         let known = Arc::new(Known {
             reload,
+            is_read: true,
             version,
             published: combine(own, &subscriptions, Origin::Published),
             received: combine(own, &subscriptions, Origin::Received),

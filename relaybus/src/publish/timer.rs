@@ -49,6 +49,12 @@ pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     batch.refuse_larger(MAX_EVENT_BYTES)?;
     let appending = Appending::published(engine);
     appending.address(batch);
+    let has_handlers: bool = batch.events.iter().any(|event| !event.handlers.is_empty());
+    if has_handlers && !engine.subscribers.known().is_read {
+        // Otherwise a bus that was never started would record all its handlers as having no subscription.
+        let read = Box::pin(target.subscriptions(batch)).await?;
+        Box::pin(appending.address_again(batch, read)).await?;
+    }
     check_routed(engine, &mut target, &appending, batch).await?;
     let store: &S = match target {
         Target::Handle(store, handle, _) => {

@@ -60,7 +60,6 @@ impl Service {
         start(&old).await.unwrap();
         old.stop().await.unwrap();
         let setter: RelayBus = self.version::<E>(id, is_durable).await;
-        setter.drain().await.unwrap();
         setter.publish_detached(event).timer(id).await.unwrap();
         setter.stop().await.unwrap();
     }
