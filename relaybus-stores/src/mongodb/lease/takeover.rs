@@ -3,6 +3,8 @@
 //!
 //! A session is taken over when its lease has expired, or earlier if it misses its heartbeats: see `heartbeat`.
 //!
+//! A takeover must handle these races and special cases:
+//!
 //! - *The session renews its lease concurrently.* The delete matches only if the document still has the expiry that was
 //!   read and, in a takeover for missed heartbeats, no newer heartbeat.
 //! - *A worker that missed its heartbeats is alive, and still runs its handlers.* The deliveries of non-transactional

@@ -59,8 +59,8 @@ impl Repeats {
         }
     }
 
-    /// How long to wait until a wake-up must be repeated for a transaction that may have committed by then, or `None`
-    /// if none is left to repeat.
+    /// The time until the next repeated wake-up, or `None` if none is left. The store repeats wake-ups because it cannot
+    /// see when the application commits a transaction of its own.
     pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
         let until_due = |old: &Old| old.due.saturating_duration_since(now);
         self.wait.or(self.old.iter().map(until_due).min())

@@ -47,7 +47,8 @@ impl Neighbours {
         }
     }
 
-    /// Whether the last search found a connection that no store has opened.
+    /// Whether the last [`Self::search`] found a connection that no store has opened, such as the application's pool. A
+    /// busy worker takes breaks to let such a connection write.
     pub(crate) fn has_others(&self) -> bool {
         self.has_others.load(Ordering::Relaxed)
     }
