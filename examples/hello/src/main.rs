@@ -1,4 +1,4 @@
-//! The README's Rust blocks as one program. `tests/readme.rs` compares it with the README and runs it.
+//! The README's program. It writes `shop.db` in the current folder, confirms one order, and runs until Ctrl-C.
 
 use relaybus::{BoxError, Event, RelayBus, catalog, consumer};
 

@@ -14,19 +14,19 @@ use sqlx::sqlite::SqliteConnectOptions;
 
 #[test]
 fn the_compiled_program_is_the_one_in_the_readme() {
-    let program = read("tests/src/bin/readme-program.rs");
+    let program = read("examples/hello/src/main.rs");
     let (_header, program) = program.split_once('\n').unwrap();
     assert_eq!(
         unformatted(program),
         unformatted(&blocks(&read("README.md"), "rust").concat()),
-        "copy the README's Rust blocks to `tests/src/bin/readme-program.rs`"
+        "copy the README's Rust blocks to `examples/hello/src/main.rs`"
     );
 }
 
 #[tokio::test]
 async fn the_program_confirms_the_order_and_writes_its_invoice() {
     let folder = tempfile::tempdir().unwrap();
-    let mut program = Command::new(env!("CARGO_BIN_EXE_readme-program"))
+    let mut program = Command::new(env!("CARGO_BIN_EXE_hello"))
         .current_dir(&folder)
         .stdout(Stdio::piped())
         .spawn()
@@ -65,7 +65,12 @@ fn the_quoted_error_is_the_one_in_the_trybuild_snapshot() {
 }
 
 fn read(path: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
+    std::fs::read_to_string(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../..")
+            .join(path),
+    )
+    .unwrap()
 }
 
 /// The contents of the fenced code blocks in `language`.
