@@ -268,8 +268,8 @@ macro_rules! publish_settings {
 
             /// Like [`Self::delay`], but until a time on the store's clock. A past time means now.
             #[doc(alias("schedule", "run_at"))]
-            pub fn at(mut self, time: crate::clock::Timestamp) -> Self {
-                self.settings.at = Some(time);
+            pub fn at(mut self, time: impl Into<crate::clock::Timestamp>) -> Self {
+                self.settings.at = Some(time.into());
                 self
             }
 
