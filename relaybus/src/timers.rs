@@ -160,7 +160,7 @@ impl Pass<'_> {
             }
             match self.fire(std::slice::from_ref(&timer), true).await? {
                 Firing::Committed | Firing::NoneTaken => {
-                    drop(self.memory.stuck.remove(&timer.name))
+                    self.memory.stuck.remove(&timer.name);
                 }
                 Firing::Conflict(error) | Firing::Failed(error) => {
                     self.note_stuck(&timer, &error);

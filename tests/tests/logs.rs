@@ -1,5 +1,6 @@
 //! Text from events stays text in the output of `tracing_subscriber::fmt`. `cargo xtask tidy` checks the other log sites.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![allow(clippy::disallowed_methods, reason = "the test sleeps in virtual time")]
 
 use std::future::ready;
 use std::io::{self, Write};
@@ -40,6 +41,13 @@ impl Write for Output {
 
 fn hostile(name: &str) -> String {
     format!("{name}é\r\nERROR forged \x1b[2J\u{9b}\u{2028}\u{202e}")
+}
+
+fn envelope(id: &str, event_type: &str, payload: &str) -> Envelope<RawPayload> {
+    // `stored` skips the validation, as for a row that another program wrote.
+    let event_type = EventType::stored(event_type.to_owned());
+    let (id, payload) = (EventId::new(id).unwrap(), RawPayload::new(payload).unwrap());
+    Envelope::new(id, event_type, hostile("source"), payload, Timestamp::EPOCH)
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,18 +96,6 @@ async fn line_breaks_and_terminal_escapes_of_events_are_escaped() {
         .correlation_id(hostile("correlation"))
         .await
         .unwrap();
-    let envelope = |id: &str, event_type: &str, payload: &str| {
-        // `stored` skips the validation, as for a row that another program wrote.
-        let event_type = EventType::stored(event_type.to_owned());
-        let payload = RawPayload::new(payload).unwrap();
-        Envelope::new(
-            EventId::new(id).unwrap(),
-            event_type,
-            hostile("source"),
-            payload,
-            Timestamp::EPOCH,
-        )
-    };
     let foreign = envelope("e-1", &hostile("type"), "{}");
     let foreign = NewEvent::new(
         foreign,
@@ -122,8 +118,11 @@ async fn line_breaks_and_terminal_escapes_of_events_are_escaped() {
     );
     bus.stop().await.unwrap();
 
-    let lines: Vec<String> = output.0.lock().unwrap().clone();
-    for line in &lines {
+    assert_escaped(&output.0.lock().unwrap());
+}
+
+fn assert_escaped(lines: &[String]) {
+    for line in lines {
         let is_plain = |c: char| c == 'é' || (' '..='~').contains(&c);
         assert!(
             line.strip_suffix('\n').unwrap().chars().all(is_plain),

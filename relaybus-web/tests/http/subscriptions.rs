@@ -49,6 +49,23 @@ async fn advance_until(is_done: impl AsyncFn() -> bool) {
     unreachable!("the condition did not hold within ten minutes of virtual time");
 }
 
+async fn assert_listed_as_text(router: &Router) {
+    for path in ["/subscriptions", "/handlers?id=%3Ci%3Eold"] {
+        for who in [TOKEN, LOOK] {
+            let html: String = ask(router, path, &[who], "").await.1;
+            assert!(
+                html.contains("parcel.shipped.v1") && html.contains("no worker"),
+                "{html}"
+            );
+            assert!(
+                html.contains("&lt;i&gt;old") && !html.contains("<i>"),
+                "{html}"
+            );
+            assert_eq!(html.contains("Unsubscribe…"), who == TOKEN, "{path}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_access() {
     let store = MemoryStore::new();
@@ -87,20 +104,7 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
     }
     // A dashboard caches its overview, so each change of the store gets a new one.
     let router: &Router = &dashboard(admin.clone()).router();
-    for path in ["/subscriptions", "/handlers?id=%3Ci%3Eold"] {
-        for who in [TOKEN, LOOK] {
-            let html: String = ask(router, path, &[who], "").await.1;
-            assert!(
-                html.contains("parcel.shipped.v1") && html.contains("no worker"),
-                "{html}"
-            );
-            assert!(
-                html.contains("&lt;i&gt;old") && !html.contains("<i>"),
-                "{html}"
-            );
-            assert_eq!(html.contains("Unsubscribe…"), who == TOKEN, "{path}");
-        }
-    }
+    assert_listed_as_text(router).await;
 
     publish_without_handlers(&store).await;
     let router: &Router = &dashboard(admin.clone()).router();

@@ -221,16 +221,14 @@ impl Admin {
                     event_type: event_type.as_ref(),
                     discard,
                 };
-                return self
-                    .next_unsubscribe_change(progress, retired, changed)
-                    .await;
+                let next = self.next_unsubscribe_change(progress, retired, changed);
+                return next.await;
             }
             Action::RunRetries {
                 selection, spread, ..
             } => {
-                return self
-                    .next_run_retries(progress, &selection, spread.unwrap_or_default())
-                    .await;
+                let spread = spread.unwrap_or_default();
+                return self.next_run_retries(progress, &selection, spread).await;
             }
             Action::GiveUpRetries { selection } => {
                 return self.next_give_up_retries(progress, &selection).await;

@@ -127,11 +127,7 @@ impl Admin {
             sentence = format!("{} does not take events of type {event_type}", id.handler());
             remedies.clear();
         }
-        let may_rerun = matches!(
-            why,
-            Why::Dead { .. } | Why::Parked { .. } | Why::NotAddressed
-        );
-        if may_rerun && event.as_ref().is_some_and(|one| is_erased(&one.envelope)) {
+        if may_rerun(&why) && event.as_ref().is_some_and(|one| is_erased(&one.envelope)) {
             sentence += ". Its payload has been erased, so it cannot run again";
             remedies.retain(|remedy| matches!(remedy, Action::Discard { .. }));
         }
@@ -140,34 +136,9 @@ impl Admin {
         {
             sentence += ". The handler's owner has stopped responding";
         }
-        let head: Option<(&Delivery, &Why)> = match &why {
-            Why::Behind { first, because, .. } => Some((first, because)),
-            why => delivery.as_ref().map(|delivery| (delivery, why)),
-        };
-        if let Some((head, why)) = head {
-            if has_crashed_workers(head) {
-                sentence += &format!(
-                    ". Workers crashed while they ran {}, and running it again may crash another",
-                    head.id
-                );
-                remedies.retain(|remedy| !matches!(remedy, Action::RunNow { .. }));
-            }
-            if let Some(cause) = self.outside_cause(head, why, &facts).await {
-                sentence += &cause;
-                // Ending the session would interrupt healthy attempts, and leave the cause.
-                remedies.clear();
-            } else if let Why::Running {
-                session,
-                since: Some(since),
-                lease_until,
-                ..
-            } = why
-                && now.since(*since) >= HUNG_AFTER
-                && *lease_until > now
-            {
-                sentence += ". Stopping the hung attempt takes all the actions below, in order and a few seconds apart";
-                remedies = facts.steps_to_stop(head, session);
-            }
+        if let Some(delivery) = &delivery {
+            self.explain_head(delivery, &why, &facts, &mut sentence, &mut remedies)
+                .await;
         }
         Ok(Explanation {
             id: id.clone(),
@@ -182,6 +153,44 @@ impl Admin {
             possibly_removed,
             policy: facts.policy(id.handler()).cloned(),
         })
+    }
+
+    /// Adds what holds up the first delivery of the key, and keeps only the remedies that are safe for that cause.
+    async fn explain_head(
+        &self,
+        delivery: &Delivery,
+        why: &Why,
+        facts: &Facts,
+        sentence: &mut String,
+        remedies: &mut Vec<Action>,
+    ) {
+        let (head, why): (&Delivery, &Why) = match why {
+            Why::Behind { first, because, .. } => (first, because),
+            why => (delivery, why),
+        };
+        if has_crashed_workers(head) {
+            *sentence += &format!(
+                ". Workers crashed while they ran {}, and running it again may crash another",
+                head.id
+            );
+            remedies.retain(|remedy| !matches!(remedy, Action::RunNow { .. }));
+        }
+        if let Some(cause) = self.outside_cause(head, why, facts).await {
+            *sentence += &cause;
+            // Ending the session would interrupt healthy attempts, and leave the cause.
+            remedies.clear();
+        } else if let Why::Running {
+            session,
+            since: Some(since),
+            lease_until,
+            ..
+        } = why
+            && facts.now.since(*since) >= HUNG_AFTER
+            && *lease_until > facts.now
+        {
+            *sentence += ". Stopping the hung attempt takes all the actions below, in order and a few seconds apart";
+            *remedies = facts.steps_to_stop(head, session);
+        }
     }
 
     /// A cause outside the delivery's handler, as a further sentence: a lock in the database, or a handler that holds the
@@ -263,6 +272,14 @@ impl Admin {
         }
         Ok(why)
     }
+}
+
+/// Whether the usual remedy runs the handler from the stored payload again.
+fn may_rerun(why: &Why) -> bool {
+    matches!(
+        why,
+        Why::Dead { .. } | Why::Parked { .. } | Why::NotAddressed
+    )
 }
 
 fn why_absent(handler: &HandlerId, event: &StoredEvent, mut actions: Vec<ActionRecord>) -> Why {

@@ -273,7 +273,8 @@ fn drill(incident: &Incident, mut site: Site) {
 /// Runs the incidents at the same time, each in its own database.
 fn drill_all<'a>(incidents: impl IntoIterator<Item = (&'a Incident, Store)>) {
     worker::run_if_requested();
-    let test: &str = &std::thread::current().name().unwrap().to_owned();
+    let thread = std::thread::current();
+    let test: &str = thread.name().unwrap();
     let incidents = incidents
         .into_iter()
         .filter(|(incident, store)| incident.only_on.is_none_or(|only| only == *store));
