@@ -139,6 +139,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         // early.
         Step::Addition("ALTER TABLE {events} ADD COLUMN IF NOT EXISTS due_at timestamptz"),
         Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
+        // The database stores these functions with their comments, and no upgrade replaces them. Do not edit the file.
         Step::Addition(include_str!("../sql/publish_function.sql").trim_ascii_end()),
         Step::Addition(include_str!("../sql/complete_function.sql").trim_ascii_end()),
         // This must be the last `Step::Addition`. It creates the sequence `subscriptions_version`, whose existence the

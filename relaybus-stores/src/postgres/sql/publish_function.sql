@@ -41,8 +41,7 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = 'RELAYBUS_EVENT_VALIDATION: ' || fault;
   END IF;
   IF strpos(payload::text, chr(92) || 'u') > 0 THEN
-    -- The cast to `jsonb` validates the payload's Unicode escapes. It fails for an escaped NUL or a lone surrogate,
-    -- which no publisher may store.
+    -- Fails for an escaped NUL or a lone surrogate, which no publisher may store.
     PERFORM payload::jsonb;
   END IF;
 
@@ -55,8 +54,7 @@ BEGIN
       || '@' || lpad(to_hex({hash}(source)), 16, '0');
   END IF;
 
-  -- Lock the events table before reading the subscriptions. A worker that adds a subscription meanwhile finds this
-  -- transaction by that lock, and waits for it to end.
+  -- Before the subscriptions are read, so that a worker that subscribes now waits for this transaction.
   LOCK {events} IN ROW EXCLUSIVE MODE;
   IF key IS NOT NULL THEN
     -- The same key locks as the Rust publishers take.
@@ -78,14 +76,11 @@ BEGIN
     number := nextval({numbers_literal});
   END IF;
   IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
-    -- At these isolation levels, the snapshot may show outdated subscriptions. Every change of the subscriptions
-    -- updates this row of `meta`, so the insert fails with a serialization error (SQLSTATE 40001) if they have changed
-    -- since the snapshot.
+    -- Fails with SQLSTATE 40001 if the subscriptions have changed since this transaction's snapshot.
     INSERT INTO {meta} VALUES ('subscriptions', 0) ON CONFLICT DO NOTHING;
   END IF;
 
-  -- If another source has already used an event's id, the event is stored under its alias: the id plus a hash of the
-  -- event's own source. Look for the alias first, to recognize a duplicate of an event that was stored that way.
+  -- An event whose id belongs to another source is stored under its alias.
   IF alias IS NOT NULL THEN
     stored_id := {encode_id}(alias);
     IF EXISTS (SELECT 1 FROM {events} e WHERE e.id = stored_id) THEN original := id; id := alias; END IF;
@@ -112,8 +107,7 @@ BEGIN
   lane := lane # (lane >> 32);
   lane := lane # (lane >> 16);
   lane := (lane # (lane >> 8)) & 255;
-  -- The columns `queue` and `tenant` exist only in a schema with scheduling, which the table `rate_limits` indicates.
-  -- PL/pgSQL plans a statement only when it reaches it, so the first insert causes no error in other schemas.
+  -- The first statement is planned only on tables that have scheduling.
   IF headers IS NOT NULL AND to_regclass('{rate_limits}') IS NOT NULL THEN
     INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size, queue, tenant)
     SELECT nextval({numbers_literal}), statement_timestamp(), number, hash, lane, h, stored_id, nullif(greatest(bytes, 4096), 4096),
