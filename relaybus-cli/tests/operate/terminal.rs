@@ -82,9 +82,11 @@ fn the_evening_is_mended_in_the_live_view() {
     );
     terminal.press(&["R"], "Requeue? [y/N]");
     terminal.press(&["n"], "NEEDS ATTENTION  3");
+    // The second problem is solved first, after which the selection must go to the first remaining one.
+    terminal.press(&["j"], "H hand over");
     for (key, outcome, left) in [
-        ("R", "120 requeued", "H hand over"),
-        ("H", "18 handed over", "N run now"),
+        ("H", "18 handed over", "R requeue  w details"),
+        ("R", "120 requeued", "N run now"),
         ("N", "due now (", "Nothing needs attention"),
     ] {
         terminal.press(&[key], "[y/N]");

@@ -90,8 +90,11 @@ impl State {
             self.rows.get(self.chosen).map(|row| &row.name),
         );
         let moved = rows.iter().position(|row| Some(&row.name) == name);
+        // After a solved problem comes the first remaining one. The old position may belong to a row of the table by now.
+        let was_problem: bool =
+            (self.reading.as_ref()).is_some_and(|old| self.chosen < old.overview.needs.len());
         self.chosen = moved
-            .unwrap_or(self.chosen)
+            .unwrap_or(if was_problem { 0 } else { self.chosen })
             .min(rows.len().saturating_sub(1));
         (self.rows, self.reading) = (rows, Some(reading));
     }
