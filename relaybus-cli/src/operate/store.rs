@@ -47,6 +47,7 @@ fn is_missing(message: &str) -> bool {
     let signs = ["not exist: call", "` has no table ", "are missing"];
     message.contains(": call `setup`")
         && !message.contains("completion history")
+        && !message.contains("--timers")
         && signs.iter().any(|sign| message.contains(sign))
 }
 

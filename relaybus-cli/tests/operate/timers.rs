@@ -55,6 +55,7 @@ fn setup_adds_timers_and_the_list_has_pages() {
     assert!(cli(evening, 0, "timers").contains("relaybus setup --timers"));
     assert_eq!(json(evening, "timers")["items"], Value::Array(Vec::new()));
     assert!(cli(evening, 2, "timers cancel a --yes").contains("has no timers"));
+    assert!(cli(evening, 2, "status --timers").contains("relaybus setup --timers"));
     cli(evening, 0, "setup --timers");
     assert_eq!(cli(evening, 0, "timers"), "No pending timers.\n");
 

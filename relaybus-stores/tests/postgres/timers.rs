@@ -248,8 +248,10 @@ async fn a_write_that_would_wait_for_its_own_caller_fails_at_once() {
     let bus: RelayBus<PostgresStore> = bus(desk.store.clone());
     let done = bus.transaction(async |tx| -> Result {
         bus.cancel_timer(tx, "held").await?;
+        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
         let nested = bus.publish_detached(Reminder {}).timer("held").await;
         assert_says(nested, "would deadlock");
+        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
         bus.publish_detached(Reminder {}).timer("other").await?;
         bus.publish(tx, Reminder {}).timer("held").await.map(drop)
     });
@@ -300,6 +302,17 @@ async fn the_servers_clock_replaces_the_clock_of_the_setter() {
         tx.commit().await.unwrap();
         assert_eq!(number(&desk, MINUTES).await, minutes);
     }
+    let now: Timestamp = desk.store.server_time().await.unwrap().unwrap();
+    let fast = relaybus::clock::VirtualClock::starting_at(now.after(Duration::from_secs(3_600)));
+    let setter = RelayBus::builder(with_timers(&desk.schema))
+        .clock(fast)
+        .build()
+        .unwrap();
+    let set = setter
+        .publish_detached(Reminder {})
+        .at(now.after(Duration::from_secs(1_800)));
+    set.timer("t").await.unwrap();
+    assert_eq!(number(&desk, MINUTES).await, 30);
 }
 
 /// A timer's event gets its UUIDv7 at the set, and its `created_at` at the firing.

@@ -128,7 +128,12 @@ impl Admin {
             let change = self.next_change(&mut progress, changed).await?;
             let steps_before = record.map_or(0, |record| record.steps);
             let after = self.step(&progress, steps_before, change).await?;
+            let submitted_at: Timestamp = progress.at;
             progress = Progress::of(&after)?;
+            if progress.stage == Stage::Cancelling && progress.at != submitted_at {
+                // The plan was submitted before, and its cancel must not be repeated.
+                progress.continued_by = Some(progress.actor.clone());
+            }
             if after.is_finished {
                 if after.count == 0 {
                     self.require_lasting_pause(&progress.action).await?;

@@ -438,8 +438,9 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     if let Some(timer) = &timer {
         timer::check(&engine.store, &timer.name)?;
     }
-    if settings.at.is_some() && timer.is_none() {
-        // The time becomes a delay, for which this machine's clock may be too far off. The query needs a second connection.
+    if settings.at.is_some() {
+        // The time is compared with now, for which this machine's clock may be too far off.
+        // The query needs a second connection.
         let (asked, timeout) = (
             Box::pin(engine.asked_now()),
             engine.clock.sleep(CLOCK_TIMEOUT),

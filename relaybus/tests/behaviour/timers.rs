@@ -217,6 +217,7 @@ async fn a_held_or_unreadable_timer_blocks_no_other_and_is_reported() {
     let mut open = bus.begin().await.unwrap();
     for number in 0..250 {
         let name: String = format!("t{number:03}");
+        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
         bus.publish_detached(reminder(&name))
             .timer(&name)
             .await
@@ -262,6 +263,24 @@ async fn a_held_or_unreadable_timer_blocks_no_other_and_is_reported() {
         ),
         (Vec::new(), 2)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resubmitted_plan_does_not_cancel_a_newer_timer() {
+    let service = Service::new();
+    let bus = service.worker().build().unwrap();
+    let (admin, actor) = (bus.admin(), Actor::new("maria"));
+    let plan = admin.plan(Action::cancel_timer("t")).await.unwrap();
+    let mut open = bus.begin().await.unwrap();
+    let set = bus.publish(open.store_transaction(), reminder("newer"));
+    set.delay("1h").timer("t").await.unwrap();
+    tokio::select! {
+        _ = admin.act(plan.clone(), &actor, "") => unreachable!("the cancel waits for the set"),
+        () = pass(secs(1)) => {}
+    }
+    open.commit().await.unwrap();
+    assert_eq!(admin.act(plan, &actor, "").await.unwrap().count, 0);
+    assert!(cancel(&bus, "t").await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -414,6 +433,7 @@ async fn a_detached_set_inside_the_transaction_that_holds_its_name_fails_at_once
     let bus = Service::new().worker().build().unwrap();
     let inside = bus.transaction(async |tx| {
         bus.cancel_timer(tx, "t").await?;
+        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
         bus.publish_detached(reminder("")).timer("t").await
     });
     assert_eq!(
