@@ -102,7 +102,7 @@ pub(super) fn judge(records: &[String]) -> (Vec<String>, Ends) {
                 }
             } else if was_pending {
                 faults.push(format!(
-                    "{kind} {number} of `{name}` found a timer that nobody had set"
+                    "{kind} {number} of `{name}` found a timer that was never set"
                 ));
             }
             last_set = (kind == "set").then_some(number);
