@@ -136,7 +136,7 @@ async fn a_late_statement_is_fenced_by_its_number() {
     store.close().await.unwrap();
 }
 
-/// A session that outlived its lease renews as long as nobody took it over.
+/// A session that outlived its lease can still renew it, unless another worker has taken the session over.
 #[tokio::test]
 async fn an_expired_session_renews() {
     let schema = Schema::new();

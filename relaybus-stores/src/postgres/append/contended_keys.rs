@@ -94,7 +94,10 @@ mod tests {
     #[test]
     fn a_key_that_was_waited_for_in_vain_is_remembered_for_a_second() {
         let held = ContendedKeys::default();
-        assert!(!held.overlaps(&batch(&[Some("a")], 0)), "nobody waited yet");
+        assert!(
+            !held.overlaps(&batch(&[Some("a")], 0)),
+            "no key was awaited"
+        );
         held.add(&batch(&[Some("a")], 0));
         assert!(held.overlaps(&batch(&[None, Some("b"), Some("a")], 0)));
         assert!(!held.overlaps(&batch(&[None, Some("b")], 0)), "of others");
@@ -107,6 +110,6 @@ mod tests {
         for number in 0..1_000 {
             held.add(&batch(&[Some(&number.to_string())], number));
         }
-        assert!(held.0.lock().expect("nobody panicked").len() <= PRUNE_THRESHOLD);
+        assert!(held.0.lock().expect("not poisoned").len() <= PRUNE_THRESHOLD);
     }
 }
