@@ -10,7 +10,7 @@
 //!
 //! 1. A worker's *share* is the number of lanes divided by the number of the handler's workers, rounded down, and at
 //!    least one. A worker with a free slot *wants* lanes while it owns less than its share. The others give it the
-//!    lanes that exceed their shares.
+//!    lanes that exceed their shares. Sessions that start together accept the small shortfall that rounding causes.
 //! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two
 //!    checks.
 //! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for
@@ -219,7 +219,7 @@ impl<const ALL: usize> OwnedLanes<ALL> {
             let due: usize = totals.share.saturating_sub(active).min(ownership.free);
             due.max(max.saturating_sub(active).min(unwanted))
         };
-        let wants: bool = has_slot && active + self.releasing.count() + take < totals.share;
+        let wants: bool = has_slot && active + self.releasing.count() + take < totals.enough;
         let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
         // A wake-up for a lane without an owner reaches no worker. If this worker wants lanes and a peer has more than
         // its share, that peer is likely to release some. Check again soon, so that the released lanes do not stay
@@ -293,6 +293,10 @@ impl<const ALL: usize> OwnedLanes<ALL> {
 #[derive(Debug, Default)]
 struct PeerTotals {
     share: usize,
+    /// A worker that owns this many lanes asks for no more. The sessions of one process start together and each takes
+    /// `level` lanes, which can leave the last one slightly below `share`. Moving the difference is not worth it,
+    /// because a lane has no owner between its release and the next check of the worker that wants it.
+    enough: usize,
     /// A worker with a free slot takes free lanes until it owns this many. To compute the number, subtract the lanes of
     /// full peers from all lanes, divide by the number of the remaining workers, and round up.
     level: usize,
@@ -312,6 +316,7 @@ impl PeerTotals {
         let (mut totals, mut open) = (
             Self {
                 share,
+                enough: share - ownership.siblings.saturating_sub(1).min(share / 4),
                 ..Self::default()
             },
             all,
@@ -453,6 +458,25 @@ mod tests {
             rebalance(&mut owning(mine), &ownership(mine, &peers)).wants
         };
         assert!(wants(0) && wants(100) && !wants(118));
+    }
+
+    #[test]
+    fn the_last_of_several_sessions_accepts_only_a_shortfall_from_rounding() {
+        let wants = |sessions: usize, owned: usize| {
+            let mine = lanes(0..u8::try_from(owned).unwrap());
+            let last = LaneOwnership {
+                free: 0,
+                peers: vec![peer(LANES.div_ceil(sessions), false); sessions - 1],
+                siblings: sessions - 1,
+                ..ownership(mine, &[])
+            };
+            rebalance(&mut owning(mine), &last).wants
+        };
+        for sessions in 2..=11 {
+            let rest = LANES - (sessions - 1) * LANES.div_ceil(sessions);
+            assert_eq!(wants(sessions, rest), sessions == 11, "{sessions}");
+        }
+        assert!(wants(2, 127) && wants(3, 83));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use relaybus::store::{ClaimRequest, EventStore, HandlerSlots, SessionRequest, Tu
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::PostgresSession;
 
-use crate::kit::{Schema, at, handler, named};
+use crate::kit::{Schema, at, connect, handler, named};
 
 const EVENTS: usize = 200;
 
@@ -19,10 +19,10 @@ async fn filled(schema: &Schema) -> PostgresStore {
     store
 }
 
-async fn one_of_two(store: &PostgresStore, owner: &str) -> PostgresSession {
+async fn one_of(sessions: usize, store: &PostgresStore, owner: &str) -> PostgresSession {
     let mut request =
         SessionRequest::new(owner, vec![handler("h")], Duration::from_secs(30), at(1));
-    request.siblings = 1;
+    request.siblings = sessions - 1;
     store.open_session(&request).await.unwrap()
 }
 
@@ -34,14 +34,21 @@ async fn sweep(store: &PostgresStore, session: &mut PostgresSession) -> usize {
     store.turn(session, &request).await.unwrap().runs.len()
 }
 
+/// How often the handler's lanes have changed their owners.
+async fn lane_changes(schema: &Schema) -> i64 {
+    let text = format!("SELECT epoch FROM {}.relaybus_handlers", schema.name);
+    let query = sqlx::query_scalar(sqlx::AssertSqlSafe(text));
+    query.fetch_one(&mut connect().await).await.unwrap()
+}
+
 #[tokio::test]
 async fn both_have_their_share_with_their_first_claim() {
     let schema = Schema::new();
     let store = filled(&schema).await;
-    let mut first = one_of_two(&store, "first").await;
+    let mut first = one_of(2, &store, "first").await;
     let share = sweep(&store, &mut first).await;
     assert!((60..140).contains(&share), "{share}");
-    let mut second = one_of_two(&store, "second").await;
+    let mut second = one_of(2, &store, "second").await;
     assert_eq!(sweep(&store, &mut second).await, EVENTS - share);
     store.close().await.unwrap();
 }
@@ -50,8 +57,27 @@ async fn both_have_their_share_with_their_first_claim() {
 async fn the_share_of_one_that_never_comes_waits_for_one_sweep() {
     let schema = Schema::new();
     let store = filled(&schema).await;
-    let mut only = one_of_two(&store, "only").await;
+    let mut only = one_of(2, &store, "only").await;
     let share = sweep(&store, &mut only).await;
     assert_eq!(sweep(&store, &mut only).await, EVENTS - share);
+    store.close().await.unwrap();
+}
+
+/// The 256 lanes do not divide by three. A lane that moved to make up for that would have no owner for a while.
+#[tokio::test]
+async fn no_lane_moves_after_three_sessions_start() {
+    let schema = Schema::new();
+    let store = schema.builder().build().unwrap();
+    store.setup().await.unwrap();
+    let mut sessions = Vec::new();
+    for owner in ["first", "second", "last"] {
+        sessions.push(one_of(3, &store, owner).await);
+    }
+    let at_start: i64 = lane_changes(&schema).await;
+    // The last session has the fewest lanes, so it sweeps first and could ask the others for one.
+    for session in sessions.iter_mut().rev() {
+        sweep(&store, session).await;
+    }
+    assert_eq!(lane_changes(&schema).await, at_start);
     store.close().await.unwrap();
 }
