@@ -312,19 +312,22 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
         let (store, completed) = (stores[number % 2].clone(), Arc::clone(&completed));
         tasks.spawn(async move {
             let (mut seen, mut started) = (0, tokio::time::Instant::now());
+            // Each session starts at another step. A worker usually gets its lanes back after a restart, so with a fixed
+            // start it could abandon the same delivery in every session.
+            let mut first: usize = number;
             while seen < EVENTS {
                 assert!(
                     started.elapsed() < PATIENCE,
                     "worker {number} waits for the end"
                 );
                 let mut worker = Worker::open(&store, &["h"], at(1)).await;
-                for step in 0..4 {
+                for step in first..first + 4 {
                     for claimed in worker.claim(3, at(1)).await {
                         let before = usize::try_from(claimed.attempts).unwrap();
-                        if before < (number + step) % 3 {
+                        if before < step % 3 {
                             let answer = worker.settle(&claimed.lease, again(at(1)), at(1)).await;
                             assert_eq!(answer, Settled::Applied);
-                        } else if (number + step) % 4 == 3 && before == 0 {
+                        } else if step % 4 == 3 && before == 0 {
                             break; // what it holds goes back when it leaves
                         } else {
                             assert_eq!(worker.complete(&claimed, at(1)).await, Settled::Applied);
@@ -333,6 +336,7 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
                     }
                 }
                 worker.close(at(1)).await;
+                first += 1;
                 let done = completed.lock().unwrap().len();
                 if done > seen {
                     (seen, started) = (done, tokio::time::Instant::now());
