@@ -10,7 +10,7 @@
 //!
 //! 1. A worker's *share* is the number of lanes divided by the number of the handler's workers, rounded down, and at
 //!    least one. A worker with a free slot *wants* lanes while it owns less than its share. The others give it the
-//!    lanes that exceed their shares. Sessions that start together accept the small shortfall that rounding causes.
+//!    lanes that exceed their shares. The share is slightly lower if all workers are in one process ([`share_of`]).
 //! 2. The workers that have free slots divide the free lanes evenly. Any worker takes lanes that stay free between two
 //!    checks.
 //! 3. A worker *yields* while it shuts down, or when all its slots have been occupied by the same calls for
@@ -219,7 +219,7 @@ impl<const ALL: usize> OwnedLanes<ALL> {
             let due: usize = totals.share.saturating_sub(active).min(ownership.free);
             due.max(max.saturating_sub(active).min(unwanted))
         };
-        let wants: bool = has_slot && active + self.releasing.count() + take < totals.enough;
+        let wants: bool = has_slot && active + self.releasing.count() + take < totals.share;
         let is_unproven: bool = std::mem::replace(&mut self.was_full, !has_slot) || take > 0;
         // A wake-up for a lane without an owner reaches no worker. If this worker wants lanes and a peer has more than
         // its share, that peer is likely to release some. Check again soon, so that the released lanes do not stay
@@ -293,10 +293,6 @@ impl<const ALL: usize> OwnedLanes<ALL> {
 #[derive(Debug, Default)]
 struct PeerTotals {
     share: usize,
-    /// A worker that owns this many lanes asks for no more. The sessions of one process start together and each takes
-    /// `level` lanes, which can leave the last one slightly below `share`. Moving the difference is not worth it,
-    /// because a lane has no owner between its release and the next check of the worker that wants it.
-    enough: usize,
     /// A worker with a free slot takes free lanes until it owns this many. To compute the number, subtract the lanes of
     /// full peers from all lanes, divide by the number of the remaining workers, and round up.
     level: usize,
@@ -309,14 +305,25 @@ struct PeerTotals {
     full: usize,
 }
 
+/// Returns how many of `all` lanes each of `workers` may ask for.
+///
+/// The sessions of one process start together, and each takes its part rounded up. If they are the only workers, what
+/// remains for the last one counts as a share, unless it is so little that the session would be underused. Evening out
+/// a small difference would only delay events, because a lane has no owner while it moves.
+fn share_of(all: usize, workers: usize, siblings: usize) -> usize {
+    let equal: usize = (all / workers).max(1);
+    let rest: usize = all.saturating_sub((workers - 1) * all.div_ceil(workers));
+    let is_enough: bool = workers == siblings + 1 && rest * 4 >= equal * 3;
+    if is_enough { rest } else { equal }
+}
+
 impl PeerTotals {
     fn of(ownership: &LaneOwnership, all: usize, is_settled: bool) -> Self {
         let workers: usize = ownership.peers.len().max(ownership.siblings) + 1;
-        let share: usize = (all / workers).max(1);
+        let share: usize = share_of(all, workers, ownership.siblings);
         let (mut totals, mut open) = (
             Self {
                 share,
-                enough: share - ownership.siblings.saturating_sub(1).min(share / 4),
                 ..Self::default()
             },
             all,
@@ -461,22 +468,11 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_several_sessions_accepts_only_a_shortfall_from_rounding() {
-        let wants = |sessions: usize, owned: usize| {
-            let mine = lanes(0..u8::try_from(owned).unwrap());
-            let last = LaneOwnership {
-                free: 0,
-                peers: vec![peer(LANES.div_ceil(sessions), false); sessions - 1],
-                siblings: sessions - 1,
-                ..ownership(mine, &[])
-            };
-            rebalance(&mut owning(mine), &last).wants
-        };
-        for sessions in 2..=11 {
-            let rest = LANES - (sessions - 1) * LANES.div_ceil(sessions);
-            assert_eq!(wants(sessions, rest), sessions == 11, "{sessions}");
-        }
-        assert!(wants(2, 127) && wants(3, 83));
+    fn only_the_sessions_of_a_lone_process_accept_a_small_shortfall_from_rounding() {
+        let shares = [1, 2, 3, 4, 5, 11, 17].map(|workers| share_of(LANES, workers, workers - 1));
+        assert_eq!(shares, [256, 128, 84, 64, 48, 23, 15]);
+        assert_eq!((share_of(LANES, 3, 0), share_of(LANES, 6, 2)), (85, 42));
+        assert_eq!(share_of(32, 40, 39), 1);
     }
 
     #[test]
