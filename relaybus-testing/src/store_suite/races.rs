@@ -312,8 +312,8 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
         let (store, completed) = (stores[number % 2].clone(), Arc::clone(&completed));
         tasks.spawn(async move {
             let (mut seen, mut started) = (0, tokio::time::Instant::now());
-            // Each session starts at another step. A worker usually gets its lanes back after a restart, so with a fixed
-            // start it could abandon the same delivery in every session.
+            // Step 3 abandons new deliveries. A worker usually gets its lanes back after a restart, so one that always
+            // started at step 3 could abandon the same delivery forever.
             let mut first: usize = number;
             while seen < EVENTS {
                 assert!(
@@ -336,7 +336,7 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
                     }
                 }
                 worker.close(at(1)).await;
-                first += 1;
+                first = (first + 1) % 4;
                 let done = completed.lock().unwrap().len();
                 if done > seen {
                     (seen, started) = (done, tokio::time::Instant::now());
