@@ -254,6 +254,7 @@ statements! {
         add_handler_names;
         table_exists;
         functions;
+        may_call;
         settings;
         clock;
         queues;

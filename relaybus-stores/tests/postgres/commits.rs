@@ -10,6 +10,7 @@ use relaybus_stores::postgres::WakeUpMode;
 use sqlx::AssertSqlSafe;
 
 use crate::kit::{Schema, Worker, at, completions, connect, named, options};
+use crate::log::Warnings;
 use crate::proxy::Proxy;
 use crate::totals::{FORMS, Form, bus, publish};
 
@@ -89,6 +90,61 @@ async fn tables_without_the_function_complete_in_two_steps() {
         assert_eq!(totals.sum().await, 30);
         bus.stop().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_function_that_is_withdrawn_during_an_attempt_costs_no_attempt() {
+    for (form, function, withdraw) in [
+        (Form::Single, "complete_by_id", "DROP FUNCTION @"),
+        (Form::Shared, "complete_by_ids", "DROP FUNCTION @"),
+        (Form::Bulk, "complete", "DROP FUNCTION @"),
+        (Form::Bulk, "complete_by_ids", REVOKE),
+        (Form::Single, "complete", REVOKE),
+    ] {
+        let (schema, warnings) = (Schema::new(), Warnings::collect());
+        let name: &str = &schema.name;
+        let role = format!("run_{name}");
+        run(format!(
+            "CREATE ROLE {role} LOGIN; CREATE SCHEMA IF NOT EXISTS {name}; GRANT ALL ON SCHEMA {name} TO {role}"
+        ))
+        .await;
+        // A store with a history calls only the general function.
+        let store = PostgresStore::with_options(options().username(&role))
+            .schema(name)
+            .completion_history(function == "complete");
+        let (bus, totals) = bus(store.build().unwrap(), form).await;
+        run(format!("GRANT ALL ON {name}.totals TO {role}")).await;
+        publish(&bus, 6, 2, |number| number % 2).await;
+        let withdraw = withdraw
+            .replace('@', &format!("{name}.relaybus_{function}"))
+            .replace('#', &role);
+        *totals.on_call.lock().unwrap() = Some(Box::new(move || {
+            let runtime = || tokio::runtime::Runtime::new().unwrap();
+            let thread = std::thread::spawn(move || runtime().block_on(run(withdraw)));
+            thread.join().unwrap();
+        }));
+        while totals.sum().await < 6 {
+            // A manual run returns the error of a completion that the database rejected.
+            drop(bus.drain().await);
+            assert_eq!(totals.attempt.load(Ordering::SeqCst), 1, "{function}");
+            // sleep: the rejected deliveries are retried after a delay.
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert_eq!(totals.sum().await, 6);
+        assert!(totals.calls.load(Ordering::SeqCst) > 1);
+        assert_eq!(warnings.count("so the store uses slower statements"), 1);
+        bus.stop().await.unwrap();
+        run(format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await;
+    }
+}
+
+const REVOKE: &str = "REVOKE EXECUTE ON FUNCTION @ FROM PUBLIC, #";
+
+async fn run(sql: String) {
+    sqlx::raw_sql(AssertSqlSafe(sql))
+        .execute(&mut connect().await)
+        .await
+        .unwrap();
 }
 
 /// The commit omits its check after a publish, so every way to the connection must bring the check back.
