@@ -307,9 +307,9 @@ struct PeerTotals {
 
 /// Returns how many of `all` lanes each of `workers` may ask for.
 ///
-/// The sessions of one process start together, and each takes its part rounded up. If they are the only workers, what
-/// remains for the last one counts as a share, unless it is so little that the session would be underused. Evening out
-/// a small difference would only delay events, because a lane has no owner while it moves.
+/// The sessions of one process start together, and each takes its part rounded up: three take 86, 86 and 84. If they are
+/// the only workers, what remains for the last one counts as a share if it is at least three quarters of an equal share.
+/// Evening out a small difference would only delay events, because a lane has no owner while it moves.
 fn share_of(all: usize, workers: usize, siblings: usize) -> usize {
     let equal: usize = (all / workers).max(1);
     let rest: usize = all.saturating_sub((workers - 1) * all.div_ceil(workers));

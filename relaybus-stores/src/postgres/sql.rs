@@ -254,7 +254,6 @@ statements! {
         add_handler_names;
         table_exists;
         functions;
-        may_call;
         settings;
         clock;
         queues;

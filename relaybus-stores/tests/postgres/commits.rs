@@ -123,15 +123,11 @@ async fn a_function_that_is_withdrawn_during_an_attempt_costs_no_attempt() {
             let thread = std::thread::spawn(move || runtime().block_on(run(withdraw)));
             thread.join().unwrap();
         }));
-        while totals.sum().await < 6 {
-            // A manual run returns the error of a completion that the database rejected.
-            drop(bus.drain().await);
-            assert_eq!(totals.attempt.load(Ordering::SeqCst), 1, "{function}");
-            // sleep: the rejected deliveries are retried after a delay.
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        assert_eq!(totals.sum().await, 6);
-        assert!(totals.calls.load(Ordering::SeqCst) > 1);
+        // A manual run may return the error of the rejected completion.
+        drop(bus.drain().await);
+        bus.drain().await.unwrap();
+        assert_eq!(totals.sum().await, 6, "{function}");
+        assert_eq!(totals.attempt.load(Ordering::SeqCst), 1, "{function}");
         assert_eq!(warnings.count("so the store uses slower statements"), 1);
         bus.stop().await.unwrap();
         run(format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await;

@@ -161,14 +161,15 @@ pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Resu
     })
 }
 
-/// Commits in one round trip. The same message first runs the `completion` statement, which completes a handler's
+/// Commits in one round trip. The same message first runs the store's `completion` statement, which completes a handler's
 /// deliveries, and checks that the transaction is intact. If either fails, nothing commits. Returns a new transaction
 /// on the same connection for the handler's next delivery, if the caller `wants_chain` and `chain_transactions` is on.
 pub(crate) async fn commit_after<T: Commits>(
     mut transaction: T,
-    completion: Option<&str>,
+    completion: Option<(&Inner, &str)>,
     wants_chain: bool,
 ) -> Result<Option<T>, CommitError> {
+    let (store, completion) = completion.unzip();
     let state = transaction.state();
     if state.flags.call_in_progress {
         return Err(CommitError::RolledBack(unusable()));
@@ -197,7 +198,10 @@ pub(crate) async fn commit_after<T: Commits>(
         CommitOutcome::Committed { is_usable } => is_usable,
         CommitOutcome::Failed { error, is_in_doubt } => {
             let what = completion.map_or("commit a transaction", |_| COMPLETING);
-            let error = failure(error, what, &state.flags);
+            let error = match store.filter(|store| store.is_function_rejected(&error)) {
+                Some(store) => store.stop_calling_functions(error),
+                None => failure(error, what, &state.flags),
+            };
             // The failed transaction may still lock the deliveries that it tried to complete. Roll back now, because
             // the caller may inspect or update those deliveries next.
             drop(transaction.rollback().await);

@@ -316,6 +316,13 @@ impl RunError {
         matches!(self, Self::Sqlx(error) if error::needs_new_connection(error))
     }
 
+    pub(crate) fn source(&self) -> &(dyn std::error::Error + 'static) {
+        match self {
+            Self::Sqlx(error) => error,
+            Self::Foreign(error) => &*error.source,
+        }
+    }
+
     pub(crate) fn into_source(self) -> BoxError {
         match self {
             Self::Sqlx(error) => Box::new(error),

@@ -23,34 +23,25 @@
 //! | A takeover comes during the message | It finds a row locked, and tries again later. |
 //! | The response is lost | The commit is in doubt, and the bus inspects the deliveries. |
 //! | The message is delayed until after that inspection | The fencing tokens decide, as described below. |
-//! | The function is dropped or revoked | The store confirms that on its own connection, and stops calling it. The attempt does not count. |
+//! | A function is dropped or revoked | The attempt does not count. The store calls none of them until its next `setup`, so this cannot repeat. |
 //! | A statement after the commit fails | The server has already confirmed the commit, so it counts. |
 //!
 //! While a message is delayed, the bus releases its deliveries or runs them again. Only the first write under each
 //! fencing token succeeds. If the bus has used even one of the tokens first, the delayed message fails as a whole.
 
 use std::fmt::{Display, Write as _};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use relaybus::__private::Escaped;
 use relaybus::clock::Timestamp;
-use relaybus::store::{CommitError, CommitRequest, CompletionError, EventStore, Lease};
+use relaybus::store::{CommitRequest, CompletionError, EventStore, Lease};
 use relaybus::{Error, Result};
-use sqlx::Row;
 
 use crate::postgres::connection::commit::{Commits, commit_after};
-use crate::postgres::encoding::args::{Binds, Time, claims_column};
+use crate::postgres::connection::handle::RunError;
+use crate::postgres::encoding::args::{Time, claims_column};
 use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
-
-/// A statement that calls one of the functions that complete deliveries.
-struct Call<'a> {
-    text: String,
-    /// The function's qualified name.
-    function: String,
-    /// The flag that lets the store call this function.
-    is_available: &'a AtomicBool,
-}
 
 /// Implements [`EventStore::complete_and_commit`] for `PostgresStore` and for the store that wraps other clients.
 pub(crate) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
@@ -63,24 +54,14 @@ pub(crate) async fn complete_and_commit<S: EventStore<Transaction: Commits>>(
     let Some(call) = call.map_err(CompletionError::rolled_back)? else {
         return request.in_two_steps(store, transaction).await;
     };
-    match commit_after(transaction, Some(&call.text), request.chains).await {
-        Err(CommitError::RolledBack(
-            error @ Error::Store {
-                retryable: false, ..
-            },
-        )) => {
-            // Boxed, so that this rare path does not enlarge the future of every commit.
-            let error = Box::pin(inner.check_function(call, error)).await;
-            Err(CompletionError::rolled_back(error))
-        }
-        committed => committed.map_err(CompletionError::Commit),
-    }
+    let committed = commit_after(transaction, Some((inner, &call)), request.chains).await;
+    committed.map_err(CompletionError::Commit)
 }
 
 impl Inner {
     /// Builds a call of the SQL function that completes the request's deliveries, and raises an error if it cannot.
     /// Returns `None` if the database does not offer that function, so the caller must complete and commit separately.
-    async fn completion_call(&self, request: &CommitRequest<'_>) -> Result<Option<Call<'_>>> {
+    async fn completion_call(&self, request: &CommitRequest<'_>) -> Result<Option<String>> {
         let mut leases: Vec<&Lease> = request.completed.iter().map(|one| &one.lease).collect();
         let is_available = self.has_complete_function.load(Ordering::Relaxed);
         let Some(first) = leases.first().filter(|_| is_available) else {
@@ -100,8 +81,10 @@ impl Inner {
         {
             return Ok(Some(self.call_by_id(handler, claims, &leases)));
         }
-        let function = self.names.table("complete");
-        let mut call = format!("SELECT {function}({handler}::smallint");
+        let mut call = format!(
+            "SELECT {}({handler}::smallint",
+            self.names.table("complete")
+        );
         push_array(&mut call, &leases, |lease| lease.position);
         push_array(&mut call, &leases, |lease| Time::from(lease.due_at));
         push_array(&mut call, &leases, |lease| {
@@ -113,56 +96,52 @@ impl Inner {
             false => "NULL".to_owned(),
         };
         let (now, history) = (Time::from(request.now), self.builder.history);
-        Ok(Some(Call {
-            text: format!("{call}, '{now}', {late_before}, {history})"),
-            function,
-            is_available: &self.has_complete_function,
-        }))
+        Ok(Some(format!("{call}, '{now}', {late_before}, {history})")))
     }
 
     /// Builds a call that completes deliveries by primary key. `claims` is the fencing token of them all.
-    fn call_by_id(&self, handler: i16, claims: i64, leases: &[&Lease]) -> Call<'_> {
+    fn call_by_id(&self, handler: i16, claims: i64, leases: &[&Lease]) -> String {
         let due = leases.iter().map(|lease| lease.due_at);
         let last_due = Time::from(due.max().unwrap_or(Timestamp::EPOCH));
         let fence = format!("{handler}, {}, '{last_due}'", claims_column(claims));
-        let (function, text) = if let [lease] = leases {
+        if let [lease] = leases {
             let function = self.names.table("complete_by_id");
-            let text = format!("SELECT {function}({fence}, '{}')", lease.position);
-            (function, text)
-        } else {
-            let function = self.names.table("complete_by_ids");
-            let mut text = format!("SELECT {function}({fence}");
-            push_array(&mut text, leases, |lease| lease.position);
-            (function, text + ")")
-        };
-        Call {
-            text,
-            function,
-            is_available: &self.can_complete_by_id,
+            return format!("SELECT {function}({fence}, '{}')", lease.position);
         }
+        let mut call = format!("SELECT {}({fence}", self.names.table("complete_by_ids"));
+        push_array(&mut call, leases, |lease| lease.position);
+        call + ")"
     }
 
-    /// Returns the error to report for a `call` that failed with `error`. If the function was dropped or revoked, the store
-    /// stops calling it, and the error becomes retryable. The SQLSTATE cannot decide that, because a handler's `SET ROLE`
-    /// or a deferred trigger causes the same codes.
-    async fn check_function(&self, call: Call<'_>, error: Error) -> Error {
-        let binds = Binds::default().bind("function", call.function.as_str());
-        let rows = self.fetch(COMPLETING, &self.sql.may_call, binds).await;
-        let may_call: Option<bool> = rows.ok().and_then(|rows| rows.first()?.try_get(0).ok());
-        if may_call != Some(false) {
-            return error;
-        }
-        if call.is_available.swap(false, Ordering::Relaxed) {
+    /// Whether the server reports that one of the functions is missing (42883) or forbidden (42501). A handler's `SET ROLE`
+    /// or a deferred trigger can cause the same codes, so the message must name the function, as it does in every language.
+    pub(crate) fn is_function_rejected(&self, error: &RunError) -> bool {
+        let is_function = |word: &str| {
+            let name = word.strip_prefix(&self.names.prefix);
+            matches!(
+                name,
+                Some("complete" | "complete_by_id" | "complete_by_ids")
+            )
+        };
+        let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+        matches!(error.code().as_deref(), Some("42883" | "42501"))
+            && std::iter::successors(Some(error.source()), |cause| cause.source())
+                .any(|cause| cause.to_string().split(is_separator).any(is_function))
+    }
+
+    /// Makes the store complete and commit separately, and returns a retryable error, so that the attempt does not count.
+    pub(crate) fn stop_calling_functions(&self, error: RunError) -> Error {
+        if self.has_complete_function.swap(false, Ordering::Relaxed) {
             tracing::warn!(
-                function = %Escaped(&call.function),
-                "an SQL function was dropped or revoked, so the store uses slower statements: restore it with its EXECUTE \
-                 privilege, and restart the worker"
+                error = %Escaped(&error.source()),
+                "an SQL function was dropped or revoked, so the store uses slower statements: restore the function with the \
+                 SQL from `relaybus setup --print`, or grant EXECUTE on it, and restart the worker"
             );
         }
         let message = format!(
             "could not {COMPLETING}, because an SQL function was dropped or revoked: the store retries without it"
         );
-        Error::store_retryable(message, error)
+        Error::store_retryable(message, error.into_source())
     }
 }
 

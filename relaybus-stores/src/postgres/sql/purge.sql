@@ -139,10 +139,6 @@ SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), fal
     AND EXISTS (SELECT 1 FROM pg_class WHERE oid = to_regclass('{deliveries}')
       AND pg_get_userbyid(relowner) = current_user AND has_schema_privilege(relnamespace, 'CREATE'))
 
--- name: may_call
--- Returns whether the function exists, and this role may call it.
-SELECT has_function_privilege(to_regproc(:function), 'EXECUTE') IS TRUE
-
 -- name: settings
 SELECT name, value FROM {meta}
 
