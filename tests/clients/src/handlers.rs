@@ -41,6 +41,8 @@ pub enum Act {
     LoseCommitResponse,
     /// Another connection deletes its delivery.
     LoseDelivery,
+    /// Another connection drops the functions that complete a delivery.
+    LoseFunctions,
     /// It writes in a nested transaction that it abandons.
     AbandonNested,
     /// It returns a serialization failure of the server inside `anyhow::Error`.
@@ -196,6 +198,11 @@ pub async fn run<C: Client>(
         Act::LoseDelivery => {
             let delete = sqlx_0_9::raw_sql("DELETE FROM relaybus_deliveries");
             delete.execute(&script.direct).await?;
+        }
+        Act::LoseFunctions => {
+            let remove =
+                sqlx_0_9::raw_sql("DROP FUNCTION relaybus_complete, relaybus_complete_by_id");
+            remove.execute(&script.direct).await?;
         }
         Act::AbandonNested => C::abandon_nested(tx, &effect(-1)).await?,
     }

@@ -34,6 +34,7 @@ const MESSAGES: &[(&str, &str, &str)] = &[
     ("savepoint ", "does not exist", "3B001"),
     ("cursor ", "does not exist", "34000"),
     ("relation ", "does not exist", "42P01"),
+    ("function ", "does not exist", "42883"),
     ("database ", "does not exist", "3D000"),
     ("prepared statement ", "does not exist", "26000"),
     ("prepared statement ", "already exists", "42P05"),

@@ -34,6 +34,7 @@ use std::sync::atomic::Ordering;
 
 use relaybus::__private::Escaped;
 use relaybus::clock::Timestamp;
+use relaybus::observe::ErrorInfo;
 use relaybus::store::{CommitRequest, CompletionError, EventStore, Lease};
 use relaybus::{Error, Result};
 
@@ -131,17 +132,17 @@ impl Inner {
 
     /// Makes the store complete and commit separately, and returns a retryable error, so that the attempt does not count.
     pub(crate) fn stop_calling_functions(&self, error: RunError) -> Error {
+        let message =
+            format!("could not {COMPLETING}, because an SQL function was dropped or revoked");
+        let error = Error::store_retryable(message, error.into_source());
         if self.has_complete_function.swap(false, Ordering::Relaxed) {
             tracing::warn!(
-                error = %Escaped(&error.source()),
-                "an SQL function was dropped or revoked, so the store uses slower statements: restore the function with the \
-                 SQL from `relaybus setup --print`, or grant EXECUTE on it, and restart the worker"
+                error = %Escaped(&ErrorInfo::of(&error).message),
+                "a function is unavailable, so the store uses slower statements: restore it with the SQL from \
+                 `relaybus setup --print`, or grant EXECUTE on it, and restart the worker"
             );
         }
-        let message = format!(
-            "could not {COMPLETING}, because an SQL function was dropped or revoked: the store retries without it"
-        );
-        Error::store_retryable(message, error.into_source())
+        error
     }
 }
 

@@ -131,6 +131,16 @@ pub(crate) async fn backlogs<C: Client>(lab: &Lab<C>) {
     }
 }
 
+/// The handler has one attempt, which the rejected completion does not use.
+pub(crate) async fn losing_the_functions<C: Client>(lab: Lab<C>) {
+    lab.bus.start().await.unwrap();
+    assert_eq!(
+        lab.handle(Act::LoseFunctions).await,
+        (2, HANDLED.to_owned())
+    );
+    lab.close().await;
+}
+
 /// Tables of an older release have no function, so the completion and the commit are separate statements.
 pub(crate) async fn without_the_function<C: Client>(lab: Lab<C>) {
     lab.bus.start().await.unwrap();

@@ -53,6 +53,7 @@ macro_rules! contract {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn handles_events_without_the_completion_function() {
                 handlers::without_the_function(Lab::<Tested>::open(Route::Direct).await).await;
+                handlers::losing_the_functions(Lab::<Tested>::open(Route::Direct).await).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
