@@ -233,7 +233,8 @@ impl Listener {
         let mut stored = self.0.stored.subscribe();
         let waiting = stored.wait_for(|stored| *stored >= count);
         let came = tokio::time::timeout(self.0.patience, waiting).await.is_ok();
-        assert!(came, "of {count} events there came {:?}", self.ids());
+        let ids = self.ids();
+        assert!(came, "only {} of {count} events came: {ids:?}", ids.len());
     }
 }
 

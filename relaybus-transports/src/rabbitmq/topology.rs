@@ -118,28 +118,37 @@ impl Topology {
         Ok(channel)
     }
 
+    /// RabbitMQ forgets the quorum queue that it created last, with its confirmed messages, if it crashes within about
+    /// a second. The queues that get the first events are therefore created before the others.
     async fn declare_all(&self, link: &Link, patterns: &[ShortString]) -> lapin::Result<Channel> {
-        let mut channel: Channel = self.declare_dead_letters(link).await?;
         let Some(arguments) = &self.arguments else {
+            let channel: Channel = self.declare_dead_letters(link).await?;
             find_queue(&channel, &self.queue).await?;
             return Ok(channel);
         };
-        channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
+        let mut channel: Channel = channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
         let is_verified: bool =
             ensure_queue(link, &mut channel, &self.queue, arguments.clone()).await?;
         self.is_verified.store(is_verified, Relaxed);
-        for (delay, queue) in &self.retry_queues {
-            let mut arguments = passing_on("", &self.queue);
-            arguments.insert(
-                "x-message-ttl".into(),
-                AMQPValue::LongLongInt(delay.cast_signed()),
-            );
-            ensure_queue(link, &mut channel, queue, arguments).await?;
+        let mut retry_queues = self.retry_queues.iter();
+        if let Some((delay, queue)) = retry_queues.next() {
+            ensure_queue(link, &mut channel, queue, self.retry_arguments(*delay)).await?;
+        }
+        channel = self.declare_dead_letters(link).await?;
+        for (delay, queue) in retry_queues {
+            ensure_queue(link, &mut channel, queue, self.retry_arguments(*delay)).await?;
         }
         for pattern in patterns {
             bind(&channel, &self.queue, &self.exchange, pattern).await?;
         }
         Ok(channel)
+    }
+
+    fn retry_arguments(&self, delay: u64) -> FieldTable {
+        let mut arguments = passing_on("", &self.queue);
+        let ttl = AMQPValue::LongLongInt(delay.cast_signed());
+        arguments.insert("x-message-ttl".into(), ttl);
+        arguments
     }
 
     async fn declare_dead_letters(&self, link: &Link) -> lapin::Result<Channel> {

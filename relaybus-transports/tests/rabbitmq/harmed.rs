@@ -15,11 +15,37 @@ async fn a_harmed_broker_loses_nothing_and_holds_up_no_stop() {
     killed_under_load(&mut broker).await;
     frozen(&mut broker).await;
     short_of_memory(&broker).await;
+    killed_after_the_first_start(Rig::at(&broker.url()), &mut broker).await;
+    killed_after_the_first_start(Rig::at(&broker.url()).ordered(), &mut broker).await;
+}
+
+/// The broker forgets the queue that it created last, which must not be one that holds events.
+async fn killed_after_the_first_start(rig: Rig, broker: &mut RabbitMq) {
+    let options = rig.options().redelivery_backoff(SOON * 4, SOON * 4);
+    let (transport, heard) = listening(options.clone().prefetch(1).store_attempts(1)).await;
+    // At the second failure, the first event is in the retry queue, or still in the queue if that is ordered.
+    heard.fail_next(2);
+    send_all(&transport, THERE, &events(10)).await;
+    until("failed twice", async || heard.failures_left() == 0).await;
+    heard.fail_always(true);
+    broker.process().kill();
+    until("down", async || !transport.is_consuming()).await;
+    heard.fail_always(false);
+    broker.restart().unwrap();
+    heard.until(10).await;
+    // The manual's repair: a forgotten queue works again once it is deleted and declared.
+    rig.delete_queue(".dead").await;
+    let _restarted = listening(options).await;
+    rig.put_plain(THERE, b"no event", BasicProperties::default())
+        .await;
+    assert_eq!(rig.take(&rig.queue(".dead"), 1).await[0].data, b"no event");
 }
 
 async fn killed_under_load(broker: &mut RabbitMq) {
     let rig = Rig::at(&broker.url());
     let (transport, heard) = listening(rig.options()).await;
+    // Otherwise the broker can forget the dead-letter queue, which the last line reads.
+    broker.save_queue_names().unwrap();
     let events = events(3000);
     // What was confirmed before is in the queue or in a retry queue when the broker dies.
     heard.fail_always(true);

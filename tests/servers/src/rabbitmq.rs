@@ -115,6 +115,14 @@ impl RabbitMq {
         self.control(&["set_vm_memory_high_watermark", "absolute", MEMORY])
     }
 
+    /// Writes the names of new quorum queues to disk, which the node otherwise does about a second later.
+    ///
+    /// # Errors
+    /// As [`Self::control`].
+    pub fn save_queue_names(&self) -> Result<()> {
+        self.control(&["eval", "[ok = dets:sync(Table) || Table <- dets:all()]."])
+    }
+
     /// Runs `rabbitmqctl`.
     ///
     /// # Errors
