@@ -118,25 +118,32 @@ impl Topology {
         Ok(channel)
     }
 
-    /// RabbitMQ forgets the quorum queue that it created last, with its confirmed messages, if it crashes within about
-    /// a second. The queues that get the first events are therefore created before the others.
     async fn declare_all(&self, link: &Link, patterns: &[ShortString]) -> lapin::Result<Channel> {
+        let mut channel = channel_to(link, &self.dead_exchange, ExchangeKind::Direct).await?;
+        // RabbitMQ forgets the quorum queue that it created last, with its confirmed messages, if it crashes within about
+        // a second. A later retry queue is still empty then. Without one, the dead-letter queue is the smallest loss.
+        let is_dead_queue_last: bool = self.arguments.is_some() && self.retry_queues.len() < 2;
+        if !is_dead_queue_last {
+            self.declare_dead_queue(link, &mut channel).await?;
+        }
         let Some(arguments) = &self.arguments else {
-            let channel: Channel = self.declare_dead_letters(link).await?;
             find_queue(&channel, &self.queue).await?;
             return Ok(channel);
         };
-        let mut channel: Channel = channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
+        channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
         let is_verified: bool =
             ensure_queue(link, &mut channel, &self.queue, arguments.clone()).await?;
         self.is_verified.store(is_verified, Relaxed);
-        let mut retry_queues = self.retry_queues.iter();
-        if let Some((delay, queue)) = retry_queues.next() {
-            ensure_queue(link, &mut channel, queue, self.retry_arguments(*delay)).await?;
+        for (delay, queue) in &self.retry_queues {
+            let mut arguments = passing_on("", &self.queue);
+            arguments.insert(
+                "x-message-ttl".into(),
+                AMQPValue::LongLongInt(delay.cast_signed()),
+            );
+            ensure_queue(link, &mut channel, queue, arguments).await?;
         }
-        channel = self.declare_dead_letters(link).await?;
-        for (delay, queue) in retry_queues {
-            ensure_queue(link, &mut channel, queue, self.retry_arguments(*delay)).await?;
+        if is_dead_queue_last {
+            self.declare_dead_queue(link, &mut channel).await?;
         }
         for pattern in patterns {
             bind(&channel, &self.queue, &self.exchange, pattern).await?;
@@ -144,27 +151,18 @@ impl Topology {
         Ok(channel)
     }
 
-    fn retry_arguments(&self, delay: u64) -> FieldTable {
-        let mut arguments = passing_on("", &self.queue);
-        let ttl = AMQPValue::LongLongInt(delay.cast_signed());
-        arguments.insert("x-message-ttl".into(), ttl);
-        arguments
-    }
-
-    async fn declare_dead_letters(&self, link: &Link) -> lapin::Result<Channel> {
-        let mut channel = channel_to(link, &self.dead_exchange, ExchangeKind::Direct).await?;
+    async fn declare_dead_queue(&self, link: &Link, channel: &mut Channel) -> lapin::Result<()> {
         // Without a limit of its own, RabbitMQ 4 drops a dead letter that was looked at twenty times.
         let mut arguments = FieldTable::default();
         arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
-        match ensure_queue(link, &mut channel, &self.dead_queue, arguments).await {
+        match ensure_queue(link, channel, &self.dead_queue, arguments).await {
             // It exists with arguments of its owner's choice.
             Err(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => {
-                channel = link.channel().await?
+                *channel = link.channel().await?
             }
             declared => drop(declared?),
         }
-        bind(&channel, &self.dead_queue, &self.dead_exchange, &self.queue).await?;
-        Ok(channel)
+        bind(channel, &self.dead_queue, &self.dead_exchange, &self.queue).await
     }
 }
 

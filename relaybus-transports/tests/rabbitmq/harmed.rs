@@ -19,7 +19,8 @@ async fn a_harmed_broker_loses_nothing_and_holds_up_no_stop() {
     killed_after_the_first_start(Rig::at(&broker.url()).ordered(), &mut broker).await;
 }
 
-/// The broker forgets the queue that it created last, which must not be one that holds events.
+/// The broker forgets the queue that it created last, which must not be one that holds events. On a slow machine, the
+/// kill can come after the second in which that happens, and the test then covers only an ordinary crash.
 async fn killed_after_the_first_start(rig: Rig, broker: &mut RabbitMq) {
     let options = rig.options().redelivery_backoff(SOON * 4, SOON * 4);
     let (transport, heard) = listening(options.clone().prefetch(1).store_attempts(1)).await;
