@@ -102,6 +102,24 @@ fn commands_on_a_store_with_limits_and_schedules_print_every_released_json_field
     }
 }
 
+#[test]
+fn commands_on_a_store_with_timers_print_every_released_json_field() {
+    for list in lists::of_each_release("cli-timers-json.txt") {
+        let evening = Evening::on_sqlite();
+        let file = evening.folder.path().join("orders.db");
+        evening.runtime.block_on(set_timer(&file)).unwrap();
+        check_on(&evening, &list);
+    }
+}
+
+async fn set_timer(file: &Path) -> Result {
+    let store = SqliteStore::builder(file).timers(true).build().await?;
+    store.setup().await?;
+    let bus = RelayBus::builder(store).build()?;
+    let publish = bus.publish_detached(Booked {}).delay("1d");
+    publish.timer("trial:7").await.map(drop)
+}
+
 /// Leaves durable subscriptions, a rate limit, a parked key, and an event that `search.index` has missed.
 async fn use_features(file: &Path) -> Result {
     let store: SqliteStore = SqliteStore::builder(file).scheduling(true).build().await?;

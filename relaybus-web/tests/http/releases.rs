@@ -49,6 +49,17 @@ async fn every_released_route_shows_the_fields_of_limits_and_schedules() {
     }
 }
 
+#[tokio::test]
+async fn every_released_route_shows_the_fields_of_timers() {
+    for list in lists::of_each_release("routes-timers.txt") {
+        let store = MemoryStore::new().timers(true);
+        let bus = RelayBus::builder(store).build().unwrap();
+        let publish = bus.publish_detached(Booked {}).delay("1d");
+        publish.timer("trial:7").await.unwrap();
+        check_on(bus, list).await;
+    }
+}
+
 /// Leaves durable subscriptions, a rate limit and a parked key.
 async fn use_features(store: MemoryStore) -> Result {
     let send: Handler = Handler::new("text.send", async |_: Envelope<Text>, _| -> Result {

@@ -6,7 +6,7 @@
 #[allow(clippy::all, reason = "frozen code cannot follow new lints")]
 #[rustfmt::skip]
 #[path = "../../0.3.0/data/vocabulary.rs"]
-mod vocabulary;
+pub(crate) mod vocabulary;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -17,6 +17,7 @@ mod routes;
 mod scenario;
 mod snapshot;
 mod sqlite;
+mod timers;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -9,7 +9,7 @@ use relaybus::store::EventStore;
 use relaybus_servers::mongodb::SERVICE;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 
-use crate::{assert_same_schema, features, read, scenario};
+use crate::{assert_same_schema, features, read, scenario, timers};
 
 #[tokio::test]
 async fn data_of_0_2_0() {
@@ -31,6 +31,11 @@ async fn data_of_0_5_0() {
     check("0.5.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_6_0() {
+    check("0.6.0").await;
+}
+
 async fn check(release: &str) {
     let server = SERVICE.given_or_started().unwrap();
     let upgraded = empty(server.address(), release, "upgraded").await;
@@ -45,8 +50,13 @@ async fn check(release: &str) {
     fresh.setup().await.unwrap();
     let mut second: Option<MongoStore> = None;
     if features::are_in(release) {
-        second = Some(set_up_second(server.address(), upgraded.db()).await);
-        set_up_second(server.address(), fresh.db()).await;
+        second = Some(set_up_second(server.address(), upgraded.db(), false).await);
+        set_up_second(server.address(), fresh.db(), false).await;
+    }
+    let mut with_timers = None;
+    if timers::are_in(release) {
+        with_timers = Some(set_up_second(server.address(), upgraded.db(), true).await);
+        set_up_second(server.address(), fresh.db(), true).await;
     }
     assert_same_schema(&schema(upgraded.db()).await, &schema(fresh.db()).await);
     assert_has_documents_of(upgraded.db(), fresh.db()).await;
@@ -55,6 +65,9 @@ async fn check(release: &str) {
     scenario::run(upgraded, release, "mongodb").await;
     if let Some(store) = second {
         features::run(store, release, "mongodb").await;
+    }
+    if let Some(store) = with_timers {
+        timers::run(store, release, "mongodb").await;
     }
     database.drop().await.unwrap();
     fresh.db().drop().await.unwrap();
@@ -71,11 +84,12 @@ async fn empty(url: &str, release: &str, role: &str) -> MongoStore {
     store
 }
 
-async fn set_up_second(url: &str, database: &Database) -> MongoStore {
+async fn set_up_second(url: &str, database: &Database, timers: bool) -> MongoStore {
     let options: MongoOptions = MongoOptions::new()
         .database(database.name())
         .collection_prefix(features::PREFIX)
-        .scheduling(true);
+        .scheduling(true)
+        .timers(timers);
     let store: MongoStore = options.connect(url).await.unwrap();
     store.complete_setup().await.unwrap();
     store

@@ -8,7 +8,7 @@ use relaybus_servers::Started;
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
-use crate::{assert_same_schema, features, read, scenario};
+use crate::{assert_same_schema, features, read, scenario, timers};
 
 const SCHEMA: &str = "
     WITH own AS (SELECT * FROM pg_class WHERE relnamespace = 'public'::regnamespace)
@@ -50,6 +50,11 @@ async fn data_of_0_5_0() {
     check("0.5.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_6_0() {
+    check("0.6.0").await;
+}
+
 async fn check(release: &str) {
     let server = PostgresDatabase::server().unwrap();
     let upgraded = restore(&server, release).await;
@@ -57,13 +62,21 @@ async fn check(release: &str) {
     let store = set_up(&upgraded).await;
     let mut second: Option<PostgresStore> = None;
     if features::are_in(release) {
-        second = Some(set_up_second(&upgraded).await);
-        set_up_second(&fresh).await;
+        second = Some(set_up_second(&upgraded, false).await);
+        set_up_second(&fresh, false).await;
+    }
+    let mut with_timers = None;
+    if timers::are_in(release) {
+        with_timers = Some(set_up_second(&upgraded, true).await);
+        set_up_second(&fresh, true).await;
     }
     assert_same_schema(&schema(&store).await, &schema(&set_up(&fresh).await).await);
     scenario::run(store, release, "postgres").await;
     if let Some(store) = second {
         features::run(store, release, "postgres").await;
+    }
+    if let Some(store) = with_timers {
+        timers::run(store, release, "postgres").await;
     }
     upgraded.remove().await.unwrap();
     fresh.remove().await.unwrap();
@@ -88,9 +101,9 @@ pub(crate) async fn set_up(database: &PostgresDatabase) -> PostgresStore {
     store
 }
 
-async fn set_up_second(database: &PostgresDatabase) -> PostgresStore {
+async fn set_up_second(database: &PostgresDatabase, timers: bool) -> PostgresStore {
     let builder = PostgresStore::builder(database.url()).table_prefix(features::PREFIX);
-    let store: PostgresStore = builder.scheduling(true).build().unwrap();
+    let store: PostgresStore = builder.scheduling(true).timers(timers).build().unwrap();
     store.complete_setup().await.unwrap();
     store
 }

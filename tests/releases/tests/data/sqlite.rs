@@ -8,7 +8,7 @@ use relaybus_stores::SqliteStore;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, SqliteConnection};
 
-use crate::{assert_same_schema, features, read, scenario};
+use crate::{assert_same_schema, features, read, scenario, timers};
 
 /// Tables are described by their columns, because `ALTER TABLE` leaves a different statement text.
 const SCHEMA: &str = r#"
@@ -43,6 +43,11 @@ async fn data_of_0_5_0() {
     check("0.5.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_6_0() {
+    check("0.6.0").await;
+}
+
 async fn check(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));
@@ -55,13 +60,21 @@ async fn check(release: &str) {
     set_up(&fresh).await;
     let mut second: Option<SqliteStore> = None;
     if features::are_in(release) {
-        second = Some(set_up_second(&upgraded).await);
-        set_up_second(&fresh).await;
+        second = Some(set_up_second(&upgraded, false).await);
+        set_up_second(&fresh, false).await;
+    }
+    let mut with_timers = None;
+    if timers::are_in(release) {
+        with_timers = Some(set_up_second(&upgraded, true).await);
+        set_up_second(&fresh, true).await;
     }
     assert_same_schema(&schema(&upgraded).await, &schema(&fresh).await);
     scenario::run(store, release, "sqlite").await;
     if let Some(store) = second {
         features::run(store, release, "sqlite").await;
+    }
+    if let Some(store) = with_timers {
+        timers::run(store, release, "sqlite").await;
     }
 }
 
@@ -83,9 +96,14 @@ async fn set_up(path: &Path) -> SqliteStore {
     store
 }
 
-async fn set_up_second(path: &Path) -> SqliteStore {
+async fn set_up_second(path: &Path, timers: bool) -> SqliteStore {
     let builder = SqliteStore::builder(path).table_prefix(features::PREFIX);
-    let store: SqliteStore = builder.scheduling(true).build().await.unwrap();
+    let store: SqliteStore = builder
+        .scheduling(true)
+        .timers(timers)
+        .build()
+        .await
+        .unwrap();
     store.setup().await.unwrap();
     store
 }

@@ -2,15 +2,30 @@
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, LazyLock, Mutex};
 
 use crate::{PREVIOUS, compile, until};
 
 /// The tests share one build.
-pub(crate) static PROGRAM: LazyLock<PathBuf> =
-    LazyLock::new(|| compile::program(&PREVIOUS, &format!("{}/program.rs", *PREVIOUS)));
+pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| build("program.rs").unwrap());
+
+/// Compiles `file` against the previous release. A release that has not changed the file uses that of an earlier release.
+pub(crate) fn build(file: &str) -> Option<PathBuf> {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let version = |name: &str| -> Option<Vec<u32>> {
+        name.split('.').map(|part| part.parse().ok()).collect()
+    };
+    let release = package
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .filter(|name| version(name).is_some() && version(name) <= version(&PREVIOUS))
+        .filter(|name| package.join(name).join(file).exists())
+        .max_by_key(|name| version(name))?;
+    Some(compile::program(&PREVIOUS, &format!("{release}/{file}")))
+}
 
 /// The process is killed when this value is dropped.
 pub(crate) struct Process {
@@ -20,7 +35,11 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(arguments: &[&str]) -> Self {
-        let mut child = Command::new(&*PROGRAM)
+        Self::of(&PROGRAM, arguments)
+    }
+
+    pub(crate) fn of(program: &Path, arguments: &[&str]) -> Self {
+        let mut child = Command::new(program)
             .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

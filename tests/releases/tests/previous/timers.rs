@@ -1,11 +1,12 @@
-//! The previous release beside pending timers: it starts, purges, and handles the events that a current bus fires.
+//! The previous release beside pending timers: it starts, purges, and handles the events that a current bus fires. From 0.6.0 on,
+//! it also fires the timers that a current bus has set.
 
 use std::process::{Command, Output};
 
 use relaybus::store::EventStore;
 use relaybus::{DispatcherOptions, RelayBus};
 
-use crate::process::Process;
+use crate::process::{Process, build};
 use crate::{ACCOUNTS, Changed, PREVIOUS, compile, publisher, until};
 
 pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventStore + Clone) {
@@ -52,6 +53,10 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     purge(url);
     assert_eq!(timers().await, later);
 
+    let old_firing = build("timers.rs").map(|program| Process::of(&program, &["fire", url]));
+    if old_firing.is_some() {
+        firing.stop().await.unwrap();
+    }
     set("later", "1ms").await;
     until("the old worker handles the moved timers", async || {
         has_applied(2 * ACCOUNTS).await
@@ -59,7 +64,12 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     .await;
     assert_eq!(timers().await, []);
     old.stop().await;
-    firing.stop().await.unwrap();
+    match old_firing {
+        Some(process) => process.stop().await,
+        None => {
+            firing.stop().await.unwrap();
+        }
+    }
 }
 
 /// Runs the previous release's purge, and returns how many events it has deleted.

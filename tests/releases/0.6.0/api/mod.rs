@@ -1,0 +1,17 @@
+//! What release 0.6.0 added to the API. Never edit this folder: restore the API instead.
+#![allow(deprecated, reason = "the program uses the names of its own release")]
+
+mod program;
+
+#[allow(
+    warnings,
+    clippy::all,
+    reason = "generated checks that are never called"
+)]
+mod generated {
+    include!("generated/base.rs");
+    #[cfg(feature = "postgres")]
+    include!("generated/postgres.rs");
+    #[cfg(feature = "mongodb")]
+    include!("generated/mongodb.rs");
+}
