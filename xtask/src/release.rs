@@ -64,13 +64,11 @@ const PARTS: [Part; 27] = [
     ("fleet", in_large_fleets),
     ("sizes", at_full_size),
     ("older-release", beside_older_releases),
-    ("behaviour", |tally| {
-        Servers::start(&[])?.run(gated("behaviour"), tally)
-    }),
+    ("behaviour", compared_and_bounded),
 ];
 
 /// The full suite runs beside the previous release.
-const OLDER_RELEASES: [&str; 3] = ["0.2.0", "0.3.0", "0.4.0"];
+const OLDER_RELEASES: [&str; 4] = ["0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// The versions of conda-forge that the manual names as tested.
 const NEWEST_MONGODB: &str = "8.3";
@@ -257,4 +255,15 @@ fn beside_older_releases(tally: &mut Tally) -> Outcome {
         ..Suite::of("previous", &[]).with("RELAYBUS_TEST_PREVIOUS", release)
     };
     Servers::start(&["mongodb"])?.run(OLDER_RELEASES.map(suite).into(), tally)
+}
+
+/// The suites run one after another, because the load of one would lengthen the waits of the other.
+fn compared_and_bounded(tally: &mut Tally) -> Outcome {
+    let servers = Servers::start(&[])?;
+    let suites = [
+        Suite::of("regressions", &["--skip", "bounds::"]),
+        Suite::only("regressions", "bounds::"),
+    ];
+    let [compared, bounded] = suites.map(|suite| servers.run(vec![suite], tally));
+    Ok(format!("{}; {}", compared?, bounded?))
 }

@@ -25,11 +25,7 @@ const UNCOUNTED_COMMANDS: [&str; 3] = ["hello", "isMaster", "serverStatus"];
 
 pub(crate) enum Database {
     Sqlite(TempDir),
-    Postgres(
-        PostgresDatabase,
-        PgConnection,
-        #[expect(dead_code, reason = "keeps the server running")] Started,
-    ),
+    Postgres(PostgresDatabase, PgConnection, Started),
     Mongodb(Client, Mongodb),
 }
 
@@ -71,6 +67,15 @@ impl Database {
             Self::Sqlite(folder) => folder.path().join("bus.db").display().to_string(),
             Self::Postgres(database, ..) => database.url(),
             Self::Mongodb(_, server) => server.url().replace("/?", "/service?"),
+        }
+    }
+
+    /// Returns the URL of another empty database on the same server.
+    pub(crate) async fn sibling(&self, number: usize) -> String {
+        match self {
+            Self::Sqlite(_) => format!("{}{number}", self.url()),
+            Self::Postgres(.., server) => PostgresDatabase::create(server).await.unwrap().url(),
+            Self::Mongodb(_, server) => server.url().replace("/?", &format!("/service{number}?")),
         }
     }
 

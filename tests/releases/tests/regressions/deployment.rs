@@ -106,6 +106,12 @@ impl Deployment {
         self.printed.lock().unwrap().get(line).map_or(0, Vec::len)
     }
 
+    /// The times at which `line` has been printed so far.
+    pub(crate) fn times(&self, line: &str) -> Vec<Instant> {
+        let printed = self.printed.lock().unwrap();
+        printed.get(line).cloned().unwrap_or_default()
+    }
+
     async fn time_of(&self, line: &str) -> Instant {
         let what: String = format!("{:?} prints `{line}`", self.program);
         until(&what, async || self.count(line) > 0).await;
@@ -124,4 +130,9 @@ impl Drop for Deployment {
 
 pub(crate) async fn until(what: &str, condition: impl AsyncFnMut() -> bool) {
     Wait::at_most(15 * POLL).until(what, condition).await;
+}
+
+pub(crate) async fn pause_until(time: Instant) {
+    // sleep: a scenario is a timetable for real processes
+    tokio::time::sleep_until(time.into()).await;
 }

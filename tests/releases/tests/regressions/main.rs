@@ -1,7 +1,7 @@
 //! Runs one service on earlier releases and on the working tree, and fails if the tree behaves worse.
 //!
 //! Every measurement is a count for which less is better. The builds run at the same time, each on its own server, so that a busy
-//! machine affects them alike.
+//! machine affects them alike. [`bounds`] checks the tree alone.
 #![allow(
     clippy::disallowed_methods,
     clippy::expect_used,
@@ -10,6 +10,7 @@
     reason = "tests of real processes, in real time"
 )]
 
+mod bounds;
 #[path = "../previous/compile.rs"]
 mod compile;
 mod database;
@@ -43,34 +44,16 @@ const EXACT: Margin = Margin(1.0, 0.0);
 /// every second poll. A second read per poll would exceed this margin.
 const IDLE_TIMERS: Margin = Margin(1.0, 3.0 * 1.75 / service::POLL.as_secs_f64());
 
-const INTENDED: [Intended; 4] = [
-    Intended {
-        release: "0.4.0",
-        store: "PostgreSQL",
-        measurement: "missing index after setup beside a report",
-        limit: 1.0,
-        reason: "since 0.5.0, `setup` builds optional indexes in the background, so that a report cannot block a start",
-    },
-    guarded_transactions("statements per event, plain handler", 24.0),
-    guarded_transactions("statements per event, transactional handler", 37.0),
-    guarded_transactions("statements per event, own transaction", 24.0),
-];
+const INTENDED: [Intended; 0] = [];
 
-const fn guarded_transactions(measurement: &'static str, limit: f64) -> Intended {
-    Intended {
-        release: "0.4.0",
-        store: "PostgreSQL",
-        measurement,
-        limit,
-        reason: "since 0.5.0, each transaction of the bus has four more statements, so that writes after an early end fail, \
-            the server cancels the statement of a process that has exited, and a success does not count as a rollback",
-    }
-}
+/// The working tree, or the release that takes its place.
+static CANDIDATE: LazyLock<String> = LazyLock::new(|| {
+    variable("RELAYBUS_TEST_CANDIDATE").unwrap_or_else(|| compile::TREE.to_owned())
+});
 
 /// The name and the program of each release, and then of the candidate.
 static BUILDS: LazyLock<Vec<(String, PathBuf)>> = LazyLock::new(|| {
-    let releases = variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.4.0,0.5.0".to_owned());
-    let candidate = variable("RELAYBUS_TEST_CANDIDATE").unwrap_or_else(|| compile::TREE.to_owned());
+    let releases = variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.5.0,0.6.0".to_owned());
     let build = |name: &str| {
         (
             name.to_owned(),
@@ -78,7 +61,7 @@ static BUILDS: LazyLock<Vec<(String, PathBuf)>> = LazyLock::new(|| {
         )
     };
     std::thread::scope(|threads| {
-        let names = releases.split(',').chain([candidate.as_str()]);
+        let names = releases.split(',').chain([CANDIDATE.as_str()]);
         let builds: Vec<_> = names
             .map(|name| threads.spawn(move || build(name)))
             .collect();
@@ -178,7 +161,11 @@ async fn compare(store: &str) {
             }
         }
     }
-    // Unlike `print!`, this also shows the table of a test that passes.
-    std::io::stdout().write_all(table.as_bytes()).unwrap();
+    show(&table);
     assert!(regressions.is_empty(), "worse on {store}: {regressions:#?}");
+}
+
+/// Unlike `print!`, this also shows the output of a test that passes.
+fn show(text: &str) {
+    std::io::stdout().write_all(text.as_bytes()).unwrap();
 }

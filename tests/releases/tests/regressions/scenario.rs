@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use sqlx::{Connection, Executor, PgConnection};
 
 use crate::database::{Counters, Database};
-use crate::deployment::{Deployment, until};
+use crate::deployment::{Deployment, pause_until, until};
 use crate::service::{END_OF_CALL, POLL};
 use crate::{BUFFERS, COST, COUNT, EXACT, Margin, Measurement, WAIT};
 
@@ -230,9 +230,4 @@ impl Scenario {
             margin,
         });
     }
-}
-
-async fn pause_until(time: Instant) {
-    // sleep: the scenario is a timetable for real processes
-    tokio::time::sleep_until(time.into()).await;
 }

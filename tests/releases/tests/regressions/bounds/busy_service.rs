@@ -1,0 +1,178 @@
+//! A service with default options whose `mail` handler is in trouble: `busy_service fill|work <store> <trouble>`.
+//!
+//! `fill` stores the backlog and exits. `work` prints `ready`, and exits when its standard input closes. For each line `<kind> <id>`
+//! of input, it publishes an event or begins the backfill, and prints `published <id>`. Each handler prints a line when a call starts.
+
+use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use relaybus::admin::{Action, Actor, HandlerId};
+use relaybus::retry::{Attempts, RetryOverrides};
+use relaybus::store::EventStore;
+use relaybus::{BoxError, Envelope, Event, EventBatch, Handler, HandlerContext, RelayBus};
+use relaybus_stores::mongodb::MongoOptions;
+use relaybus_stores::{PostgresStore, SqliteStore};
+use serde::{Deserialize, Serialize};
+
+type Result<T = ()> = std::result::Result<T, BoxError>;
+
+pub(crate) const BACKLOGGED: &str = "a backlog of 2,000 calls of 500 ms";
+pub(crate) const KEYED: &str = "the same backlog on 50 keys";
+pub(crate) const SLOW: &str = "the same events, and calls of 10 s";
+pub(crate) const BACKFILLING: &str = "a backfill of 2,000 calls of 500 ms";
+pub(crate) const FAILING: &str = "2,000 calls that fail after 500 ms";
+/// Like [`BACKLOGGED`], but `charge` takes the place of `invoice`.
+pub(crate) const BESIDE_A_RETRY: &str = "a backlog beside a retry";
+
+/// The default poll interval.
+pub(crate) const POLL: Duration = Duration::from_secs(1);
+/// A worker prints `busy` when `mail` first holds this many of its ten slots.
+pub(crate) const BUSY_SLOTS: usize = 7;
+const BACKLOG: usize = 2_000;
+const KEYS: usize = 50;
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.placed.v1")]
+struct Order {
+    id: String,
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("mail.requested.v1")]
+struct Mail {}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("reply.requested.v1", key = thread)]
+struct Reply {
+    thread: String,
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn main() -> Result {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [role, url, trouble] = &arguments[..] else {
+        return Err("usage: busy_service fill|work <store> <trouble>".into());
+    };
+    if url.starts_with("postgres") {
+        run(role, PostgresStore::builder(url).build()?, trouble).await
+    } else if url.starts_with("mongodb") {
+        run(role, MongoOptions::new().connect(url).await?, trouble).await
+    } else {
+        run(role, SqliteStore::open(url).await?, trouble).await
+    }
+}
+
+async fn run(role: &str, store: impl EventStore, trouble: &str) -> Result {
+    let mut builder = RelayBus::builder(store);
+    // The events of a backfill are older than their handler.
+    if (role, trouble) != ("fill", BACKFILLING) {
+        builder = builder
+            .durable_subscriptions(trouble == BACKFILLING)
+            .handler(mail(trouble))
+            .handler(if trouble == BESIDE_A_RETRY {
+                charge()
+            } else {
+                invoice()
+            });
+    }
+    let bus = builder.build()?.any();
+    match role {
+        "fill" => fill(&bus, trouble).await?,
+        _ => work(&bus).await?,
+    }
+    // The MongoDB driver can panic if a client is dropped while the runtime shuts down.
+    std::process::exit(0)
+}
+
+async fn fill(bus: &RelayBus, trouble: &str) -> Result {
+    bus.store().setup().await?;
+    if trouble == SLOW {
+        return Ok(());
+    }
+    for _ in 0..BACKLOG / KEYS {
+        let mut mails = EventBatch::new();
+        for thread in (0..KEYS).map(|key| key.to_string()) {
+            match trouble {
+                KEYED => mails.push(&Reply { thread }),
+                _ => mails.push(&Mail {}),
+            }
+        }
+        bus.publish_all_detached(mails).await?;
+    }
+    Ok(())
+}
+
+async fn work(bus: &RelayBus) -> Result {
+    bus.start().await?;
+    println!("ready");
+    for line in std::io::stdin().lines() {
+        let line = line?;
+        let (kind, id) = line.split_once(' ').ok_or("expected `<kind> <id>`")?;
+        let order = Order { id: id.to_owned() };
+        match kind {
+            "order" => drop(bus.publish_detached(order).await?),
+            "keyed" => drop(bus.publish_detached(order).key(id).await?),
+            "backfill" => drop(tokio::spawn(backfill(bus.clone()))),
+            _ => return Err(format!("unknown kind `{kind}`").into()),
+        }
+        println!("published {id}");
+    }
+    Ok(())
+}
+
+async fn backfill(bus: RelayBus) {
+    let (admin, actor) = (bus.admin(), Actor::new("test"));
+    let (handler, since) = (HandlerId::from_static("mail"), None);
+    let plan = admin.plan(Action::Backfill { handler, since }).await;
+    admin
+        .act(plan.unwrap(), &actor, "new handler")
+        .await
+        .unwrap();
+}
+
+fn invoice() -> Handler {
+    Handler::new("invoice", async |event: Envelope<Order>, _| {
+        println!("handled {}", event.payload.id);
+    })
+}
+
+/// Succeeds at the last of its three attempts.
+fn charge() -> Handler {
+    let call = async |_: Envelope<Order>, context: HandlerContext| -> Result {
+        println!("attempt {}", context.attempt());
+        if context.is_last_attempt() {
+            return Ok(());
+        }
+        Err("the bank is unavailable".into())
+    };
+    Handler::new("charge", call).retry(RetryOverrides {
+        attempts: Some(Attempts::Limited(3)),
+        ..RetryOverrides::NONE
+    })
+}
+
+fn mail(trouble: &str) -> Handler {
+    let (call, fails) = (Duration::from_millis(500), trouble == FAILING);
+    match trouble {
+        SLOW => Handler::new("mail", move |_: Envelope<Order>, _| send(20 * call, fails)),
+        KEYED => Handler::new("mail", move |_: Envelope<Reply>, _| send(call, fails)),
+        _ => Handler::new("mail", move |_: Envelope<Mail>, _| send(call, fails)),
+    }
+}
+
+async fn send(duration: Duration, fails: bool) -> Result {
+    static RUNNING: AtomicUsize = AtomicUsize::new(0);
+    static BUSY: Once = Once::new();
+    let running = RUNNING.fetch_add(1, Ordering::SeqCst) + 1;
+    println!("mail holds {running}");
+    if running >= BUSY_SLOTS {
+        BUSY.call_once(|| println!("busy"));
+    }
+    tokio::time::sleep(duration).await; // sleep: this is the slow call
+    RUNNING.fetch_sub(1, Ordering::SeqCst);
+    if fails {
+        return Err("the mail provider is unavailable".into());
+    }
+    Ok(())
+}
