@@ -29,3 +29,5 @@ mod production;
 mod read_only;
 #[path = "postgres/vacuum_holders.rs"]
 mod vacuum_holders;
+#[path = "postgres/worker_health.rs"]
+mod worker_health;

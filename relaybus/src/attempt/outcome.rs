@@ -46,6 +46,8 @@ pub(crate) struct Failure {
     pub(super) never_ran: bool,
     /// Set if the delivery is left to another worker. It is postponed for this long, without an attempt.
     pub(super) left_for: Option<(Successor, Duration)>,
+    /// The error that such a delivery keeps in the store instead of `info`, as JSON.
+    pub(super) stored_error: Option<String>,
     /// Set if the database caused the error.
     pub(super) fault: Option<StoreFault>,
     /// Set if the handler asked to wait instead of failing.
@@ -74,6 +76,7 @@ impl Failure {
             is_retryable: error.is_retryable(),
             never_ran,
             left_for: None,
+            stored_error: None,
             fault: None,
             wait: Wait::of(error),
         }

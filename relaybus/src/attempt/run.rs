@@ -20,14 +20,15 @@ use super::verdict::{exhausted, misdirected};
 use super::work::{Member, Progress, Runner};
 use super::{reports, send, transactional};
 use crate::engine::Kind;
-use crate::engine::LEFT_TO_ANOTHER;
 use crate::error::Error;
 use crate::panics::{dropped, guarded_sync, panicked};
-use crate::store::Claimed;
+use crate::store::{Claimed, DeliveryId, EventStore};
 use crate::trace;
 
 /// How long a delivery is postponed when only another version of its handler can take its event.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
+/// What observers learn about a retry that is left to another worker.
+const LEFT_TO_ANOTHER: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
 
 /// The result of trying a batch.
 #[derive(Debug)]
@@ -46,7 +47,8 @@ impl Runner<'_> {
     /// Tries the first `count` members together. The handler's future has been dropped when this returns.
     pub(crate) async fn run(&self, members: &[Member], count: usize, chain: &mut Chain) -> Tried {
         // A failing batch is split until its first delivery runs alone, so only that one can lose an attempt.
-        if let Some(failure) = self.left_to_healthy_worker(&members[0].claimed) {
+        if let Some(mut failure) = self.left_to_healthy_worker(&members[0].claimed) {
+            failure.stored_error = Box::pin(self.stored_error(&members[0].claimed)).await;
             return Tried::Ended(smallvec![Ending::Failed(failure)]);
         }
         let deliveries: Cow<'_, [Claimed]> = match self.admit(&members[..count]) {
@@ -97,6 +99,23 @@ impl Runner<'_> {
             wait,
             LEFT_TO_ANOTHER.to_owned(),
         )))
+    }
+
+    /// The error of the delivery's previous attempt, as JSON, unless the store does not return it soon.
+    async fn stored_error(&self, claimed: &Claimed) -> Option<String> {
+        let ids = [DeliveryId::new(
+            self.spec.id.clone(),
+            claimed.event.id.clone(),
+        )];
+        let store = self.engine.store.operate()?;
+        let found = tokio::select! {
+            biased;
+            found = store.locate_deliveries(&ids) => found.ok()?,
+            () = self.cancel.token.cancelled() => return None,
+            () = self.engine.clock.sleep(SUCCESSOR_WAIT) => return None,
+        };
+        let delivery = found.into_iter().find(|one| one.id == ids[0])?;
+        Some(delivery.error?.to_json())
     }
 
     /// The deliveries with readable payloads, up to the first that cannot run. Fails if that is the very first.

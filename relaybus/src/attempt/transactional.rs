@@ -263,7 +263,10 @@ impl Call<'_> {
             Some(transaction) => transaction,
             None => tokio::select! {
                 biased;
-                began = self.engine.store.begin(&options) => began.map_err(Ending::Impossible)?,
+                began = self.engine.store.begin(&options) => {
+                    self.engine.transactions.record(began.as_ref().err());
+                    began.map_err(Ending::Impossible)?
+                }
                 // The handler was never called.
                 () = self.cancel.token.cancelled() => return Err(Ending::Stopped),
             },

@@ -148,7 +148,9 @@ impl Judge<'_> {
         Judgement {
             verdict: Verdict::Postpone {
                 due_at: (self.now)().after(wait),
-                error: failure.info.to_json(),
+                error: failure
+                    .stored_error
+                    .unwrap_or_else(|| failure.info.to_json()),
             },
             report: Some((failure.info, Some(wait))),
             attempt: claimed.attempts.saturating_add(1),

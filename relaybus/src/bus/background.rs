@@ -14,11 +14,15 @@ use crate::engine::{DEFAULT_PURGE_BATCH, Engine};
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::observe::{BacklogRead, Interest, Stage};
-use crate::store::{EventStore, PurgeRequest, Purged, Statistics};
+use crate::store::{
+    EventStore, PurgeRequest, Purged, Statistics, StoreTransaction, TransactionOptions,
+};
 use crate::task::AbortOnDrop;
 
 /// How often the probe checks whether the store has responded recently.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a worker that could not open a transaction checks whether it can again.
+const TRANSACTION_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the payloads of finished events are erased.
 const ERASE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -47,6 +51,19 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
         Stage::Watch,
         listen,
     ));
+    if engine
+        .handlers
+        .by_id
+        .values()
+        .any(|spec| spec.transactional)
+    {
+        tasks.push(supervise::spawn(
+            engine,
+            "transaction probe task",
+            Stage::Watch,
+            probe_transactions,
+        ));
+    }
     if let Some(interval) = engine.options.backlog_interval {
         let read = move |engine| read_backlog_regularly(engine, interval);
         tasks.push(supervise::spawn(
@@ -165,6 +182,23 @@ async fn listen(engine: Arc<Engine>) {
             // would ever hear that it works again. A dispatcher hears it, of writes too.
             engine.try_the_store().await;
         }
+    }
+}
+
+/// Finds out when transactions work again. No handler may try, because other workers have taken the deliveries.
+async fn probe_transactions(engine: Arc<Engine>) {
+    loop {
+        engine.transactions.began_to_fail.notified().await;
+        while engine.transactions.has_failed() {
+            engine.compare_health.notify_one();
+            engine.clock.sleep(TRANSACTION_PROBE_INTERVAL).await;
+            let began = engine.store.begin(&TransactionOptions::of_handler()).await;
+            engine.transactions.record(began.as_ref().err());
+            if let Ok(transaction) = began {
+                drop(transaction.rollback().await);
+            }
+        }
+        engine.compare_health.notify_one();
     }
 }
 

@@ -150,7 +150,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             has_published: false.into(),
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
-            failure_streaks: Default::default(),
+            transactions: Default::default(),
             compare_health: Default::default(),
             schedule_problems: Default::default(),
             warned_ignored: std::sync::Mutex::default(),

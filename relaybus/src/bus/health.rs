@@ -111,6 +111,10 @@ impl Engine {
         let of_store = self.store_answers.dispatch_error();
         let of_store =
             of_store.map(|error| format!("It cannot claim or complete deliveries: {error}."));
+        let of_transactions = self
+            .transactions
+            .error()
+            .map(|error| format!("It cannot run transactional handlers: {error}."));
         let of_transports = self.transports.iter().filter_map(|(name, transport)| {
             let unready = || (!transport.is_ready()).then(|| "it is not ready".to_owned());
             let problem: String = transport.problem().or_else(unready)?;
@@ -119,6 +123,7 @@ impl Engine {
         let of_schedules = lock(&self.schedule_problems).clone().into_values();
         of_store
             .into_iter()
+            .chain(of_transactions)
             .chain(of_transports)
             .chain(of_schedules)
             .collect()
@@ -221,6 +226,9 @@ impl<S: EventStore> RelayBus<S> {
     /// is still up to date, because the dispatcher calls the store at least once per poll interval. An idle bus also
     /// probes a remote database once per second.
     ///
+    /// Returns false while the database rejects the transactions of handlers, as after a password rotation. A connection
+    /// pool that is merely busy does not fail the check.
+    ///
     /// Do not restart a process that fails this check. A database outage makes every instance of the service fail it at
     /// the same time.
     #[doc(alias("readiness", "readyz"))]
@@ -231,6 +239,7 @@ impl<S: EventStore> RelayBus<S> {
             && !self.lifecycle.dispatchers.bus_sessions.lacks_a_session()
             && !engine.store_answers.is_silent()
             && !engine.store_answers.rejects_dispatch()
+            && !engine.transactions.is_rejected()
             && engine
                 .transports
                 .values()

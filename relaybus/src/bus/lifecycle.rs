@@ -243,7 +243,9 @@ impl Lifecycle {
     pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
         let starting = self.begin_start()?;
         let running = self.start_parts().await;
-        starting.finish(running)
+        starting.finish(running)?;
+        warnings::log_start(&self.engine);
+        Ok(())
     }
 
     /// Subscribes the handlers before a manual run, unless `start` is responsible for that.

@@ -3,7 +3,7 @@
 //! One worker also counts the queues on behalf of all workers and merges old metrics. This is the worker that wrote the
 //! previous count, or any worker once that count is overdue. If two workers do it, the one that wrote last continues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,7 +116,7 @@ impl Reporter {
                 .map(|report| report.is_failing)
         };
         let mut specs = self.engine.handlers.by_id.values();
-        if specs.any(|spec| reported(spec) != Some(spec.health.is_failing())) {
+        if specs.any(|spec| reported(spec) != Some(is_failing(&self.engine, spec))) {
             self.measure();
             self.write(store).await?;
         }
@@ -156,12 +156,19 @@ impl Reporter {
             .minutes
             .entry(floor(self.worker.seen_at, MINUTE))
             .or_default();
+        // A report that closely follows another has had too little time to show a stall.
+        let is_early = engine.now().since(self.worker.seen_at) < INTERVAL / 2;
+        let mut progressed = BTreeSet::new();
         let mut taken = BTreeMap::<_, u64>::new();
         for spec in specs.clone() {
             if !spec.global.are_set() {
                 *taken.entry(transport_of(spec)).or_default() += spec.meter.running();
             }
             let figure = spec.meter.take();
+            let previous = self.worker.handlers.get(&spec.id).filter(|_| is_early);
+            if figure.handled > 0 || previous.is_some_and(|report| report.has_progressed) {
+                progressed.insert(&spec.id);
+            }
             if figure != Figure::default() {
                 minute.entry(spec.id.clone()).or_default().add(&figure);
             }
@@ -173,7 +180,7 @@ impl Reporter {
         let handlers = specs.map(|spec| {
             let mut report = handler_report(engine, spec, taken(transport_of(spec)));
             report.missed = self.missed_events.missed.get(&spec.id).cloned();
-            report.is_failing = spec.health.is_failing();
+            report.has_progressed = progressed.contains(&spec.id);
             (spec.id.clone(), report)
         });
         let (now, monotonic) = (engine.now(), engine.clock.monotonic());
@@ -329,6 +336,11 @@ pub(super) async fn current_reading(engine: &Engine) -> Result<Reading> {
     })
 }
 
+/// Whether other workers must not leave the handler's retries to this one.
+fn is_failing(engine: &Engine, spec: &HandlerSpec) -> bool {
+    spec.health.is_failing() || spec.transactional && engine.transactions.has_failed()
+}
+
 /// Handlers share the slots of the bus, routes those of their transport.
 fn transport_of(spec: &HandlerSpec) -> Option<&str> {
     match &spec.kind {
@@ -349,6 +361,12 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
     // A handler with global limits has slots of its own.
     let room: u64 = if spec.global.are_set() {
         slots
+    } else if spec
+        .meter
+        .is_at_share
+        .load(std::sync::atomic::Ordering::Relaxed)
+    {
+        0
     } else {
         (shared as u64).saturating_sub(taken)
     };
@@ -375,7 +393,9 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
         slots,
         running,
         missed: None,
-        is_failing: false,
+        is_failing: is_failing(engine, spec),
+        fails_on_few_keys: is_failing(engine, spec) && !spec.health.fails_on_many_keys(),
+        has_progressed: false,
         free: slots.saturating_sub(running).min(room),
     }
 }

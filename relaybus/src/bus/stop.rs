@@ -16,6 +16,7 @@ use super::supervise::Dispatcher;
 use crate::dispatch::{ManualRuns, Phase};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::store::EventStore;
 use crate::task;
@@ -139,7 +140,13 @@ impl Stop {
         self.result.graceful = abandoned.iter().all(Option::is_none) && manual_runs_ended && closed;
         self.result.abandoned_deliveries = abandoned.iter().flatten().sum();
         self.result.duration = engine.clock.monotonic().saturating_sub(times.began);
-        if !self.result.graceful {
+        if self.result.graceful {
+            tracing::info!(
+                service = %Escaped(&engine.options.source),
+                duration_ms = self.result.duration.as_millis(),
+                "bus stopped"
+            );
+        } else {
             tracing::warn!(
                 abandoned = self.result.abandoned_deliveries,
                 timeout_ms = (times.deadline - times.began).as_millis(),

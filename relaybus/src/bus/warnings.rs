@@ -10,11 +10,24 @@ use crate::handler_id::HandlerId;
 use crate::store::operate::Counting;
 use crate::store::{Capabilities, EventStore, HandlerBacklog};
 
+pub(super) fn log_start(engine: &Engine) {
+    let specs = &engine.handlers.by_id;
+    let routes = specs.values().filter(|spec| spec.kind.is_route()).count();
+    tracing::info!(
+        service = %Escaped(&engine.options.source),
+        worker = engine.worker_id.get().map(Escaped).map(tracing::field::display),
+        store = %Escaped(&engine.store.name()),
+        handlers = specs.len() - routes,
+        routes,
+        "bus started"
+    );
+}
+
 /// Tells the policies that are in force: what a handler gets is put together from the
 /// bus's and its own.
 pub(super) fn log_handlers(engine: &Engine) {
     for handler in engine.handlers.list() {
-        tracing::info!(
+        tracing::debug!(
             handler = %Escaped(&handler.id),
             event_type = %Escaped(&handler.event_type),
             transactional = handler.transactional,

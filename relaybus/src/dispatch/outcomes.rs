@@ -3,12 +3,12 @@
 use super::completions::PendingCompletion;
 use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
-use super::reports;
 use super::slots::Report;
+use super::{backoff, reports};
 use crate::attempt::{Decision, Ending, Judge, Judgement, Outcome, Trouble};
 use crate::engine::{Engine, HandlerSpec};
-use crate::observe::{AttemptInfo, Stage};
-use crate::store::{Claimed, Completed, Lease, RunPart, Settlement, Verdict};
+use crate::event::OrderingKey;
+use crate::store::{Claimed, Completed, Lease, RateLimit, RunPart, Settlement, Verdict};
 
 impl DispatchLoop {
     /// Processes all reports from the slots.
@@ -19,6 +19,24 @@ impl DispatchLoop {
             self.take_in(report);
         }
         self.reports = reports;
+        if self.engine.transactions.is_rejected() {
+            self.decline_transactional_lanes();
+        }
+    }
+
+    /// Lets the next sweep offer every lane of the transactional handlers to other workers.
+    fn decline_transactional_lanes(&mut self) {
+        let now = self.engine.clock.monotonic();
+        if now < self.sweep_at {
+            return;
+        }
+        let until = now + 3 * self.assignment.options.poll_interval;
+        for (index, (spec, _)) in self.assignment.handlers.iter().enumerate() {
+            if spec.transactional {
+                self.declined
+                    .extend((0..=u8::MAX).map(|lane| ((index, lane), until)));
+            }
+        }
     }
 
     fn take_in(&mut self, report: Report) {
@@ -133,7 +151,7 @@ impl DispatchLoop {
                 rate_limit = Some(limit).filter(|_| self.stores_rate_limits);
             }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
-            Some(Trouble::NoTransaction(error)) => self.no_transaction(claimed.info(), error),
+            Some(Trouble::NoTransaction(error)) => self.no_transaction(&claimed, error),
             Some(Trouble::Declined(successor)) => {
                 self.decline(&claimed.lease);
                 left_to = Some(successor);
@@ -157,22 +175,34 @@ impl DispatchLoop {
     }
 
     /// Handles a handler that could not run because the store could not open its transaction. The dispatcher's own
-    /// statements may still succeed, so completions continue. Claims back off until a transaction commits.
-    fn no_transaction(&mut self, attempt: AttemptInfo<'_>, error: crate::Error) {
-        self.engine
-            .observers
-            .failure_of(attempt, Stage::Dispatch, &error);
+    /// statements may still succeed, so completions continue. The handler's claims back off until a transaction commits.
+    fn no_transaction(&mut self, claimed: &Claimed, error: crate::Error) {
+        reports::no_transaction(&self.engine, claimed.info(), &error);
         if let Some(round) = &mut self.manual_run {
             round.fault = Some(error);
         }
+        if self.engine.transactions.has_failed() {
+            self.decline(&claimed.lease);
+        }
         let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
-        if let Some(until) = self.transactions.failed(now, longest) {
-            self.timer.hold(until);
+        self.transactions.failed(now, longest);
+        let wait = self.transactions.until().saturating_sub(now);
+        let has_plain = self
+            .assignment
+            .handlers
+            .iter()
+            .any(|(spec, _)| !spec.transactional);
+        if has_plain && wait > backoff::FIRST && self.manual_run.is_none() {
+            // The timer would hold back every handler. This limit is not stored, so other workers do not obey it.
+            let until = self.engine.now().after(wait);
+            let limit = RateLimit::new(claimed.lease.handler.clone(), "", until);
+            self.slots.board.rate_limits.lock().add(&limit);
+        } else {
+            self.timer.hold(now + wait);
         }
     }
 }
 
-/// Routes have the health of their transport, and a handler with global limits has no other worker that could claim.
 fn note_health(engine: &Engine, spec: &HandlerSpec, claimed: &Claimed, decision: &Decision) {
     let has_changed: bool = match decision {
         Decision::Complete | Decision::Confirm | Decision::Completed => spec.health.succeeded(),
@@ -184,10 +214,15 @@ fn note_health(engine: &Engine, spec: &HandlerSpec, claimed: &Claimed, decision:
                 Verdict::Bury { charge, .. } => charge && Some(number) == limit,
                 _ => false,
             };
+            let event = &claimed.event;
+            let key = event
+                .key
+                .as_ref()
+                .map_or(event.id.as_str(), OrderingKey::as_str);
+            let left = limit.map_or(u32::MAX, |limit| limit.saturating_sub(number));
             counts
-                && !spec.kind.is_route()
-                && !spec.global.are_set()
-                && spec.health.failed(number, limit, engine.clock.monotonic())
+                && spec.shares_retries()
+                && spec.health.failed(key, left, engine.clock.monotonic())
         }
     };
     if has_changed {

@@ -3,17 +3,24 @@
 use super::failures::PendingFailure;
 use crate::attempt::Successor;
 use crate::engine::Engine;
+use crate::error::{Error, ErrorInfo};
 use crate::escaped::Escaped;
 use crate::observe::{
-    AttemptInfo, DeliveryCompleted, DeliveryDead, Interest, LeaseLost, Observers, RetryScheduled,
-    log_attempt,
+    AttemptInfo, DeliveryCompleted, DeliveryDead, FailureCaught, Interest, LeaseLost, Observers,
+    RetryScheduled, Stage, log_attempt,
 };
 use crate::store::Verdict;
 use crate::store::operate::ErrorId;
 
+const FAILING: &str = "deliveries are failing and will be retried";
+
 pub(super) fn completed(engine: &Engine, attempt: AttemptInfo<'_>) {
     engine.delivery_finished(&attempt.event.id);
-    if engine.failure_streaks.succeeded(attempt.handler) {
+    // A first attempt says nothing about the events that have failed.
+    if attempt.number > 1
+        && let Some(spec) = engine.handlers.by_id.get(attempt.handler)
+        && spec.health.warning.resolve()
+    {
         log_attempt!(info, attempt, "deliveries succeed again");
     }
     let report = DeliveryCompleted { attempt };
@@ -33,10 +40,14 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
         return;
     };
     let (observers, attempt) = (&engine.observers, failure.info());
-    if let Some(spec) = engine.handlers.by_id.get(attempt.handler) {
+    let (spec, now) = (
+        engine.handlers.by_id.get(attempt.handler),
+        engine.clock.monotonic(),
+    );
+    if let Some(spec) = spec {
         match &failure.settlement.verdict {
             Verdict::Bury { error, .. } => spec.meter.died(ErrorId::of(&spec.id, error)),
-            _ if failure.is_requested => {}
+            _ if failure.is_requested || failure.left_to == Some(Successor::Healthy) => {}
             _ => spec.meter.failed(),
         }
     }
@@ -44,6 +55,17 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
         if failure.is_requested {
             log_attempt!(info, attempt, ?delay, reason = %Escaped(&error.message), "the handler asked to wait: the attempt does not count toward the attempt limit");
         } else if failure.left_to == Some(Successor::Healthy) {
+            // No retry may ever fail on this worker.
+            if let Verdict::Postpone { error, .. } = &failure.settlement.verdict
+                && spec.is_some_and(|spec| {
+                    spec.health.fails_on_many_keys() && spec.health.warning.is_due(now)
+                })
+            {
+                let message = ErrorInfo::from_json(error)
+                    .map(|own| own.message)
+                    .unwrap_or_default();
+                log_attempt!(warn, attempt, ?delay, error = %Escaped(&message), "{FAILING}");
+            }
             log_attempt!(
                 debug,
                 attempt,
@@ -54,12 +76,8 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "the delivery waits for a worker of another version: the attempt does not count toward the attempt limit");
         } else if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
             log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "attempt failed because of a database error and does not count toward the attempt limit: retry scheduled");
-        } else if never_gives_up(engine, attempt)
-            && engine
-                .failure_streaks
-                .failed(attempt.handler, engine.clock.monotonic())
-        {
-            log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "deliveries are failing and will be retried until they succeed");
+        } else if spec.is_some_and(|spec| spec.health.warns_of_retry(attempt.number, delay, now)) {
+            log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "{FAILING}");
         } else {
             log_attempt!(debug, attempt, ?delay, error = %Escaped(&error.message), "retry scheduled");
         }
@@ -81,7 +99,19 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
     }
 }
 
-fn never_gives_up(engine: &Engine, attempt: AttemptInfo<'_>) -> bool {
-    let spec = engine.handlers.by_id.get(attempt.handler);
-    spec.is_some_and(|spec| spec.retry.attempts.is_none())
+/// Observers learn of every transaction that a handler could not use. The log repeats a failure to open one at a
+/// limited rate.
+pub(super) fn no_transaction(engine: &Engine, attempt: AttemptInfo<'_>, error: &Error) {
+    let (health, stage) = (&engine.transactions, Stage::Dispatch);
+    if !health.has_failed() || health.warning.is_due(engine.clock.monotonic()) {
+        return engine.observers.failure_of(attempt, stage, error);
+    }
+    let report = FailureCaught {
+        stage,
+        error,
+        attempt: Some(attempt),
+    };
+    engine
+        .observers
+        .call(Interest::FAILURE, |observer| observer.failure(&report));
 }

@@ -1,12 +1,19 @@
-//! Decides when a worker whose calls of a handler all fail leaves the retries to workers whose calls do not.
+//! Tracks a handler's consecutive failures on this worker. They decide when the worker warns, and which retries it leaves
+//! to other workers.
 //!
 //! A full disk or a missing secret breaks one worker, which would otherwise use up the attempts of its whole share of the
-//! events. The worker states in its report that the handler is failing, and reads the other workers' reports.
+//! events. The worker states in its report that the handler is failing, and reads the other workers' reports. A busy worker
+//! takes no lanes, so waiting for one needs more evidence:
+//!
+//! | Consecutive failures | Left to a worker with free slots | Left to a busy worker |
+//! | --- | --- | --- |
+//! | Fewer than [`STREAK`] | Last attempts | Nothing |
+//! | [`STREAK`] | Every retry | Last attempts |
+//! | [`LONG_STREAK`] | Every retry | Every retry |
 //!
 //! | Case | Rule |
 //! | --- | --- |
 //! | Every worker fails, as when a dependency is down | Each reports that, so all keep their retries and no lane moves. |
-//! | One event keeps failing | Successes between its attempts end the streak. On an idle bus, a second worker gets its later attempts. |
 //! | The worker has recovered | It keeps making first attempts, and a success ends the streak. |
 //! | No other worker takes the retries, and no new event arrives | The worker makes one attempt per [`PROBE_AFTER`]. That is a delivery's last only if it has been leaving retries all that time. |
 //! | An outage ends, and another worker succeeds first | The worker makes one such attempt at once. |
@@ -15,18 +22,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::repeated_warning::RepeatedWarning;
 use crate::panics::lock;
 
-/// The error that is stored with a retry which is left to another worker.
-pub(crate) const LEFT_TO_ANOTHER: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
-/// A streak of this many failures always counts as failing, and makes the worker leave every retry.
-const LONG_STREAK: u32 = 20;
-/// A streak of this many counts if the handler has never succeeded here, has failed for [`SHORT_STREAK_TIME`], or a delivery is
-/// down to its last attempt. The worker then leaves the deliveries that have had as many attempts.
-/// Both numbers are lower for a low attempt limit.
-const SHORT_STREAK: u32 = 5;
-const SHORT_STREAK_TIME: Duration = Duration::from_secs(30);
+const STREAK: usize = 5;
+const LONG_STREAK: usize = 20;
 const PROBE_AFTER: Duration = Duration::from_secs(60);
+/// Failed first attempts cause no warning while a retry may end their streak within this time.
+const QUIET_FOR: Duration = Duration::from_secs(20);
 
 /// The recent results of one handler on this worker. Times are monotonic.
 #[derive(Debug, Default)]
@@ -34,15 +37,24 @@ pub(crate) struct HandlerHealth {
     /// Whether the last attempt succeeded, so that a healthy handler takes no lock.
     is_well: AtomicBool,
     streak: Mutex<Streak>,
+    pub(crate) warning: RepeatedWarning,
+}
+
+/// Another running worker on which the handler is not failing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Peer {
+    Busy,
+    Free,
 }
 
 #[derive(Debug, Default)]
 struct Streak {
-    failures: u32,
-    began: Duration,
-    follows_success: bool,
+    failures: usize,
+    /// The first [`STREAK`] different keys that have failed.
+    keys: Vec<String>,
+    first_retried_at: Option<Duration>,
     is_failing: bool,
-    has_healthy_peer: bool,
+    peer: Option<Peer>,
     /// When the worker next runs a retry, to find out whether it has recovered.
     probes_at: Duration,
     /// When the worker began to leave retries without a long gap, and when it last left one.
@@ -57,38 +69,45 @@ impl HandlerHealth {
         }
         let mut streak = lock(&self.streak);
         self.is_well.store(true, Relaxed);
-        let ended: Streak = std::mem::take(&mut streak);
-        streak.follows_success = true;
-        ended.is_failing
+        std::mem::take(&mut *streak).is_failing
     }
 
-    /// Records that attempt `number` of a delivery has failed. Returns whether the handler has begun to fail.
-    pub(crate) fn failed(&self, number: u32, limit: Option<u32>, now: Duration) -> bool {
+    /// Records a failure of an event with this key, or with this id if it has no key. Returns whether the handler has
+    /// begun to fail.
+    pub(crate) fn failed(&self, key: &str, attempts_left: u32, now: Duration) -> bool {
         let mut streak = lock(&self.streak);
         self.is_well.store(false, Relaxed);
-        if streak.failures == 0 {
-            streak.began = now;
-        }
         streak.failures = streak.failures.saturating_add(1);
+        if streak.keys.len() < STREAK && !streak.keys.iter().any(|known| known == key) {
+            streak.keys.push(key.to_owned());
+        }
         (streak.probes_at, streak.leaving) = (now + PROBE_AFTER, None);
-        // Half of the limit leaves time to read the reports before a single event runs out of attempts.
-        let short: u32 = limit.map_or(SHORT_STREAK, |limit| SHORT_STREAK.min(limit / 2));
-        let is_urgent: bool = !streak.follows_success
-            || now >= streak.began + SHORT_STREAK_TIME
-            || limit.is_some_and(|limit| limit.saturating_sub(number) <= 1);
-        let is_failing: bool =
-            streak.is_failing || streak.failures >= if is_urgent { short } else { LONG_STREAK };
-        !std::mem::replace(&mut streak.is_failing, is_failing) && is_failing
+        let begins = !streak.is_failing && (streak.failures >= STREAK || attempts_left <= 1);
+        streak.is_failing |= begins;
+        begins
+    }
+
+    /// Records that attempt `number` of a delivery is retried after `delay`. Returns whether to log a warning.
+    pub(crate) fn warns_of_retry(&self, number: u32, delay: Duration, now: Duration) -> bool {
+        let mut streak = lock(&self.streak);
+        self.is_well.store(false, Relaxed);
+        let began = *streak.first_retried_at.get_or_insert(now);
+        (number > 1 || now.saturating_add(delay) > began + QUIET_FOR) && self.warning.is_due(now)
     }
 
     pub(crate) fn is_failing(&self) -> bool {
         !self.is_well.load(Relaxed) && lock(&self.streak).is_failing
     }
 
-    /// Records whether the reports show another running worker on which the handler is not failing.
-    pub(crate) fn compared(&self, has_healthy_peer: bool) {
+    /// Whether too many keys have failed for the events to be the likely cause. A key always goes to the same worker.
+    pub(crate) fn fails_on_many_keys(&self) -> bool {
+        lock(&self.streak).keys.len() == STREAK
+    }
+
+    /// Records the best of the other workers, according to their reports.
+    pub(crate) fn compared(&self, peer: Option<Peer>) {
         let mut streak = lock(&self.streak);
-        if !std::mem::replace(&mut streak.has_healthy_peer, has_healthy_peer) {
+        if std::mem::replace(&mut streak.peer, peer).is_none() {
             streak.probes_at = Duration::ZERO;
         }
     }
@@ -101,22 +120,26 @@ impl HandlerHealth {
         now: impl FnOnce() -> Duration,
     ) -> bool {
         // A delivery without attempts left is a suspected poison message, which has its own rules.
-        let limit: u32 = limit.unwrap_or(u32::MAX);
+        let limit = limit.unwrap_or(u32::MAX);
         if attempts == 0 || attempts >= limit || self.is_well.load(Relaxed) {
             return false;
         }
         let mut streak = lock(&self.streak);
-        let is_at_risk: bool =
-            streak.failures >= LONG_STREAK || attempts >= SHORT_STREAK.min(limit - 1);
-        if !(streak.is_failing && streak.has_healthy_peer && is_at_risk) {
+        let is_last = attempts == limit - 1;
+        let needed = match (streak.peer, is_last) {
+            (None, _) => return false,
+            (Some(Peer::Free), true) => 0,
+            (Some(Peer::Free), false) | (Some(Peer::Busy), true) => STREAK,
+            (Some(Peer::Busy), false) => LONG_STREAK,
+        };
+        if !streak.is_failing || streak.failures < needed {
             return false;
         }
-        let now: Duration = now();
+        let now = now();
         let unbroken = streak.leaving.filter(|(_, last)| now < *last + PROBE_AFTER);
-        let since: Duration = unbroken.map_or(now, |(since, _)| since);
+        let since = unbroken.map_or(now, |(since, _)| since);
         streak.leaving = Some((since, now));
-        let probes: bool =
-            now >= streak.probes_at && (attempts < limit - 1 || now >= since + PROBE_AFTER);
+        let probes = now >= streak.probes_at && (!is_last || now >= since + PROBE_AFTER);
         if probes {
             streak.probes_at = now + PROBE_AFTER;
         }
@@ -128,53 +151,59 @@ impl HandlerHealth {
 mod tests {
     use super::*;
 
-    const TEN: Option<u32> = Some(10);
-
-    /// The number of failures, one per `interval` seconds, after which a handler is failing.
-    fn failures_needed(health: &HandlerHealth, limit: Option<u32>, interval: u64) -> u64 {
-        let is_failing =
-            |number: &u64| health.failed(1, limit, Duration::from_secs(number * interval));
-        (1..).find(is_failing).unwrap()
+    /// The attempt counts, of ten, at which a delivery is left to another worker.
+    fn left(health: &HandlerHealth, second: u64) -> Vec<u32> {
+        let leaves = |count: &u32| health.leaves(*count, Some(10), || Duration::from_secs(second));
+        (0..=10).filter(leaves).collect()
     }
 
     #[test]
-    fn a_streak_counts_sooner_if_it_lasts_or_nothing_has_succeeded_or_attempts_run_out() {
-        for (limit, needed) in [(TEN, 5), (None, 5), (Some(4), 2), (Some(2), 1)] {
-            assert_eq!(failures_needed(&HandlerHealth::default(), limit, 0), needed);
-        }
-        for (interval, needed) in [(0, 20), (3, 11), (60, 5)] {
-            let health: HandlerHealth = HandlerHealth::default();
-            assert!(!health.succeeded());
-            assert_eq!(failures_needed(&health, TEN, interval), needed);
+    fn a_handler_is_failing_after_five_failures_or_before_a_last_attempt() {
+        let health = HandlerHealth::default();
+        for (attempts_left, needed) in [(9, 5), (2, 5), (1, 1), (0, 1)] {
+            let begins = (1..99).find(|_| health.failed("a", attempts_left, Duration::ZERO));
+            assert_eq!(begins, Some(needed));
             assert!(health.is_failing() && health.succeeded() && !health.is_failing());
         }
-        let health: HandlerHealth = HandlerHealth::default();
-        health.succeeded();
-        let begins = [1, 2].map(|number| health.failed(number, Some(3), Duration::ZERO));
-        assert_eq!(begins, [false, true], "the delivery has one attempt left");
     }
 
     #[test]
-    fn only_retries_are_left_and_only_to_a_healthy_worker_apart_from_single_probes() {
-        let health: HandlerHealth = HandlerHealth::default();
-        let left = |second: u64| {
-            let leaves =
-                |attempts: &u32| health.leaves(*attempts, TEN, || Duration::from_secs(second));
-            Vec::from_iter((0..=10).filter(leaves))
-        };
-        failures_needed(&health, TEN, 0);
-        assert!(left(0).is_empty());
-        health.compared(true);
-        for second in [0, 200] {
-            assert!(health.leaves(9, TEN, || Duration::from_secs(second)));
-            assert_eq!(left(second), [6, 7, 8, 9]);
-            assert_eq!(left(second + 59), [5, 6, 7, 8, 9]);
+    fn waiting_for_a_busy_worker_needs_a_longer_streak() {
+        let (none, last, all) = (0..0, 9..10, 1..10);
+        for (peer, failures, expected) in [
+            (None, 20, &none),
+            (Some(Peer::Free), 4, &last),
+            (Some(Peer::Free), 5, &all),
+            (Some(Peer::Busy), 4, &none),
+            (Some(Peer::Busy), 5, &last),
+            (Some(Peer::Busy), 19, &last),
+            (Some(Peer::Busy), 20, &all),
+        ] {
+            let health = HandlerHealth::default();
+            health.compared(peer);
+            for _ in 0..failures {
+                health.failed("a", 1, Duration::ZERO);
+            }
+            assert_eq!(
+                left(&health, 0),
+                Vec::from_iter(expected.clone()),
+                "{peer:?} {failures}"
+            );
+            health.succeeded();
+            assert!(left(&health, 0).is_empty());
         }
-        let is_left: bool = health.leaves(9, TEN, || Duration::from_secs(260));
-        assert!(!is_left, "no other worker has taken it for a minute");
-        (0..15).for_each(|_| assert!(!health.failed(1, TEN, Duration::from_secs(260))));
-        assert_eq!(left(260), Vec::from_iter(1..10));
-        health.succeeded();
-        assert!(left(260).is_empty());
+    }
+
+    #[test]
+    fn one_retry_per_minute_runs_and_a_last_attempt_only_after_a_minute_of_waiting() {
+        let health = HandlerHealth::default();
+        while !health.failed("a", 9, Duration::ZERO) {}
+        health.compared(Some(Peer::Free));
+        for second in [0, 200] {
+            assert!(health.leaves(9, Some(10), || Duration::from_secs(second)));
+            assert_eq!(left(&health, second), Vec::from_iter(2..10));
+            assert_eq!(left(&health, second + 59), Vec::from_iter(1..10));
+        }
+        assert!(!health.leaves(9, Some(10), || Duration::from_secs(260)));
     }
 }

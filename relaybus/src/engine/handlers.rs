@@ -70,6 +70,12 @@ impl fmt::Debug for HandlerSpec {
 }
 
 impl HandlerSpec {
+    /// Whether a failing worker leaves retries to others. Routes have the health of their transport, and a handler with
+    /// global limits has no other worker that could claim.
+    pub(crate) fn shares_retries(&self) -> bool {
+        !self.kind.is_route() && !self.global.are_set()
+    }
+
     pub(crate) fn parks(&self) -> bool {
         self.on_dead == OnDead::Park
     }

@@ -7,7 +7,6 @@ mod after_commit;
 mod appending;
 mod batching;
 mod erasing;
-mod failure_streaks;
 mod forgotten;
 mod handler_health;
 mod handlers;
@@ -17,17 +16,18 @@ mod middleware;
 mod options;
 mod other_workers;
 mod registration;
+mod repeated_warning;
 mod sealing;
 mod store_answers;
 mod store_time;
 mod subscribers;
 mod timer_body;
+mod transaction_health;
 mod wake;
 
 pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub(crate) use handler_health::HandlerHealth;
-pub(crate) use handler_health::LEFT_TO_ANOTHER;
 pub use handlers::HandlerInfo;
 pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};
 pub(crate) use isolated::{Announcement, Isolated, within};
@@ -69,8 +69,8 @@ use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
 use erasing::FinishedEvents;
-use failure_streaks::FailureStreaks;
 use subscribers::Subscribers;
+use transaction_health::TransactionHealth;
 
 /// Makes event ids, when the user wants other ones than version 7 UUIDs.
 pub(crate) type IdMaker = Arc<dyn Fn() -> EventId + Send + Sync>;
@@ -104,7 +104,7 @@ pub(crate) struct Engine {
     /// Whether this bus has ever published an event.
     pub(crate) has_published: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
-    pub(crate) failure_streaks: FailureStreaks,
+    pub(crate) transactions: TransactionHealth,
     /// Asks the reporter to state which handlers are failing, and to compare that with the other workers.
     pub(crate) compare_health: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.

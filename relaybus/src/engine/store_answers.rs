@@ -46,14 +46,8 @@ impl StoreAnswers {
     pub(crate) fn dispatch_failed(&self, error: &Error) {
         *lock(&self.dispatch_error) = ErrorInfo::of(error).message;
         self.has_dispatch_failed.store(true, Ordering::Release);
-        let is_rejected: bool = matches!(
-            error,
-            Error::Store {
-                retryable: false,
-                ..
-            } | Error::Configuration { .. }
-        );
-        self.is_rejected.store(is_rejected, Ordering::Relaxed);
+        self.is_rejected
+            .store(is_rejection(error), Ordering::Relaxed);
     }
 
     pub(crate) fn dispatch_succeeded(&self) {
@@ -92,4 +86,15 @@ impl StoreAnswers {
     pub(crate) fn heard_since(&self, then: Duration) -> bool {
         !self.is_silent() && u128::from(self.heard.load(Ordering::Relaxed)) > then.as_micros()
     }
+}
+
+/// Whether the store will probably return this error until an operator removes its cause.
+pub(super) fn is_rejection(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Store {
+            retryable: false,
+            ..
+        } | Error::Configuration { .. }
+    )
 }

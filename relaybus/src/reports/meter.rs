@@ -1,7 +1,7 @@
 //! The counters of one handler between two reports. An attempt that succeeds takes no lock here.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ const ONE_IN: u64 = 17;
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     running: AtomicU64,
+    /// Whether the free slots were kept for other handlers at the last sweep.
+    pub(crate) is_at_share: AtomicBool,
     starts: AtomicU64,
     handled: AtomicU64,
     wait: [AtomicU64; STEPS],

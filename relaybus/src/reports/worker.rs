@@ -86,6 +86,12 @@ pub struct HandlerReport {
     /// Whether all recent calls of the handler have failed on this worker.
     #[serde(rename = "failing", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_failing: bool,
+    /// Whether those calls had so few ordering keys that their events may be the cause.
+    #[serde(rename = "fewKeys", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) fails_on_few_keys: bool,
+    /// Whether a call has succeeded since the worker's previous report.
+    #[serde(rename = "progressed", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_progressed: bool,
 }
 
 /// Evidence that a handler has missed events, because a process without the handler published them.

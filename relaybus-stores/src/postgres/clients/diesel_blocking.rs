@@ -5,7 +5,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use diesel::connection::{AnsiTransactionManager as Manager, SimpleConnection, TransactionManager};
-use diesel::r2d2::{ConnectionManager, Pool, PooledConnection};
+use diesel::r2d2::{ConnectionManager, Pool, PoolError, PooledConnection};
 use diesel::result::Error;
 use diesel::{PgConnection, QueryResult, RunQueryDsl};
 use relaybus::store::{HandleOf, Lends};
@@ -147,8 +147,6 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
     ) -> ClientResult<DieselTransaction> {
         let (pool, text): (Self, String) = (self.clone(), format!("BEGIN {modes}; {settings}"));
         let begun = blocking(move || {
-            let no_connection =
-                |error| PgClientError::new(Some(PgClientError::NO_CONNECTION), error);
             let mut connection: Pooled = pool.get().map_err(no_connection)?;
             if let Err(error) = Manager::begin_transaction_sql(&mut *connection, &text) {
                 // If only one of the `settings` failed, `BEGIN` has opened a transaction that Diesel does not know
@@ -186,4 +184,18 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
     fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {
         sqlstate(error.downcast_ref()?)
     }
+}
+
+/// r2d2 reports every failure as a timeout. Only the server's English message shows a rejected login.
+fn no_connection(error: PoolError) -> PgClientError {
+    let message = error.to_string();
+    let is_rejected = ["authentication failed", "FATAL:  role ", "pg_hba.conf"]
+        .iter()
+        .any(|words| message.contains(words));
+    let code = if is_rejected {
+        "28000"
+    } else {
+        PgClientError::NO_CONNECTION
+    };
+    PgClientError::new(Some(code), error)
 }

@@ -86,20 +86,31 @@ fn or_none<T>(found: Result<Vec<T>>) -> Vec<T> {
     })
 }
 
-/// The handlers that have a slow attempt or no free slot on a live worker.
+/// The handlers that complete nothing on a live worker, because attempts that do not end hold their slots.
 fn stalled(workers: &[Worker]) -> Vec<&HandlerId> {
     let alive = workers
         .iter()
         .filter(|worker| worker.state == WorkerState::Alive);
     let mut stalled: Vec<&HandlerId> = Vec::new();
     for report in alive.filter_map(|worker| worker.report.as_ref()) {
-        stalled.extend(report.long_runs.iter().map(|run| run.delivery.handler()));
-        stalled.extend(
-            report
-                .handlers
+        // A handler that has no slot because another one is working through a backlog is not stalled.
+        let is_moving = report
+            .handlers
+            .values()
+            .any(|one| one.has_progressed && !one.policy.is_route);
+        for (id, one) in report
+            .handlers
+            .iter()
+            .filter(|(_, one)| !one.has_progressed)
+        {
+            let is_slow = report
+                .long_runs
                 .iter()
-                .filter_map(|(id, one)| (one.free == 0).then_some(id)),
-        );
+                .any(|run| run.delivery.handler() == id);
+            if is_slow || one.free == 0 && (!is_moving || one.running >= one.slots) {
+                stalled.push(id);
+            }
+        }
     }
     stalled
 }

@@ -14,7 +14,6 @@ use crate::admin::keys::HeldKey;
 use crate::admin::why::failed_times;
 use crate::admin::words::{counted, number, rough_span, span};
 use crate::clock::Timestamp;
-use crate::engine::LEFT_TO_ANOTHER;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::reports::MINUTE;
@@ -65,8 +64,7 @@ impl Admin {
             let sample: Vec<Delivery> = self.store()?.page(&listing, None, SAMPLE).await?.items;
             let failed = sample
                 .into_iter()
-                .filter(|one| one.attempts > 0)
-                .filter_map(with_own_error);
+                .filter(|one| one.attempts > 0 && one.error.is_some());
             if let Some(mut latest) =
                 failed.max_by_key(|one| one.failures.last().map(|failure| failure.at))
             {
@@ -172,19 +170,6 @@ impl Admin {
             .with_command(Command::new("dead").argument(handler));
         Ok(Some(problem.offering(Action::requeue(selection))))
     }
-}
-
-/// The delivery with the handler's last error. A worker that leaves a retry to another worker overwrites that error.
-fn with_own_error(mut delivery: Delivery) -> Option<Delivery> {
-    let error = delivery.error.as_mut()?;
-    if error.message.contains(LEFT_TO_ANOTHER) {
-        let own = delivery
-            .failures
-            .iter()
-            .rfind(|failure| !failure.message.contains(LEFT_TO_ANOTHER))?;
-        error.message = own.message.clone();
-    }
-    Some(delivery)
 }
 
 fn parked(view: &HandlerView) -> Option<String> {

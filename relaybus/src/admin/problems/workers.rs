@@ -17,22 +17,36 @@ use crate::store::operate::{Report, ReportKind};
 
 /// A worker counts as broken if it has at least this many times the failures of an average other worker.
 const MORE_FAILURES: u64 = 4;
+const NO_REPORTS: &str = "It renews its lease, but has not written a report for over a minute. It may be unable to open \
+    connections, as after a password rotation: see its log.";
 
 /// One problem for each text that workers report, because the replicas of a service usually share a cause.
 pub(super) fn impaired(scene: &Scene) -> Vec<Problem> {
-    let mut by_text: BTreeMap<&String, Vec<&Worker>> = BTreeMap::new();
+    let mut by_text: BTreeMap<&str, Vec<&Worker>> = BTreeMap::new();
     for worker in &scene.workers {
         for problem in worker.problems(scene.now) {
             by_text.entry(problem).or_default().push(worker);
         }
+        if has_stopped_reporting(worker) {
+            by_text.entry(NO_REPORTS).or_default().push(worker);
+        }
     }
-    let problem = |(text, workers): (&String, Vec<&Worker>)| {
+    let problem = |(text, workers): (&str, Vec<&Worker>)| {
         let whose: &str = if workers.len() == 1 { "its" } else { "their" };
         let headline: String = format!("{} cannot do {whose} work", named(&workers));
-        Problem::new(Cause::Impaired, headline, text.clone(), "workers")
+        Problem::new(Cause::Impaired, headline, text.to_owned(), "workers")
             .affecting(handlers_of(&workers))
     };
     by_text.into_iter().map(problem).collect()
+}
+
+/// Whether the worker has renewed a lease long after its last report, so that it cannot report its own problems.
+fn has_stopped_reporting(worker: &Worker) -> bool {
+    let Some(report) = worker.report.as_ref().filter(|one| !one.lease.is_zero()) else {
+        return false;
+    };
+    let latest = report.seen_at.after(report.lease).after(MINUTE);
+    worker.state == WorkerState::Alive && worker.sessions.iter().any(|one| one.expires_at > latest)
 }
 
 /// The workers that have missed a renewal of their lease, and still own deliveries until it expires.
@@ -103,7 +117,7 @@ impl Admin {
         scene: &Scene,
     ) -> Result<Option<Problem>> {
         let handler: &HandlerId = &view.queue.handler;
-        let (failing, others): (Vec<&Worker>, Vec<&Worker>) = scene
+        let (mut failing, others): (Vec<&Worker>, Vec<&Worker>) = scene
             .workers
             .iter()
             .filter(|worker| worker.runs(handler))
@@ -112,6 +126,11 @@ impl Admin {
                     .report_of(handler)
                     .is_some_and(|report| report.is_failing)
             });
+        failing.retain(|worker| {
+            worker
+                .report_of(handler)
+                .is_some_and(|report| !report.fails_on_few_keys)
+        });
         let Some(first) = failing
             .first()
             .and_then(|worker| worker.report.as_ref())

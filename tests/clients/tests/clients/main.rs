@@ -16,6 +16,7 @@ mod lab;
 #[allow(unreachable_pub, reason = "shared with the store's tests")]
 #[path = "../../../../relaybus-stores/tests/postgres/log.rs"]
 mod log;
+mod login;
 mod misuse;
 mod publishing;
 mod timers;

@@ -1,0 +1,269 @@
+//! How workers tell a broken worker from a bad event, and what the default log shows of both.
+
+use std::time::Duration;
+
+use relaybus::admin::NeedKind;
+use relaybus::store::EventStore;
+use relaybus::{
+    AnyTransaction, Envelope, Handler, HandlerContext, MemoryStore, RelayBus, RetryPolicy,
+    consumer, handlers,
+};
+use tracing::Level;
+
+use crate::kit::{
+    Fault, Logged, Note, Placed, Probe, Seen, builder, deliveries, limited, memory, ms, note, pass,
+    placed, secs,
+};
+
+const FAILING: &str = "deliveries are failing";
+const PASSED: &str = "leaves the retry to another worker";
+
+/// A handler that fails as many times as its event's number says, and records its successes.
+fn flaky(handled: &Seen) -> Handler {
+    let handled = handled.clone();
+    Handler::new(
+        "orders",
+        move |event: Envelope<Placed>, context: HandlerContext| {
+            if context.attempt() <= event.payload.number {
+                return std::future::ready(Err("the provider is down"));
+            }
+            handled.push(event.payload.order_id);
+            std::future::ready(Ok(()))
+        },
+    )
+}
+
+/// Starts two workers. The second has a session and reports, but claims nothing, like one that owns other lanes.
+async fn pair(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
+    let store = MemoryStore::new();
+    let workers = [1, 2].map(|seed| {
+        let slow = Handler::new("slow", |_: Envelope<Note>, _| pass(ms(500))).concurrency(9);
+        let options = relaybus::DispatcherOptions::default().lease("1h");
+        builder(Probe::new(store.clone()))
+            .seed(seed)
+            .dispatcher(options)
+            .handler(orders())
+            .handler(slow)
+            .build()
+            .unwrap()
+    });
+    workers[1].start().await.unwrap();
+    for number in 0..20 {
+        workers[1]
+            .publish_detached(placed(&format!("k{number}"), 0))
+            .await
+            .unwrap();
+    }
+    pass(ms(100)).await;
+    workers[1].store().always("turn", Fault::Hang);
+    workers[0].start().await.unwrap();
+    workers
+}
+
+async fn kinds(bus: &RelayBus<impl EventStore>) -> Vec<NeedKind> {
+    let needs = bus.admin().overview().await.unwrap().needs;
+    needs.iter().map(|need| need.kind).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_few_retries_do_not_wait_for_another_busy_worker() {
+    for (attempts, failures, keys, within) in [(3, 2, 1, 4), (3, 2, 2, 4), (10, 6, 1, 70)] {
+        let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
+        let [bus, _other] = pair(|| flaky(&handled).retry(limited(attempts))).await;
+        for _ in 0..within * 20 {
+            bus.publish_detached(note("a")).await.unwrap();
+        }
+        for key in 0..keys {
+            bus.publish_detached(placed(&key.to_string(), failures))
+                .await
+                .unwrap();
+        }
+        pass(secs(within)).await;
+        assert_eq!((handled.count(), log.with(PASSED).len()), (20 + keys, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_that_is_passed_on_keeps_its_error_and_is_no_failure() {
+    let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
+    let [bus, _other] = pair(|| flaky(&handled).retry(limited(3))).await;
+    bus.publish_detached(placed("a", 2)).await.unwrap();
+    pass(secs(45)).await;
+    assert!(log.with(PASSED).len() > 10);
+    let record = deliveries(&bus).await.remove(0);
+    assert_eq!(record.attempts, 2);
+    assert!(
+        format!("{record:?}").contains("the provider is down"),
+        "{record:?}"
+    );
+    let views = bus.admin().overview().await.unwrap().handlers;
+    assert_eq!(views.iter().map(|view| view.recent.failed).sum::<u64>(), 2);
+    pass(secs(25)).await;
+    assert_eq!(handled.count(), 21, "no other worker took it for a minute");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_is_blamed_only_for_failures_on_many_keys() {
+    for (keys, is_blamed) in [(1, false), (2, false), (30, true)] {
+        let handled = Seen::default();
+        let [bus, _other] = pair(|| flaky(&handled).retry(limited(1))).await;
+        for number in 0..30 {
+            bus.publish_detached(placed(&(number % keys).to_string(), 1))
+                .await
+                .unwrap();
+        }
+        pass(secs(21)).await;
+        let kinds = kinds(&bus).await;
+        assert!(kinds.contains(&NeedKind::Dead), "{kinds:?}");
+        assert_eq!(kinds.contains(&NeedKind::Impaired), is_blamed, "{keys}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_passes_on_every_retry_warns_with_the_error() {
+    let (log, handled) = (Logged::capture(), Seen::default());
+    let [bus, _other] = pair(|| flaky(&handled).retry(limited(2))).await;
+    for key in 0..10 {
+        bus.publish_detached(placed(&key.to_string(), 9))
+            .await
+            .unwrap();
+    }
+    pass(secs(30)).await;
+    assert_one_warning(&log);
+}
+
+#[track_caller]
+fn assert_one_warning(log: &Logged) {
+    let lines = log.with(FAILING);
+    assert!(
+        matches!(&lines[..], [line] if line.contains("the provider is down")),
+        "{lines:?}"
+    );
+}
+
+fn every(delay: Duration) -> RetryPolicy {
+    RetryPolicy {
+        attempts: Some(1_000),
+        initial_delay: delay,
+        max_delay: delay,
+        ..RetryPolicy::default()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_failing_key_among_healthy_ones_warns_soon_and_then_once_a_minute() {
+    for (delay, warnings) in [(secs(1), 3), (secs(86_400), 1)] {
+        let log = Logged::up_to(Level::INFO);
+        let bus = memory()
+            .retry(every(delay))
+            .handler(flaky(&Seen::default()))
+            .build()
+            .unwrap();
+        bus.start().await.unwrap();
+        bus.publish_detached(placed("bad", u32::MAX)).await.unwrap();
+        for second in 1..=150 {
+            bus.publish_detached(placed("good", 0)).await.unwrap();
+            pass(secs(1)).await;
+            if second == 30 {
+                assert_one_warning(&log);
+            }
+        }
+        assert_eq!(log.with(FAILING).len(), warnings);
+        assert_eq!(log.with("succeed again"), [""; 0]);
+        bus.stop().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_backlog_warns_before_its_first_retry_runs() {
+    let log = Logged::capture();
+    let handler = Handler::new("notes", async |_: Envelope<Note>, _| {
+        pass(secs(1)).await;
+        Err::<(), _>("the provider is down")
+    });
+    let bus = memory().handler(handler.concurrency(1)).build().unwrap();
+    for _ in 0..100 {
+        bus.publish_detached(note("a")).await.unwrap();
+    }
+    bus.start().await.unwrap();
+    pass(secs(30)).await;
+    assert_one_warning(&log);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_that_succeed_leave_only_the_start_and_the_stop_in_the_log() {
+    let (log, handled) = (Logged::up_to(Level::INFO), Seen::default());
+    let bus = memory()
+        .source("shop")
+        .handler(flaky(&handled))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    for _ in 0..2 {
+        for key in 0..30 {
+            bus.publish_detached(placed(&key.to_string(), 1))
+                .await
+                .unwrap();
+        }
+        pass(secs(60)).await;
+    }
+    bus.stop().await.unwrap();
+    bus.stop().await.unwrap();
+    let mut lines = log.with("");
+    // Those are the handlers of other tests.
+    lines.retain(|line| !line.starts_with("a handler is not registered"));
+    assert_eq!((handled.count(), lines.len()), (60, 2), "{lines:?}");
+    assert!(
+        lines[0].starts_with("bus started service=shop worker=shop-"),
+        "{lines:?}"
+    );
+    assert!(
+        lines[1].starts_with("bus stopped service=shop"),
+        "{lines:?}"
+    );
+}
+
+#[consumer(Placed, id = "ledger", transactional)]
+async fn ledger(_: &Placed, _: &mut AnyTransaction) {}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_without_transactions_is_reported_and_does_not_delay_a_plain_one() {
+    let (log, store, notes) = (
+        Logged::capture(),
+        Probe::new(MemoryStore::new()),
+        Seen::<String>::default(),
+    );
+    let seen = notes.clone();
+    let plain = Handler::new("notes", move |_: Envelope<Note>, _| seen.handled("a"));
+    let bus = builder(store.clone())
+        .handlers(handlers![ledger])
+        .handler(plain)
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    store.always("begin", Fault::Fail);
+    for key in 0..100 {
+        bus.publish_detached(placed(&key.to_string(), 0))
+            .await
+            .unwrap();
+    }
+    for number in 1..=200 {
+        bus.publish_detached(note("a")).await.unwrap();
+        pass(ms(200)).await;
+        assert_eq!(notes.count(), number);
+    }
+    assert!(bus.is_ready(), "the error is temporary");
+    assert_eq!(kinds(&bus).await, [NeedKind::Impaired]);
+    assert_eq!(log.with("relaybus failure").len(), 1);
+    let tries = store
+        .calls()
+        .all()
+        .iter()
+        .filter(|call| *call == "begin")
+        .count();
+    assert!(tries < 1_000, "about two per slot and poll: {tries}");
+    store.heal("begin");
+    pass(secs(5)).await;
+    assert!(deliveries(&bus).await.is_empty());
+    assert_eq!(kinds(&bus).await, []);
+}
