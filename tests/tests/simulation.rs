@@ -10,7 +10,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use relaybus_tests::sim::{Mutation, simulate};
+use relaybus_tests::sim::{Mutation, bystander, simulate};
 
 /// Seeds without a wish.
 const SEEDS: u64 = 100;
@@ -72,6 +72,15 @@ fn the_guarantees_hold() {
     });
     if let Some(story) = broken {
         panic!("{story}");
+    }
+}
+
+#[test]
+fn the_guarantees_include_a_bystanders_wait() {
+    let all = 0..wish("RELAYBUS_SIM_SEEDS").unwrap_or(SEEDS) / 5;
+    let seeds = wish("RELAYBUS_SIM_SEED").map_or(all, |seed| seed..seed + 1);
+    if let Some(violation) = first(seeds, bystander::simulate) {
+        panic!("{violation}");
     }
 }
 

@@ -192,6 +192,9 @@ async fn probe_transactions(engine: Arc<Engine>) {
         while engine.transactions.has_failed() {
             engine.compare_health.notify_one();
             engine.clock.sleep(TRANSACTION_PROBE_INTERVAL).await;
+            if !engine.transactions.has_failed() {
+                break;
+            }
             let began = engine.store.begin(&TransactionOptions::of_handler()).await;
             engine.transactions.record(began.as_ref().err());
             if let Ok(transaction) = began {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::missed_events::MissedEventsCheck;
@@ -107,7 +108,7 @@ impl Reporter {
         }
     }
 
-    /// Writes a report if a handler has begun or ceased to fail, and then reads those of the other workers.
+    /// Writes a report if a handler's failure or a problem has begun or ended, and then reads those of the other workers.
     async fn exchange_health(&mut self, store: &dyn AdminStore) -> Result {
         let reported = |spec: &HandlerSpec| {
             self.worker
@@ -116,7 +117,9 @@ impl Reporter {
                 .map(|report| report.is_failing)
         };
         let mut specs = self.engine.handlers.by_id.values();
-        if specs.any(|spec| reported(spec) != Some(is_failing(&self.engine, spec))) {
+        if specs.any(|spec| reported(spec) != Some(is_failing(&self.engine, spec)))
+            || self.worker.problems.len() != self.engine.problems().len()
+        {
             self.measure();
             self.write(store).await?;
         }
@@ -338,7 +341,7 @@ pub(super) async fn current_reading(engine: &Engine) -> Result<Reading> {
 
 /// Whether other workers must not leave the handler's retries to this one.
 fn is_failing(engine: &Engine, spec: &HandlerSpec) -> bool {
-    spec.health.is_failing() || spec.transactional && engine.transactions.has_failed()
+    spec.health.is_failing() || spec.transactional && engine.transactions.is_rejected()
 }
 
 /// Handlers share the slots of the bus, routes those of their transport.
@@ -361,11 +364,7 @@ fn handler_report(engine: &Engine, spec: &HandlerSpec, taken: u64) -> HandlerRep
     // A handler with global limits has slots of its own.
     let room: u64 = if spec.global.are_set() {
         slots
-    } else if spec
-        .meter
-        .is_at_share
-        .load(std::sync::atomic::Ordering::Relaxed)
-    {
+    } else if spec.meter.was_full.load(Relaxed) {
         0
     } else {
         (shared as u64).saturating_sub(taken)

@@ -76,6 +76,8 @@ pub(crate) struct ClaimTimer {
     refillable: bool,
     /// No claim before this, after the store failed.
     held_until: Duration,
+    /// When a claim is due even without a wake-up.
+    wakes_at: Option<Duration>,
     /// Whether the runs that were claimed ahead can fill every slot twice more.
     pub(super) has_work_ahead: bool,
 }
@@ -92,6 +94,7 @@ impl ClaimTimer {
             merge: MAX_MERGE_WINDOW,
             refillable: false,
             held_until: Duration::ZERO,
+            wakes_at: None,
             has_work_ahead: false,
         }
     }
@@ -99,6 +102,10 @@ impl ClaimTimer {
     /// Records a hint from a publish, the store or the application that a delivery may be due.
     pub(crate) fn wake(&mut self) {
         self.woken = true;
+    }
+
+    pub(crate) fn wake_at(&mut self, at: Duration) {
+        self.wakes_at = Some(at);
     }
 
     /// Like `wake`, and also records when the wake-up was noticed.
@@ -133,6 +140,7 @@ impl ClaimTimer {
     /// A claim was sent at `now`.
     pub(crate) fn claimed(&mut self, now: Duration, left: Left) {
         self.last_claim = Some(now);
+        self.wakes_at.take_if(|at| *at <= now);
         self.more = left == Left::More;
         self.woken = false;
         self.refillable = false;
@@ -167,7 +175,7 @@ impl ClaimTimer {
             // to look again.
             return Next::WaitUntil(poll_at.max(now + self.poll_interval));
         }
-        let mut at = poll_at;
+        let mut at = poll_at.min(self.wakes_at.unwrap_or(poll_at));
         if self.woken {
             at = at.min(last + self.merge);
         }

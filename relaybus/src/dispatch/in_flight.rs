@@ -140,6 +140,8 @@ struct HandlerCount {
     spec: Arc<HandlerSpec>,
     /// The maximum number of slots that the handler may occupy.
     limit: usize,
+    /// The lower limit that the planner last set, to leave slots to other handlers.
+    share: Option<usize>,
     /// The slots of the runs that are not light.
     running: usize,
     light: usize,
@@ -164,9 +166,8 @@ impl HandlerCount {
         }
     }
 
-    /// The number of further slots that the handler's own limit allows.
-    fn free(&self) -> usize {
-        self.limit.saturating_sub(self.running + self.light_slots())
+    fn used(&self) -> usize {
+        self.running + self.light_slots()
     }
 }
 
@@ -204,6 +205,7 @@ impl InFlight {
             .map(|(spec, limit)| HandlerCount {
                 spec: spec.clone(),
                 limit: *limit,
+                share: None,
                 running: 0,
                 light: 0,
                 pace: spec.claims_ahead().then(Pace::new),
@@ -299,9 +301,17 @@ impl InFlight {
         index.is_some_and(|&index| self.handlers[index].running + self.handlers[index].light > 0)
     }
 
-    /// The number of further slots that a handler's own limit allows.
+    /// The number of further slots that a handler's own limit and its share allow.
     pub(super) fn free_of(&self, handler: usize) -> usize {
-        self.handlers[handler].free()
+        let count = &self.handlers[handler];
+        count
+            .share
+            .unwrap_or(count.limit)
+            .saturating_sub(count.used())
+    }
+
+    pub(super) fn used_by(&self, handler: usize) -> usize {
+        self.handlers[handler].used()
     }
 
     /// Adds a run that shares its slot. The caller must drop `slot` before any of its runs ends.
@@ -415,9 +425,17 @@ impl InFlight {
         into.clear();
         into.extend(self.handlers.iter().map(|count| Offer {
             depth: count.depth(),
-            is_idle: count.running + count.light == 0,
-            ..Offer::new(count.spec.id.clone(), count.free())
+            used: count.used(),
+            limit: count.limit,
+            ..Offer::new(
+                count.spec.id.clone(),
+                count.limit.saturating_sub(count.used()),
+            )
         }));
+        for run in self.runs.iter().flatten() {
+            let oldest = &mut into[run.handler].oldest_run;
+            *oldest = oldest.iter().copied().chain(run.began).min();
+        }
         // They have not ended yet.
         for &handler in &freed.handlers {
             self.handlers[handler].running += 1;
@@ -431,6 +449,9 @@ impl InFlight {
         self.crowded = plan.is_crowded || (self.crowded && plan.slots == 0);
         for (count, offer) in self.handlers.iter_mut().zip(offers) {
             (count.free, count.asked, count.got) = (offer.slots, offer.runs, 0);
+            count.share = offer.share;
+            // A wake-up for a handler that is left out must not be forgotten.
+            count.ran_dry &= offer.share.is_none() || !offer.may_have_work;
         }
     }
 

@@ -192,6 +192,10 @@ impl DispatchLoop {
         let Some(ended) = self.in_flight.remove(run) else {
             return;
         };
+        let (slots, now) = (self.in_flight.used_by(ended.handler), || {
+            self.engine.clock.monotonic()
+        });
+        (self.planner.shares).run_ended(ended.handler, slots, ended.began, now);
         if matches!(ended.subject, Subject::Key(..)) {
             // The key's next delivery may be in a queue.
             self.planner.unblock(&ended.spec.id);

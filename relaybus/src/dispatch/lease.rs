@@ -16,7 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::dispatch_loop::DispatchLoop;
-use super::planner::{Planner, wide_limits};
+use super::planner::{Planner, Shares, wide_limits};
 use super::reports;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
@@ -145,6 +145,16 @@ impl DispatchLoop {
             )
         });
         self.planner = Planner::new(planned, self.slots.board.paused.clone());
+        // A manual run keeps the due order, because it ends only when every handler is done.
+        if self.manual_run.is_none() && specs.len() > 1 {
+            let connections = self.engine.store.capabilities().handler_transactions;
+            self.planner.shares = Shares::new(
+                specs.clone().map(|spec| spec.transactional),
+                options.concurrency,
+                (connections.unwrap_or(usize::MAX) / (self.assignment.siblings + 1)).max(1),
+                options.poll_interval,
+            );
+        }
         let transactional = specs.clone().filter(|spec| spec.transactional);
         request.transactional = transactional.map(|spec| spec.id.clone()).collect();
         request.sweep_interval = self.manual_run.is_none().then_some(options.poll_interval);

@@ -1,6 +1,7 @@
 //! Tells the store which deliveries this dispatcher cannot run, so that a store with lanes can give them to other workers.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::dispatch_loop::DispatchLoop;
@@ -24,7 +25,7 @@ impl DispatchLoop {
     /// The handlers that have no free slot, or have declined lanes.
     pub(super) fn loads(&mut self, now: Duration) -> Vec<HandlerLoad> {
         self.declined.retain(|_, until| *until > now);
-        if self.manual_run.is_some() || (self.in_flight.active() == 0 && self.declined.is_empty()) {
+        if self.manual_run.is_some() {
             // A manual run ends when it finds nothing, so it must keep its lanes.
             return Vec::new();
         }
@@ -39,18 +40,22 @@ impl DispatchLoop {
         let all: Option<Duration> = youngest.values().min().copied().filter(|_| is_full);
         // Free slots that cannot be used must not attract the lanes of other workers.
         let bytes = self.in_flight.bytes_after(&Default::default());
-        let is_blocked =
-            self.poison.is_isolating() || bytes >= self.assignment.options.bytes_in_flight;
+        let is_blocked = self.in_flight.active() > 0
+            && (self.poison.is_isolating() || bytes >= self.assignment.options.bytes_in_flight);
         let all: Option<Duration> = all.or(is_blocked.then_some(Duration::ZERO));
         let mut loads: Vec<HandlerLoad> = Vec::new();
         for (index, (spec, _)) in self.assignment.handlers.iter().enumerate() {
-            let own = youngest
-                .get(&index)
-                .filter(|_| self.in_flight.free_of(index) == 0);
-            let mut load: HandlerLoad = HandlerLoad::new(spec.id.clone(), all.max(own.copied()));
-            let lanes = self.declined.range((index, 0)..=(index, u8::MAX));
-            load.declined_lanes
-                .extend(lanes.map(|((_, lane), _)| *lane));
+            let own = (self.in_flight.free_of(index) == 0)
+                .then(|| youngest.get(&index).copied().unwrap_or_default());
+            let mut load: HandlerLoad = HandlerLoad::new(spec.id.clone(), all.max(own));
+            spec.meter.was_full.store(load.full_for.is_some(), Relaxed);
+            if spec.transactional && self.engine.transactions.is_rejected() {
+                load.declined_lanes.extend(0..=u8::MAX);
+            } else {
+                let lanes = self.declined.range((index, 0)..=(index, u8::MAX));
+                load.declined_lanes
+                    .extend(lanes.map(|((_, lane), _)| *lane));
+            }
             if load.full_for.is_some() || !load.declined_lanes.is_empty() {
                 loads.push(load);
             }

@@ -3,12 +3,12 @@
 use super::completions::PendingCompletion;
 use super::dispatch_loop::DispatchLoop;
 use super::failures::PendingFailure;
+use super::reports;
 use super::slots::Report;
-use super::{backoff, reports};
 use crate::attempt::{Decision, Ending, Judge, Judgement, Outcome, Trouble};
 use crate::engine::{Engine, HandlerSpec};
 use crate::event::OrderingKey;
-use crate::store::{Claimed, Completed, Lease, RateLimit, RunPart, Settlement, Verdict};
+use crate::store::{Claimed, Completed, Lease, RunPart, Settlement, Verdict};
 
 impl DispatchLoop {
     /// Processes all reports from the slots.
@@ -19,24 +19,6 @@ impl DispatchLoop {
             self.take_in(report);
         }
         self.reports = reports;
-        if self.engine.transactions.is_rejected() {
-            self.decline_transactional_lanes();
-        }
-    }
-
-    /// Lets the next sweep offer every lane of the transactional handlers to other workers.
-    fn decline_transactional_lanes(&mut self) {
-        let now = self.engine.clock.monotonic();
-        if now < self.sweep_at {
-            return;
-        }
-        let until = now + 3 * self.assignment.options.poll_interval;
-        for (index, (spec, _)) in self.assignment.handlers.iter().enumerate() {
-            if spec.transactional {
-                self.declined
-                    .extend((0..=u8::MAX).map(|lane| ((index, lane), until)));
-            }
-        }
     }
 
     fn take_in(&mut self, report: Report) {
@@ -175,7 +157,7 @@ impl DispatchLoop {
     }
 
     /// Handles a handler that could not run because the store could not open its transaction. The dispatcher's own
-    /// statements may still succeed, so completions continue. The handler's claims back off until a transaction commits.
+    /// statements may still succeed, so completions continue. Claims for transactional handlers back off until a transaction commits.
     fn no_transaction(&mut self, claimed: &Claimed, error: crate::Error) {
         reports::no_transaction(&self.engine, claimed.info(), &error);
         if let Some(round) = &mut self.manual_run {
@@ -185,20 +167,8 @@ impl DispatchLoop {
             self.decline(&claimed.lease);
         }
         let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
-        self.transactions.failed(now, longest);
-        let wait = self.transactions.until().saturating_sub(now);
-        let has_plain = self
-            .assignment
-            .handlers
-            .iter()
-            .any(|(spec, _)| !spec.transactional);
-        if has_plain && wait > backoff::FIRST && self.manual_run.is_none() {
-            // The timer would hold back every handler. This limit is not stored, so other workers do not obey it.
-            let until = self.engine.now().after(wait);
-            let limit = RateLimit::new(claimed.lease.handler.clone(), "", until);
-            self.slots.board.rate_limits.lock().add(&limit);
-        } else {
-            self.timer.hold(now + wait);
+        if let Some(until) = self.transactions.failed(now, longest) {
+            self.timer.wake_at(until);
         }
     }
 }

@@ -107,6 +107,9 @@ impl DispatchLoop {
             .await;
         if let Ok(turn) = &mut answer {
             self.learn(&request, turn);
+            if let Some(claim) = &claim {
+                (self.planner.shares).claimed(&self.offers, claim, turn, sent.at);
+            }
         }
         if aim == Aim::Claim {
             self.report_claim(claim.map_or(0, |claim| claim.limit), sent.at, &answer);
@@ -165,6 +168,13 @@ impl DispatchLoop {
             let reused: Freed = std::mem::take(&mut self.freed);
             self.freed = self.in_flight.freed(self.completions.ending_runs(), reused);
             self.in_flight.offers(&self.freed, &mut self.offers);
+            if sent.at < self.transactions.until() && !self.poison.is_searching() {
+                for (offer, (spec, _)) in self.offers.iter_mut().zip(&self.assignment.handlers) {
+                    if spec.transactional {
+                        (offer.slots, offer.limit) = (0, offer.used);
+                    }
+                }
+            }
             taken = taken.saturating_add(self.in_flight.bytes_after(&self.freed));
         }
         let mut rate = self.rate_budget.as_ref().map(|one| one.allowance(sent.at));
@@ -174,7 +184,7 @@ impl DispatchLoop {
             rate.calls = rate.calls.max(usize::from(rate.gathered > 0));
             taken = taken.saturating_add(gathered.runs.iter().map(bytes_of).sum());
             for offer in &mut self.offers {
-                offer.is_idle &= gathered.runs.is_empty();
+                offer.used += usize::from(!gathered.runs.is_empty());
             }
         }
         let options = &self.assignment.options;
@@ -188,6 +198,7 @@ impl DispatchLoop {
             suspect: self.poison.sought(),
             sweeps: sent.sweeps,
             now: sent.now,
+            monotonic: sent.at,
         };
         let mut limits = self.slots.board.rate_limits.lock();
         if sent.sweeps {
@@ -270,6 +281,8 @@ impl DispatchLoop {
         }
         if sent.aim == Aim::Claim {
             self.in_flight.claim_ended(left);
+            let slots = |handler: usize| self.in_flight.used_by(handler);
+            self.planner.shares.refilled(slots, sent.at, answered);
             if let Some(round) = &mut self.manual_run {
                 round.left = left;
             }

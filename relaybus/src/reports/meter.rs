@@ -17,8 +17,8 @@ const ONE_IN: u64 = 17;
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     running: AtomicU64,
-    /// Whether the free slots were kept for other handlers at the last sweep.
-    pub(crate) is_at_share: AtomicBool,
+    /// Whether the handler could take no slot at the last sweep. Slots that run no call may be kept or awaiting a completion.
+    pub(crate) was_full: AtomicBool,
     starts: AtomicU64,
     handled: AtomicU64,
     wait: [AtomicU64; STEPS],

@@ -110,8 +110,8 @@ pub struct ClaimRequest<'a> {
     pub bytes: usize,
     /// If set, the store claims only from these [queues](super::queues).
     pub queues: Option<&'a QueueClaim>,
-    /// Whether the claim leaves out handlers that have free slots, because no wake-up has named them. This happens only
-    /// between sweeps, and only after [`Turn::wakes_by_name`].
+    /// Whether the claim leaves out handlers that have free slots, because other handlers have waited longer, or because no
+    /// wake-up has named them. The latter happens only between sweeps, and only after [`Turn::wakes_by_name`].
     pub is_partial: bool,
 }
 

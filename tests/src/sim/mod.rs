@@ -6,11 +6,12 @@
 //! checked. Many are checked while it runs, as soon as they break.
 //!
 //! Each seed enables a random subset of the optional features, and some seeds publish poison messages. In others, one
-//! worker is broken: see `sickness`.
+//! worker is broken: see `sickness`. [`bystander`] checks how long healthy events wait.
 //!
 //! The same seed gives the same story, byte for byte.
 
 mod batch_handlers;
+pub mod bystander;
 mod combinations;
 mod fault;
 pub(crate) mod features;

@@ -57,7 +57,7 @@ pub(crate) struct ClaimOptions {
     pub(crate) now: Timestamp,
     /// Starts a sweep, unless one is running or sweeps are backing off after a failure.
     pub(crate) sweep: bool,
-    /// Whether the claim covers only the handlers that a wake-up has named, and leaves out others that have free slots.
+    /// Whether the claim leaves out handlers that have free slots.
     pub(crate) is_partial: bool,
 }
 

@@ -13,6 +13,7 @@
 //!    due deliveries unclaimed, the sweep uses only every second turn. If a turn of a sweep fails, the sweep ends and
 //!    the interval before the next sweep doubles. Otherwise a scan that keeps timing out would block the completions
 //!    and lease renewals in the same statement. A sweep of only some handlers does not postpone the next sweep of all.
+//!    A handler that had no slot during a sweep is swept in its next claims.
 //! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
 //!    deliveries, from each. The next turn starts after the handlers that were served.
 //! 4. *Keep full claims cheap.* A claim is *full* if it gets as many runs as its limit allows. While claims are full, a
@@ -184,12 +185,12 @@ impl Scanner {
         // While claims are full, a normal cycle follows each sweep cycle, so that new deliveries need not wait until
         // the sweep ends.
         let is_normals_turn = self.last == Pass::Sweep && self.was_full;
-        if !self.sweep.is_running || is_normals_turn {
+        if self.sweep.has_failed() || is_normals_turn {
             return Pass::Normal;
         }
         let is_open = |one: &Capacity| self.handlers[one.handler].is_being_swept();
-        if !free.iter().any(is_open) {
-            self.sweep.is_running = false;
+        self.sweep.is_running = free.iter().any(is_open);
+        if !self.sweep.is_running {
             return Pass::Normal;
         }
         free.retain(is_open);

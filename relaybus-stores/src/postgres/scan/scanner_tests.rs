@@ -144,6 +144,16 @@ fn after_a_sweep_that_failed_the_next_one_waits_twice_as_long() {
 
 #[test]
 fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
+    assert_eq!(after_a_sweep_of_one_handler(true), (Pass::Sweep, 2));
+}
+
+#[test]
+fn a_handler_that_had_no_slot_during_a_sweep_is_swept_later() {
+    assert_eq!(after_a_sweep_of_one_handler(false), (Pass::Sweep, 1));
+}
+
+/// The kind of the next cycle for both handlers, and how many of them it scans.
+fn after_a_sweep_of_one_handler(is_partial: bool) -> (Pass, usize) {
     let mut turns = Turns::begun(2);
     let free = Capacity {
         handler: 0,
@@ -154,7 +164,7 @@ fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
         limit: LIMIT,
         now: at(1_001),
         sweep: false,
-        is_partial: true,
+        is_partial,
     };
     let plan = turns.0.plan(vec![free], claim);
     let result = ScanResult {
@@ -164,7 +174,7 @@ fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
     assert_eq!(plan.pass, Pass::Sweep);
     assert!(!turns.0.record(&plan, &result));
     let plan = turns.plan(1_002);
-    assert_eq!((plan.pass, plan.handlers.len()), (Pass::Sweep, 2));
+    (plan.pass, plan.handlers.len())
 }
 
 #[test]

@@ -57,6 +57,11 @@ impl SweepSchedule {
         begins
     }
 
+    /// Whether the last sweep failed, and the next has not begun.
+    pub(super) fn has_failed(&self) -> bool {
+        !self.is_running && self.backoff.is_some()
+    }
+
     /// Records the result of a sweep cycle. A sweep that has nothing more to scan is finished, which ends the backoff.
     pub(super) fn record(&mut self, has_more: bool) {
         self.is_running = has_more;

@@ -3,7 +3,7 @@
 //!
 //! An *ordinary* claim takes the deliveries of all handlers in `scope` in due order, up to the limits in `size`. A *narrow*
 //! claim is for one handler. It reads that handler's [queues](crate::store::queues), which `queues` chooses, or fills its
-//! batches as `width` says, or both.
+//! batches as `width` says, or both. Before either, `shares` limits the slots that each handler may take.
 //!
 //! # Rules
 //!
@@ -16,8 +16,10 @@
 //!
 //! Without scheduling, batches and claiming ahead, every claim is ordinary and there are no searches.
 
+mod demand;
 mod queues;
 mod scope;
+mod shares;
 mod size;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ mod width;
 
 use std::sync::{Arc, Mutex};
 
+pub(super) use self::shares::Shares;
 pub(super) use self::size::{Capacity, Offer, Plan};
 pub(super) use self::width::wide_limits;
 use super::poison::Suspect;
@@ -53,6 +56,7 @@ pub(super) struct Planner {
     /// In the order of their turns.
     candidates: Vec<Candidate>,
     scope: Scope,
+    pub(super) shares: Shares,
     /// How many narrow claims may come before the next ordinary one.
     narrow_left: u32,
     /// Whether the latest claim was narrow.
@@ -77,6 +81,7 @@ impl Planner {
                 .filter(|one| one.queues.is_some() || one.width.is_some())
                 .collect(),
             scope: Scope::default(),
+            shares: Shares::default(),
             narrow_left: 0,
             is_narrow: false,
             paused,
@@ -145,18 +150,25 @@ impl Planner {
             self.rewind(None);
         }
         self.scope.wake_for_retries(capacity.now);
-        let mut plan = Plan::ordinary(capacity, offers);
-        plan.searches = self.searches();
+        let searches = self.searches();
         for one in &self.candidates {
             if one.queues.as_ref().is_some_and(Queues::has_work) {
                 self.scope.reopen(Some(&one.id));
             }
         }
+        // The store continues a key in the cycle that completes its run.
+        let is_open = |offer: &Offer| offer.has_ending_run || !self.scope.is_dry(&offer.handler);
+        for offer in offers.iter_mut() {
+            offer.may_have_work = is_open(offer)
+                && (capacity.bytes > 0 || offer.used == 0)
+                && limits.on(&offer.handler, None, capacity.now).is_none();
+        }
+        let mut plan = Plan::ordinary(capacity, offers, &mut self.shares);
+        plan.searches = searches;
         for offer in offers.iter().filter(|offer| offer.slots > 0) {
-            // The store continues a key in the cycle that completes its run.
             let is_wanted = match capacity.suspect {
                 Some(suspect) => suspect.handler == offer.handler,
-                None => offer.has_ending_run || !self.scope.is_dry(&offer.handler),
+                None => is_open(offer),
             };
             if is_wanted {
                 claimable.push(HandlerSlots::new(offer.handler.clone(), offer.runs));

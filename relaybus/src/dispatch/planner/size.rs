@@ -1,5 +1,8 @@
 //! The inputs and the result of planning a claim, and the arithmetic that turns free slots into runs.
 
+use std::time::Duration;
+
+use super::shares::Shares;
 use crate::clock::Timestamp;
 use crate::dispatch::poison::Suspect;
 use crate::dispatch::rate_budget::Allowance;
@@ -25,6 +28,7 @@ pub(in crate::dispatch) struct Capacity<'a> {
     pub(in crate::dispatch) suspect: Option<&'a Suspect>,
     pub(in crate::dispatch) sweeps: bool,
     pub(in crate::dispatch) now: Timestamp,
+    pub(in crate::dispatch) monotonic: Duration,
 }
 
 /// What one handler has room for. The planner lowers `slots` to those that the claim may fill, and sets `runs`.
@@ -35,9 +39,16 @@ pub(in crate::dispatch) struct Offer {
     pub(in crate::dispatch) runs: usize,
     /// The number of runs that count as one slot.
     pub(in crate::dispatch) depth: usize,
-    /// Whether none of its runs stays in flight.
-    pub(in crate::dispatch) is_idle: bool,
+    /// The slots that it keeps occupying, and the most that it may occupy.
+    pub(in crate::dispatch) used: usize,
+    pub(in crate::dispatch) limit: usize,
+    /// When its oldest run in flight began.
+    pub(in crate::dispatch) oldest_run: Option<Duration>,
     pub(in crate::dispatch) has_ending_run: bool,
+    /// Set by the planner: the most slots that it may occupy for now, if it must leave some to other handlers.
+    pub(in crate::dispatch) share: Option<usize>,
+    /// Set by the planner: whether a claim could return its deliveries, given a slot.
+    pub(in crate::dispatch) may_have_work: bool,
 }
 
 /// What a dispatch cycle asks the store to find.
@@ -62,8 +73,19 @@ impl Offer {
             slots,
             runs: 0,
             depth: 1,
-            is_idle: true,
+            used: 0,
+            limit: slots,
+            oldest_run: None,
             has_ending_run: false,
+            share: None,
+            may_have_work: true,
+        }
+    }
+
+    /// Lets the handler take at most `slots` more.
+    pub(super) fn cap(&mut self, slots: usize) {
+        if slots < self.slots {
+            (self.slots, self.share) = (slots, Some(self.used + slots));
         }
     }
 }
@@ -71,11 +93,18 @@ impl Offer {
 impl Plan {
     /// Plans an ordinary claim, and sizes each offer for it. At the limit of bytes, only an idle handler may claim, and
     /// only one run, so that one handler's large events cannot starve the others.
-    pub(super) fn ordinary(capacity: &Capacity<'_>, offers: &mut [Offer]) -> Self {
+    pub(super) fn ordinary(
+        capacity: &Capacity<'_>,
+        offers: &mut [Offer],
+        shares: &mut Shares,
+    ) -> Self {
         let calls = capacity.rate.map_or(usize::MAX, |rate| rate.calls);
         let slots = match capacity.suspect {
             Some(_) => 1,
-            None => capacity.slots.min(calls).min(capacity.claim_limit),
+            None => {
+                let free = capacity.slots.min(calls).min(capacity.claim_limit);
+                shares.limit(offers, free, capacity.monotonic)
+            }
         };
         let ahead = match capacity.claims_ahead && capacity.suspect.is_none() {
             true => capacity.bytes / UNCOUNTED_BYTES / capacity.run_length.max(1),
@@ -86,13 +115,14 @@ impl Plan {
             offer.slots = offer.slots.min(slots);
             if capacity.bytes == 0 && offer.slots > 0 {
                 is_crowded = true;
-                offer.slots = usize::from(offer.is_idle);
+                offer.slots = usize::from(offer.used == 0);
             }
             offer.runs = (offer.slots).max(ahead.min(offer.slots.saturating_mul(offer.depth)));
         }
         Self {
             slots,
             is_crowded,
+            is_partial: shares.favours,
             limit: slots,
             run_length: capacity.run_length,
             bytes: capacity.bytes.max(1),

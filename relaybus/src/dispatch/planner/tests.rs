@@ -42,6 +42,7 @@ fn capacity(slots: usize, sweeps: bool, now: Timestamp) -> Capacity<'static> {
         suspect: None,
         sweeps,
         now,
+        monotonic: Duration::ZERO,
     }
 }
 

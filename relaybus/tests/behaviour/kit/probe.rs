@@ -64,6 +64,8 @@ struct Shared {
     begun: Seen<TransactionOptions>,
     alarms: Seen<LeaseAlarm>,
     admin_uses: Seen<()>,
+    settlements: Seen<()>,
+    full_handlers: Mutex<Vec<String>>,
     once: Mutex<HashMap<&'static str, VecDeque<Fault>>>,
     always: Mutex<HashMap<&'static str, Fault>>,
     capabilities: Mutex<Option<Capabilities>>,
@@ -80,6 +82,8 @@ impl Probe {
             begun: Seen::default(),
             alarms: Seen::default(),
             admin_uses: Seen::default(),
+            settlements: Seen::default(),
+            full_handlers: Mutex::default(),
             once: Mutex::default(),
             always: Mutex::default(),
             capabilities: Mutex::default(),
@@ -107,6 +111,11 @@ impl Probe {
         &self.shared.begun
     }
 
+    /// The handlers that had no free slot at the last sweep.
+    pub(crate) fn full_handlers(&self) -> Vec<String> {
+        self.shared.full_handlers.lock().unwrap().clone()
+    }
+
     /// How often the bus has asked for the admin operations.
     pub(crate) fn admin_uses(&self) -> usize {
         self.shared.admin_uses.count()
@@ -119,7 +128,7 @@ impl Probe {
 
     /// The next call of this name, after those that were told before, ends so. With any fault,
     /// `pass over` is a claim that has not come to what is due, and `delete completed` a turn whose
-    /// completions find that somebody has deleted their deliveries.
+    /// completions find that somebody has deleted their deliveries. `wake by name` sets `Turn::wakes_by_name`.
     pub(crate) fn once(&self, call: &'static str, fault: Fault) {
         self.shared
             .once
@@ -161,6 +170,9 @@ impl Probe {
         call: &'static str,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        if call == "settle" {
+            self.shared.settlements.push(());
+        }
         if call != "turn" {
             self.shared.calls.push(call);
         }
@@ -230,18 +242,17 @@ impl EventStore for Probe {
     }
 
     async fn turn(&self, session: &mut MemorySession, request: &TurnRequest<'_>) -> Result<Turn> {
+        if request.sweep {
+            let full = request.loads.iter().filter(|load| load.full_for.is_some());
+            *self.shared.full_handlers.lock().unwrap() =
+                full.map(|load| load.handler.to_string()).collect();
+        }
         let mut take = Take {
             at: self.shared.born.elapsed_virtual(),
             completed: request.completed.len(),
             claim: request.claim.map(|claim| claim.limit),
             renew: request.renew.is_some(),
-            settlements: self
-                .shared
-                .calls
-                .all()
-                .iter()
-                .filter(|call| *call == "settle")
-                .count(),
+            settlements: self.shared.settlements.count(),
             claimed: 0,
         };
         let work = async {
@@ -265,6 +276,7 @@ impl EventStore for Probe {
         self.shared.takes.push(take);
         let deletes = !request.completed.is_empty() && self.fault("delete completed").is_some();
         turn.map(|mut turn| {
+            turn.wakes_by_name = self.fault("wake by name").is_some();
             if deletes {
                 turn.completed.fill(relaybus::store::Settled::Gone);
             }

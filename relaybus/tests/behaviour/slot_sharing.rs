@@ -1,0 +1,392 @@
+//! How handlers share a dispatcher's slots, under virtual time. The simulation's bystander covers random mixes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use relaybus::transport::{Inbox, Route, SendRequest, Transport};
+use relaybus::{
+    DispatcherOptions, Envelope, Event, EventBatch, Handler, MemoryStore, RelayBus, Result,
+};
+use tokio::sync::Semaphore;
+
+use crate::kit::{
+    Fault, Note, Placed, Probe, Seen, Shipped, builder, ms, note, pass, placed, secs, shipped,
+};
+
+/// Counts the calls of one handler.
+#[derive(Debug, Default)]
+struct Calls {
+    takes: Duration,
+    /// Stands for the store's connections, for which a transactional handler waits.
+    connections: Option<Arc<Semaphore>>,
+    started: AtomicUsize,
+    running: AtomicUsize,
+    peak: AtomicUsize,
+}
+
+impl Calls {
+    fn of(takes: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            takes,
+            ..Self::default()
+        })
+    }
+
+    async fn call(self: Arc<Self>) -> Result {
+        let _connection = match &self.connections {
+            Some(connections) => Some(connections.acquire().await),
+            None => None,
+        };
+        self.started.fetch_add(1, SeqCst);
+        self.peak
+            .fetch_max(self.running.fetch_add(1, SeqCst) + 1, SeqCst);
+        pass(self.takes).await;
+        self.running.fetch_sub(1, SeqCst);
+        Ok(())
+    }
+
+    fn plain<E: Event>(self: &Arc<Self>, id: &str) -> Handler {
+        let calls = self.clone();
+        Handler::new(id, move |_: Envelope<E>, _| calls.clone().call())
+    }
+
+    fn transactional<E: Event>(self: &Arc<Self>, id: &str) -> Handler {
+        let calls = self.clone();
+        Handler::transactional(id, move |_: Envelope<E>, _, _| {
+            Box::pin(calls.clone().call())
+        })
+    }
+
+    fn started(&self) -> usize {
+        self.started.load(SeqCst)
+    }
+
+    /// The most calls at once since this was last asked.
+    fn peak(&self) -> usize {
+        self.peak.swap(self.running.load(SeqCst), SeqCst)
+    }
+}
+
+/// A store whose dispatch cycles take 2 ms.
+fn store() -> Probe {
+    let store = Probe::new(MemoryStore::new());
+    store.always("turn", Fault::Delay(ms(2)));
+    store
+}
+
+fn bus(store: &Probe, handlers: impl IntoIterator<Item = Handler>) -> RelayBus<Probe> {
+    let bus = handlers
+        .into_iter()
+        .fold(builder(store.clone()), |bus, one| bus.handler(one));
+    bus.build().unwrap()
+}
+
+async fn publish<E: Event>(bus: &RelayBus<Probe>, count: u32, event: impl Fn(u32) -> E) {
+    let events: EventBatch = (0..count).map(event).collect();
+    bus.publish_all_detached(events).await.unwrap();
+}
+
+/// Starts the bus with a backlog of notes, and lets it fill the slots.
+async fn start_with_notes(bus: &RelayBus<Probe>, count: u32) {
+    publish(bus, count, |_| note("n")).await;
+    bus.start().await.unwrap();
+    pass(ms(50)).await;
+}
+
+/// Publishes five shipments per second. Returns how many were not followed by a call before the next.
+async fn late_shipments(bus: &RelayBus<Probe>, calls: &Calls, seconds: u32) -> usize {
+    let mut late = 0;
+    for number in 0..seconds * 5 {
+        let before = calls.started();
+        publish(bus, 1, |_| shipped(&number.to_string())).await;
+        pass(ms(200)).await;
+        late += usize::from(calls.started() == before);
+    }
+    late
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_handler_leaves_a_slot_only_while_another_competes() {
+    for has_batch in [false, true] {
+        let (mail, invoice, store) = (Calls::of(secs(2)), Calls::of(ms(1)), store());
+        let slow = match has_batch {
+            true => mail.transactional::<Note>("mail").batch(2),
+            false => mail.plain::<Note>("mail"),
+        };
+        let bus = bus(&store, [slow, invoice.plain::<Shipped>("invoice")]);
+        start_with_notes(&bus, 1_000).await;
+        assert_eq!(mail.peak(), 10);
+        late_shipments(&bus, &invoice, 10).await;
+        mail.peak();
+        assert_eq!(late_shipments(&bus, &invoice, 10).await, 0);
+        assert_eq!(mail.peak(), 9);
+        pass(secs(2)).await;
+        assert_eq!(
+            store.full_handlers(),
+            ["mail"],
+            "the free slot attracts no lanes of mail"
+        );
+        pass(secs(30)).await;
+        assert_eq!(mail.peak(), 10);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rare_event_gets_the_next_free_slot() {
+    for wakes_by_name in [false, true] {
+        let (mail, invoice, store) = (Calls::of(secs(10)), Calls::of(ms(1)), store());
+        if wakes_by_name {
+            store.always("wake by name", Fault::Fail);
+        }
+        let bus = bus(
+            &store,
+            [
+                mail.plain::<Note>("mail"),
+                invoice.plain::<Shipped>("invoice"),
+            ],
+        );
+        start_with_notes(&bus, 100).await;
+        pass(secs(12)).await;
+        publish(&bus, 1, |_| shipped("a")).await;
+        pass(secs(9)).await;
+        assert_eq!(invoice.started(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_never_end_leave_a_slot_to_a_handler_of_the_same_events() {
+    for takes in [ms(1), ms(300)] {
+        let (mail, invoice) = (Calls::of(secs(100_000)), Calls::of(takes));
+        let bus = bus(
+            &store(),
+            [
+                mail.plain::<Shipped>("mail"),
+                invoice.plain::<Shipped>("invoice"),
+            ],
+        );
+        bus.start().await.unwrap();
+        assert_eq!(late_shipments(&bus, &invoice, 60).await, 0);
+        assert!(mail.peak() >= 7);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_handlers_with_little_work_keep_few_slots_between_them() {
+    let (mail, others) = (Calls::of(secs(1)), Calls::of(ms(1)));
+    let quick = (0..8).map(|number| others.plain::<Shipped>(&format!("quick{number}")));
+    let bus = bus(&store(), quick.chain([mail.plain::<Note>("mail")]));
+    start_with_notes(&bus, 500).await;
+    late_shipments(&bus, &others, 20).await;
+    assert_eq!((others.started(), mail.running.load(SeqCst)), (800, 8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_backlog_grows_to_an_equal_share() {
+    for takes in [
+        [2_000, 2_000],
+        [2_000, 50],
+        [50, 2_000],
+        [200, 20],
+        [50, 50],
+    ] {
+        let calls = takes.map(|millis| Calls::of(ms(millis)));
+        let bus = bus(
+            &store(),
+            [
+                calls[0].plain::<Note>("first"),
+                calls[1].plain::<Placed>("later"),
+            ],
+        );
+        start_with_notes(&bus, 2_000).await;
+        publish(&bus, 3_500, |number| placed(&number.to_string(), 0)).await;
+        pass(secs(5)).await;
+        let before = calls.each_ref().map(|calls| calls.started());
+        pass(secs(8)).await;
+        for (calls, before) in calls.iter().zip(before) {
+            // Refilling a slot takes up to 10 ms.
+            let slots =
+                (calls.started() - before) as f64 * (calls.takes + ms(10)).as_secs_f64() / 8.0;
+            assert!((4.0..=6.5).contains(&slots), "{takes:?}: {slots}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_busy_key_keeps_running_behind_an_older_backlog_of_quick_calls() {
+    let (mail, ledger) = (Calls::of(ms(20)), Calls::of(ms(1)));
+    let bus = bus(
+        &store(),
+        [mail.plain::<Note>("mail"), ledger.plain::<Placed>("ledger")],
+    );
+    start_with_notes(&bus, 3_000).await;
+    publish(&bus, 400, |number| placed("hot", number)).await;
+    pass(secs(5)).await;
+    assert_eq!(ledger.started(), 400);
+    assert!((1_500..3_000).contains(&mail.started()), "{mail:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_slow_handlers_than_slots_take_turns() {
+    let calls = [(); 25].map(|()| Calls::of(secs(2)));
+    let handlers = (0..25).map(|number| calls[number].plain::<Note>(&format!("h{number}")));
+    let bus = bus(&store(), handlers);
+    start_with_notes(&bus, 100).await;
+    pass(secs(59)).await;
+    let started = calls.map(|calls| calls.started());
+    assert!(
+        started.iter().all(|count| (9..=16).contains(count)),
+        "{started:?}"
+    );
+    assert_eq!(started.iter().sum::<usize>(), 300, "no slot was idle");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_transactional_handler_leaves_a_connection() {
+    let (store, connections) = (store(), Arc::new(Semaphore::new(4)));
+    store.set_capabilities(|all| all.handler_transactions = Some(4));
+    let [mail, invoice] = [secs(3), ms(1)].map(|takes| {
+        Arc::new(Calls {
+            takes,
+            connections: Some(connections.clone()),
+            ..Calls::default()
+        })
+    });
+    let bus = bus(
+        &store,
+        [
+            mail.transactional::<Note>("mail"),
+            invoice.transactional::<Shipped>("invoice"),
+        ],
+    );
+    start_with_notes(&bus, 500).await;
+    late_shipments(&bus, &invoice, 15).await;
+    mail.peak();
+    assert_eq!(late_shipments(&bus, &invoice, 15).await, 0);
+    assert_eq!(mail.peak(), 3);
+}
+
+/// A broker with the destination `quick`, and slow ones.
+#[derive(Debug)]
+struct UnevenBroker([Arc<Calls>; 2]);
+
+impl Transport for UnevenBroker {
+    fn name(&self) -> &str {
+        "broker"
+    }
+
+    fn connect(&self) -> BoxFuture<'_, Result> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result> {
+        Box::pin(
+            self.0[usize::from(request.destination == "quick")]
+                .clone()
+                .call(),
+        )
+    }
+
+    fn subscribe<'a>(&'a self, _: &'a [String], _: Inbox) -> BoxFuture<'a, Result> {
+        self.connect()
+    }
+
+    fn force_close(&self) {}
+
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result> {
+        self.connect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_slow_routes_leave_a_slot_to_a_third() {
+    let (slow, quick) = (Calls::of(secs(3)), Calls::of(ms(1)));
+    let bus = builder(store())
+        .dispatcher(DispatcherOptions::default().send_concurrency(10))
+        .transport(Arc::new(UnevenBroker([slow.clone(), quick.clone()])))
+        .route(Route::to("broker", "one").event::<Note>())
+        .route(Route::to("broker", "two").event::<Note>())
+        .route(Route::to("broker", "quick").event::<Shipped>());
+    let bus = bus.build().unwrap();
+    start_with_notes(&bus, 200).await;
+    late_shipments(&bus, &quick, 5).await;
+    assert_eq!(slow.peak(), 10);
+    assert_eq!(late_shipments(&bus, &quick, 10).await, 0);
+    assert_eq!(slow.peak(), 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_share_never_exceeds_a_configured_limit() {
+    let (mail, invoice) = (Calls::of(secs(1)), Calls::of(ms(30)));
+    let limited = invoice.plain::<Note>("invoice").concurrency(2);
+    let bus = bus(&store(), [mail.plain::<Note>("mail"), limited]);
+    start_with_notes(&bus, 1_000).await;
+    pass(secs(10)).await;
+    assert_eq!((mail.running.load(SeqCst), invoice.peak()), (8, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manual_drain_keeps_the_due_order() {
+    let (mail, seen) = (Calls::of(secs(2)), Seen::<usize>::default());
+    let (before, record) = (mail.clone(), seen.clone());
+    let invoice = Handler::new("invoice", move |_: Envelope<Shipped>, _| {
+        record.handled(before.started())
+    });
+    let bus = bus(&store(), [mail.plain::<Note>("mail"), invoice]);
+    publish(&bus, 100, |_| note("n")).await;
+    publish(&bus, 1, |_| shipped("a")).await;
+    bus.drain().await.unwrap();
+    assert_eq!(seen.all(), [100]);
+}
+
+type Kind = fn(&Arc<Calls>, &str) -> Handler;
+
+/// The dispatch cycles in which `busy` of five handlers drain 4,000 deliveries, and those of the idle minute afterwards.
+async fn cycles(kind: Kind, keys: u32, busy: u32) -> [usize; 2] {
+    let (calls, store) = (Calls::of(ms(10)), store());
+    let idle = (busy..5).map(|number| calls.plain::<Shipped>(&format!("idle{number}")));
+    let handlers = (0..busy).map(|number| kind(&calls, &format!("busy{number}")));
+    let bus = bus(&store, handlers.chain(idle));
+    publish(&bus, 4_000 / busy, |number| {
+        placed(&(number % keys).to_string(), number)
+    })
+    .await;
+    bus.start().await.unwrap();
+    pass(secs(30)).await;
+    assert_eq!(calls.started(), 4_000);
+    let drain = store.takes().count();
+    pass(secs(60)).await;
+    [drain, store.takes().count() - drain]
+}
+
+#[tokio::test(start_paused = true)]
+async fn sharing_adds_few_cycles_to_a_drain_and_none_to_an_idle_bus() {
+    // The last column has the cycles of release 0.6.0, which does not share, with one and with five busy handlers.
+    let cases: [(Kind, u32, [usize; 2]); 5] = [
+        (Calls::plain::<Placed>, u32::MAX, [431, 431]),
+        (Calls::plain::<Placed>, 20, [431, 431]),
+        (Calls::transactional::<Placed>, u32::MAX, [303, 430]),
+        (
+            |calls, id| calls.transactional::<Placed>(id).batch(5),
+            u32::MAX,
+            [512, 529],
+        ),
+        (
+            |calls, id| calls.plain::<Placed>(id).concurrency(3),
+            u32::MAX,
+            [4_022, 431],
+        ),
+    ];
+    for (kind, keys, unshared) in cases {
+        for (busy, unshared) in [1, 5].into_iter().zip(unshared) {
+            let [drain, idle] = cycles(kind, keys, busy).await;
+            assert!(drain * 100 <= unshared * 105, "{drain} for {unshared}");
+            assert_eq!(idle, 60);
+        }
+    }
+}
