@@ -50,8 +50,12 @@ jobs:
         if: always()
         run: rm -rf target/tools
 
-  macos:
-    runs-on: macos-latest
+  other-platforms:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5

@@ -258,7 +258,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
         )));
     }
     let absolute = std::path::absolute(path).map_err(|error| no_folder(path, &error))?;
-    match std::fs::metadata(&absolute) {
+    let resolved = match std::fs::metadata(&absolute) {
         Ok(metadata) if metadata.is_dir() => Err(Error::configuration(format!(
             "`{shown}` is a directory: use the path of a file inside it, such as `{shown}/bus.db`"
         ))),
@@ -283,7 +283,9 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
                 .join(name))
         }
         Err(error) => Err(no_folder(path, &error)),
-    }
+    }?;
+    // On Windows, a canonical path begins with `\\?\`. SQLite takes that for a network share, and locks the log differently.
+    Ok(dunce::simplified(&resolved).to_owned())
 }
 
 fn no_folder(path: &Path, error: &std::io::Error) -> Error {

@@ -373,7 +373,7 @@ async fn a_truncated_or_damaged_file_is_named_as_damaged() {
             store.statistics(at(0)).await
         };
         let error = answer.await.expect_err("a damaged file is noticed");
-        let (message, path) = (error.to_string(), path.canonicalize().unwrap());
+        let (message, path) = (error.to_string(), dunce::canonicalize(path).unwrap());
         assert!(
             message.contains("is damaged") && message.contains(&*path.to_string_lossy()),
             "{message}"
