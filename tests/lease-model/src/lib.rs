@@ -1,5 +1,5 @@
 //! An exhaustively searched model of the lease protocol, as the PostgreSQL store has it. That of
-//! the MongoDB store is in [`mongodb`].
+//! the MongoDB store is in [`mongodb`], and a database that loses its last commits is in [`failover`].
 //!
 //! The model is the protocol with everything else taken away: a few deliveries, lanes, handlers
 //! and workers. A step is what the database does at once (a statement, a commit), or what a
@@ -48,6 +48,7 @@ mod config;
 mod configurations;
 mod database;
 mod explore;
+pub mod failover;
 mod faults;
 mod invariants;
 mod lanes;

@@ -5,7 +5,7 @@
 //! trace to each fault.
 
 use relaybus_lease_model::{
-    Config, Mutant, Report, catches, every, few, made_up_for, mongodb, search,
+    Config, Mutant, Report, STUCK, catches, every, failover, few, made_up_for, mongodb, search,
 };
 
 /// States that are looked at in one configuration at most.
@@ -132,6 +132,34 @@ fn each_rule_of_mongodb_is_needed_and_mends_what_breaks_without_it() {
             let report = catch.config.with(rule).search(MOST);
             print(&report);
             assert!(report.fault.is_none() && report.complete, "with {rule:?}");
+        }
+    }
+}
+
+#[test]
+fn a_failover_that_loses_commits_is_safe_only_with_every_rule() {
+    use failover::{IN_ORDER, KEEPS_SESSION, OWN_ROW, Rule};
+    for (rule, transactional, pooled, run, promise) in [
+        (Rule::CheckOnConnect, false, false, 1, OWN_ROW),
+        (Rule::CheckOnBegin, false, true, 2, OWN_ROW),
+        (Rule::CheckOnCompletion, true, false, 2, IN_ORDER),
+        (Rule::SurviveRestart, false, false, 3, KEEPS_SESSION),
+        (Rule::ReleaseOldSession, true, true, 3, STUCK),
+    ] {
+        for without in [None, Some(rule)] {
+            let config = failover::Config {
+                transactional,
+                pooled,
+                run,
+                without,
+            };
+            let report = config.search(MOST);
+            print(&report);
+            assert!(report.complete);
+            assert_eq!(
+                report.fault.map(|fault| fault.rule),
+                without.map(|_| promise)
+            );
         }
     }
 }
