@@ -15,6 +15,8 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
+#[path = "postgres/failover.rs"]
+mod failover;
 #[path = "postgres/failures.rs"]
 mod failures;
 #[path = "postgres/held_back/mod.rs"]
@@ -27,6 +29,8 @@ mod outage;
 mod production;
 #[path = "postgres/read_only.rs"]
 mod read_only;
+#[path = "postgres/switchover.rs"]
+mod switchover;
 #[path = "postgres/vacuum_holders.rs"]
 mod vacuum_holders;
 #[path = "postgres/worker_health.rs"]

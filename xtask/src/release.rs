@@ -16,7 +16,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 27] = [
+const PARTS: [Part; 28] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -26,6 +26,9 @@ const PARTS: [Part; 27] = [
     ("bench", |_| bench::smoke()),
     ("postgres-newest", on_newest_postgres),
     ("postgres-oldest", on_oldest_postgres),
+    ("postgres-failover", |tally| {
+        Servers::start(&[])?.run(gated("postgres-failover"), tally)
+    }),
     ("pooler", |tally| {
         Servers::start(&[])?.run(gated("pooler"), tally)
     }),

@@ -39,9 +39,14 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 22] = [
+const GATED: [(&str, &str, &str); 23] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
+    (
+        "postgres-failover",
+        "postgres_failures",
+        "failover::matrix::",
+    ),
     ("mongodb-sharded", "mongodb", "sharded::"),
     ("mongodb-sharded", "crash", "chunk_migrations_"),
     ("mongodb-sharded", "exchange", "bus_per_shard::"),

@@ -49,6 +49,10 @@ pub(super) struct Inner {
     /// Whether the store may also call the functions that complete by primary key, and that key exists. The sessions
     /// check this at every sweep.
     pub(super) can_complete_by_id: AtomicBool,
+    /// Whether the store may call the variants of all these functions that compare the timeline.
+    pub(super) has_timeline_functions: AtomicBool,
+    /// The names of the sessions that a failover has ended, until they are released.
+    pub(super) failed_over: Mutex<Vec<String>>,
     pub(super) login: CurrentOptions,
     /// The connection pool for the store's internal statements that belong to no session.
     pub(super) internal_pool: PgPool,
@@ -106,6 +110,8 @@ impl Inner {
             kept: ReusableConnections::new(pool.clone()),
             has_complete_function: AtomicBool::new(false),
             can_complete_by_id: AtomicBool::new(false),
+            has_timeline_functions: AtomicBool::new(false),
+            failed_over: Mutex::default(),
             admin_query_permits: Arc::new(Semaphore::new(INTERNAL_CONNECTIONS as usize / 2)),
             admin_step_permits: Arc::new(Semaphore::new(2)),
             spare: Arc::default(),

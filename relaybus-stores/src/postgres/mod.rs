@@ -335,8 +335,8 @@ impl EventStore for PostgresStore {
             return self
                 .with_address(Box::pin(self.inner.turn_while_closing(session, request)).await);
         }
-        self.with_address(self.inner.turn(session, request).await)
-            .inspect_err(|error| self.inner.note_end(error))
+        let turn = self.inner.turn(session, request).await;
+        self.with_address(self.inner.unless_lost(session, turn))
     }
 
     async fn settle(
@@ -345,8 +345,8 @@ impl EventStore for PostgresStore {
         settlements: &[Settlement],
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
-        self.with_address(self.inner.settle(session, settlements, now).await)
-            .inspect_err(|error| self.inner.note_end(error))
+        let settled = self.inner.settle(session, settlements, now).await;
+        self.with_address(self.inner.unless_lost(session, settled))
     }
 
     async fn complete_in(
@@ -358,7 +358,9 @@ impl EventStore for PostgresStore {
         // Check first that the handler has not ended the transaction. Outside its transactions the store may keep the
         // connection read-only (see `connection/pooled_transaction`), so the server would reject the completion as a
         // write on a read-only connection, which looks like a failover.
-        commit::check(transaction, commit::CHECK_MARKER).await?;
+        if !commit::may_complete(transaction, &completed.lease).await? {
+            return Ok(Settled::Lost);
+        }
         self.inner
             .complete_in(transaction.handle(), completed, now)
             .await

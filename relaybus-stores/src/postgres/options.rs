@@ -10,7 +10,7 @@ use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 use super::connection::pooler::ServerLink;
 use super::encoding::args::cache_tid_types;
 use super::schema::{
-    COMPLETE_BY_ID, DEFAULT_SCHEMA, REVISIONS, Revision, SCHEDULING, Step, TIMERS, UpgradeStep,
+    DEFAULT_SCHEMA, OPTIONAL_FUNCTIONS, REVISIONS, Revision, SCHEDULING, Step, TIMERS, UpgradeStep,
     schema_sql, upgrade_steps,
 };
 use super::sql::{MAX_SUFFIX, Names};
@@ -267,7 +267,7 @@ impl PostgresStoreBuilder {
 
     /// The schema steps that belong to no revision, including those that the enabled options require.
     pub(super) fn optional_steps(&self) -> Vec<Step> {
-        let mut steps = vec![Step::Alter(COMPLETE_BY_ID)];
+        let mut steps = vec![Step::Alter(OPTIONAL_FUNCTIONS.as_str())];
         steps.extend(SCHEDULING.into_iter().filter(|_| self.scheduling));
         steps.extend(self.timers.then_some(TIMERS));
         steps

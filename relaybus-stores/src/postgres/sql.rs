@@ -36,11 +36,14 @@ pub(super) struct Names {
 
 /// Maps each placeholder in the SQL templates to the name of its table, sequence or function. The store's configured
 /// table prefix (`relaybus_` by default) is put in front of each name.
-const TABLES: [(&str, &str); 22] = [
+const TABLES: [(&str, &str); 25] = [
     ("timers", "timers"),
     ("complete", "complete"),
     ("complete_by_id", "complete_by_id"),
     ("complete_by_ids", "complete_by_ids"),
+    ("complete_v2", "complete_v2"),
+    ("complete_by_id_v2", "complete_by_id_v2"),
+    ("complete_by_ids_v2", "complete_by_ids_v2"),
     ("rate_limits", "rate_limits"),
     ("subscriptions", "subscriptions"),
     ("subscriptions_version", "subscriptions_version"),
@@ -277,6 +280,8 @@ statements! {
         open_sessions;
         vacuum_holder;
         lock_holders;
+        write_freeze;
+        renewed_session;
         all_pauses;
         records;
         put_reports;
@@ -303,6 +308,7 @@ statements! {
         raise_minimum_reader;
         row_security;
         lagging_sequences;
+        all_lagging_sequences = lagging_sequences + thorough;
         advance_sequence;
         subscriptions_version;
         advance_version;

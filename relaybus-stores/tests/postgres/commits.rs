@@ -116,7 +116,7 @@ async fn a_function_that_is_withdrawn_during_an_attempt_costs_no_attempt() {
         run(format!("GRANT ALL ON {name}.totals TO {role}")).await;
         publish(&bus, 6, 2, |number| number % 2).await;
         let withdraw = withdraw
-            .replace('@', &format!("{name}.relaybus_{function}"))
+            .replace('@', &format!("{name}.relaybus_{function}_v2"))
             .replace('#', &role);
         *totals.on_call.lock().unwrap() = Some(Box::new(move || {
             let runtime = || tokio::runtime::Runtime::new().unwrap();

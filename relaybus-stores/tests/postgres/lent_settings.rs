@@ -264,3 +264,25 @@ fn the_manual_lists_every_difference() {
         assert!(section.contains(&format!("`{name}`")), "{name}");
     }
 }
+
+#[tokio::test]
+async fn the_timeout_of_the_bus_replaces_a_stricter_one_of_the_connection() {
+    let schema = Schema::new();
+    let name = match kit::connect().await.server_version_num() {
+        Some(170_000..) => "transaction_timeout",
+        _ => "statement_timeout",
+    };
+    let options = kit::options().options([(name, "1s")]);
+    let pool = PgPool::connect_lazy_with(options.clone());
+    let mut budgeted = relaybus::store::TransactionOptions::default();
+    budgeted.budget = Some(Duration::from_secs(30));
+    for builder in [
+        PostgresStore::with_options(options),
+        PostgresStore::with_pool(pool),
+    ] {
+        let store = builder.schema(&schema.name).build().unwrap();
+        let mut tx = store.begin(&budgeted).await.unwrap();
+        let slow = sqlx::raw_sql("SELECT pg_sleep(1.2)");
+        slow.execute(tx.connection()).await.unwrap();
+    }
+}

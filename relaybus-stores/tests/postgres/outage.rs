@@ -170,6 +170,26 @@ impl Server {
         self.options().connect().await.unwrap()
     }
 
+    pub async fn run(&self, statements: &'static str) {
+        sqlx::raw_sql(statements)
+            .execute(&mut self.connect().await)
+            .await
+            .unwrap();
+    }
+
+    /// The single value of `query`, as text.
+    pub async fn value(&self, query: &str) -> String {
+        sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT ({query})::text")))
+            .fetch_one(&mut self.connect().await)
+            .await
+            .unwrap()
+    }
+
+    pub async fn until_a_session_is_open(&self) {
+        let is_open = async || self.value("SELECT count(*) FROM relaybus_sessions").await != "0";
+        relaybus_servers::wait::until("a session is open", is_open).await;
+    }
+
     /// Changes settings of the running server.
     pub async fn set(&self, settings: &[(&str, Option<&str>)]) {
         let options = self.options().options([

@@ -22,7 +22,7 @@ const SHOW_PLANS: &str = "LOAD 'auto_explain'; SET LOCAL auto_explain.log_min_du
 /// Only the text of `append_usual` contains this.
 const USUAL_PUBLISH: &str = "WHERE CASE WHEN pg_advisory_xact_lock";
 /// The generic plans of the completions by primary key. A custom plan would show the ids.
-const BY_PRIMARY_KEY: [&str; 2] = ["Index Cond: (d.id = $4)", "Index Cond: (d.id = ANY ($4))"];
+const BY_PRIMARY_KEY: [&str; 2] = ["Index Cond: (d.id = $5)", "Index Cond: (d.id = ANY ($5))"];
 
 /// New events with this key, stored by the server's clock.
 fn usual(from: u64, count: u64, key: impl Fn(u64) -> String) -> AppendBatch {

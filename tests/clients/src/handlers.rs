@@ -201,7 +201,7 @@ pub async fn run<C: Client>(
         }
         Act::LoseFunctions => {
             let remove =
-                sqlx_0_9::raw_sql("DROP FUNCTION relaybus_complete, relaybus_complete_by_id");
+                sqlx_0_9::raw_sql("DROP FUNCTION relaybus_complete_v2, relaybus_complete_by_id_v2");
             remove.execute(&script.direct).await?;
         }
         Act::AbandonNested => C::abandon_nested(tx, &effect(-1)).await?,

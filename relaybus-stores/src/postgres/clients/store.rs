@@ -6,25 +6,22 @@ use std::sync::Arc;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
-use relaybus::store::subscriptions::Versioned;
 use relaybus::store::{
-    AppendBatch, Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf,
-    Settled, StoreFault, StoreTransaction, TransactionOptions, TypeRef, forward_store,
+    Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf, Settled,
+    StoreFault, StoreTransaction, TransactionOptions, TypeRef, forward_store,
 };
 use sqlx::Row;
 
 use super::pool::PgClientPool;
 use super::transaction::ClientTransaction;
-use crate::postgres::connection::commit::{CHECK_MARKER, check};
+use crate::postgres::connection::commit::may_complete;
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::PoolQuotas;
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::fault_of_code;
 use crate::postgres::schema::name::CURRENT_SCHEMA;
 use crate::postgres::settle::complete::complete_and_commit;
-use crate::postgres::{
-    PgClient, PgColumn, PgHandle, PgValue, PostgreSql, PostgresSession, PostgresStore,
-};
+use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
 
 /// A [`PostgresStore`] that opens its transactions on another client's pool. Create it with
 /// [`PostgresStore::transactions_on`].
@@ -163,19 +160,8 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
     async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
         let inner = &self.store.inner;
         self.store.with_address(inner.detect_pooler().await)?;
-        let share = match options.completes {
-            true => Some(self.shares.handler().await?),
-            false => None,
-        };
+        let share = self.shares.transaction(options).await?;
         ClientTransaction::begin(inner, self.pool.clone(), options, share).await
-    }
-
-    async fn subscriptions_in<'c>(
-        &'c self,
-        handle: PgHandle<'c>,
-        batch: &'c AppendBatch,
-    ) -> Result<Option<Versioned>> {
-        self.store.subscriptions_in(handle, batch).await
     }
 
     async fn complete_in(
@@ -186,7 +172,9 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
     ) -> Result<Settled> {
         // Check first that the transaction is still open. Outside a transaction, a pooler could send the protocol
         // messages of the completion to different server sessions.
-        check(transaction, CHECK_MARKER).await?;
+        if !may_complete(transaction, &completed.lease).await? {
+            return Ok(Settled::Lost);
+        }
         let inner = &self.store.inner;
         inner
             .complete_in(transaction.handle(), completed, now)

@@ -21,7 +21,7 @@ use super::pool::PgClientPool;
 use crate::lent::Registered;
 use crate::postgres::background::run_to_completion;
 use crate::postgres::connection::commit::{
-    CHECK_MARKER, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
+    CHECK_MARKER, Chain, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
 };
 use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
 use crate::postgres::connection::shares::PoolPermit;
@@ -49,8 +49,8 @@ impl<P: PgClientPool> ClientTransaction<P> {
         let settings =
             settings_text(options, inner.link.server().version) + &inner.liveness_settings("LOCAL");
         let modes = isolation_text(options).trim();
-        let chain =
-            (inner.builder.chains == Some(true)).then(|| format!("BEGIN {modes}; {settings}"));
+        let chain = (inner.builder.chains == Some(true))
+            .then(|| Chain::new(format!("BEGIN {modes}; {settings}"), None));
         let begun =
             run_to_completion(async move { pool.begin_transaction(modes, &settings).await }).await;
         let begun = begun.ok_or_else(runtime_ended)?;

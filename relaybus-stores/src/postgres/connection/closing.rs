@@ -69,10 +69,8 @@ impl Inner {
         }
         let mut request: TurnRequest<'_> = request.clone();
         request.claim = None;
-        let mut turn: Turn = self
-            .turn(session, &request)
-            .await
-            .inspect_err(|error| self.note_end(error))?;
+        let turn = self.turn(session, &request).await;
+        let mut turn = self.unless_lost(session, turn)?;
         if session.in_flight.held.is_empty() {
             turn.look_again = Some(Duration::ZERO);
         }

@@ -17,20 +17,24 @@
 //! | --- | --- | --- |
 //! | `TransactionState::call_in_progress` | Before the commit | A call of the store that was dropped halfway |
 //! | The marker, in [`CHECK_MARKER`] or in the completion | In the commit message, unless a publish has just checked it | A transaction that has ended, or has failed and would report a successful `COMMIT` |
-//! | The fencing token, in the completion | In the commit message | A lost lease |
+//! | The fencing token, in the completion | In the commit message | A lost lease, or a failover since the claim |
 //! | [`NO_SAVEPOINT`] | After the first shared event, and in the commit message | An event that rolled back to an earlier event's savepoint |
 //! | [`FORBID_COMMIT`] | From the first shared event to the commit message | A handler's own `COMMIT` |
 //! | A guarded session (see `pooled_transaction`), or else [`CHECK_MARKER`] after each shared event | Throughout | Later events whose writes would commit by themselves after an early end |
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use relaybus::Error;
-use relaybus::store::{CommitError, LeftSavepoint, StoreTransaction, TransactionOptions};
+use relaybus::store::{CommitError, Lease, LeftSavepoint, StoreTransaction, TransactionOptions};
 
 use super::handle::{RunError, TransactionState};
 use super::pooled_transaction::UNGUARD;
+use super::pooler::ServerLink;
 use super::read_only::Uncommitted;
 use super::shares::PoolPermit;
+use super::timeline::{self, Timeline};
+use crate::postgres::background::{elapsed_since, instant};
 use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
@@ -54,13 +58,44 @@ const IN_SAVEPOINT: &str = "25001";
 /// at `BEGIN`: the declaration takes a snapshot, after which a handler could no longer set the isolation level.
 const FORBID_COMMIT: &str = "DECLARE relaybus_shared CURSOR WITH HOLD FOR SELECT current_setting('relaybus.transaction_has_ended')";
 const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
+/// How long a guarded chain may override the read-only default, and with it an operator's write freeze.
+const MAX_OVERRIDE: Duration = Duration::from_millis(400);
+
+/// The statements that begin the transaction for a handler's next delivery, right after the `COMMIT`.
+pub(crate) struct Chain {
+    begin: String,
+    /// On a guarded connection, `begin` says `READ WRITE`. These statements obey the server's default instead, but cost
+    /// an empty transaction.
+    reguard: Option<String>,
+    guarded_at: Instant,
+}
+
+impl Chain {
+    pub(crate) fn new(begin: String, reguard: Option<String>) -> Self {
+        Self {
+            begin,
+            reguard,
+            guarded_at: instant(),
+        }
+    }
+
+    /// Returns the next statements, and whether the guard must be removed before them.
+    fn next_begin(&mut self) -> (&str, bool) {
+        match &self.reguard {
+            Some(reguard) if elapsed_since(self.guarded_at) >= MAX_OVERRIDE => {
+                self.guarded_at = instant();
+                (reguard, true)
+            }
+            _ => (&self.begin, false),
+        }
+    }
+}
 
 /// The state of a transaction that the store has opened, apart from its connection. It holds a handler's permit to use
 /// a pool connection, so declare it after the connection: the permit is then dropped only after the connection.
 pub(crate) struct CommitState {
-    /// The statements that begin the transaction for the handler's next delivery. They are sent right after the
-    /// `COMMIT`, on the same connection. `None` if transactions are not chained.
-    chain: Option<String>,
+    /// `None` if transactions are not chained.
+    chain: Option<Chain>,
     /// Whether the store has made the connection read-only outside this transaction. If the application ends the
     /// transaction itself, its later writes then fail instead of committing one by one.
     pub(crate) is_guarded: bool,
@@ -69,6 +104,7 @@ pub(crate) struct CommitState {
     is_shared: bool,
     pub(crate) flags: TransactionState,
     wakeups: Arc<Wakeups>,
+    link: Arc<ServerLink>,
     end: Uncommitted,
     /// The permit to use one of the pool connections that are allotted to handlers. `None` for any other transaction.
     pub(super) share: Option<PoolPermit>,
@@ -78,7 +114,7 @@ impl CommitState {
     pub(crate) fn new(
         store: &Inner,
         options: &TransactionOptions,
-        chain: Option<String>,
+        chain: Option<Chain>,
         is_guarded: bool,
         share: Option<PoolPermit>,
     ) -> Self {
@@ -88,6 +124,7 @@ impl CommitState {
             is_shared: false,
             flags: TransactionState::new(&store.own_locks, options.budget),
             wakeups: Arc::clone(&store.wakeups),
+            link: Arc::clone(&store.link),
             end: Uncommitted(Some(Arc::clone(&store.link))),
             share,
         }
@@ -152,12 +189,25 @@ pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<()
     }
 }
 
+/// Checks that the transaction is still open, and returns whether it runs on the timeline of `lease`.
+pub(crate) async fn may_complete<T: Commits>(
+    transaction: &mut T,
+    lease: &Lease,
+) -> Result<bool, Error> {
+    let timeline = transaction.state().link.timelines.of(lease);
+    let column = timeline.map(Timeline::check).unwrap_or_default();
+    match check(transaction, &format!("{CHECK_MARKER}{column}")).await {
+        Err(Error::LeaseLost) => Ok(false),
+        checked => checked.map(|()| true),
+    }
+}
+
 /// Runs SQL checks of the transaction in a round trip of their own, and records whether the connection was lost.
 pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), Error> {
     transaction.run(checks).await.map_err(|error| {
-        let flags = &mut transaction.state().flags;
-        flags.lost |= error.is_connection_lost();
-        failure(error, "use a transaction", flags)
+        let state = transaction.state();
+        state.flags.lost |= error.is_connection_lost();
+        failure(error, "use a transaction", state)
     })
 }
 
@@ -174,12 +224,13 @@ pub(crate) async fn commit_after<T: Commits>(
     if state.flags.call_in_progress {
         return Err(CommitError::RolledBack(unusable()));
     }
-    let chain = state.chain.take().filter(|_| wants_chain);
+    let mut chain = state.chain.take().filter(|_| wants_chain);
+    let (begin, unguards) = chain.as_mut().map(Chain::next_begin).unzip();
     let checks = [
         completion.or((!state.flags.is_verified).then_some(CHECK_MARKER)),
         (state.is_shared && T::REUSES_SAVEPOINTS).then_some(NO_SAVEPOINT),
         state.is_shared.then_some(ALLOW_COMMIT),
-        (state.is_guarded && chain.is_none()).then_some(UNGUARD),
+        unguards.unwrap_or(state.is_guarded).then_some(UNGUARD),
     ];
     let before: Vec<&str> = checks.into_iter().flatten().collect();
     // The client library does not notice this `COMMIT` and still expects an open transaction, so begin a new one. `AND
@@ -187,7 +238,7 @@ pub(crate) async fn commit_after<T: Commits>(
     // stays empty. A guarded connection may be kept for another caller (see `reuse`), whose transaction would in turn
     // inherit that level through the `AND CHAIN` in `GUARD`. So a guarded connection gets a plain `BEGIN`, which uses
     // the default level.
-    let from_commit: &[&str] = match &chain {
+    let from_commit: &[&str] = match begin {
         Some(begin) => &["COMMIT", begin],
         None if state.is_guarded => &["COMMIT", "BEGIN"],
         None => &["COMMIT AND CHAIN"],
@@ -200,7 +251,7 @@ pub(crate) async fn commit_after<T: Commits>(
             let what = completion.map_or("commit a transaction", |_| COMPLETING);
             let error = match store.filter(|store| store.is_function_rejected(&error)) {
                 Some(store) => store.stop_calling_functions(error),
-                None => failure(error, what, &state.flags),
+                None => failure(error, what, state),
             };
             // The failed transaction may still lock the deliveries that it tried to complete. Roll back now, because
             // the caller may inspect or update those deliveries next.
@@ -221,11 +272,22 @@ pub(crate) async fn commit_after<T: Commits>(
     Ok(None)
 }
 
-fn failure(error: RunError, what: &str, flags: &TransactionState) -> Error {
+fn failure(error: RunError, what: &str, state: &CommitState) -> Error {
+    let names = |name: &str| {
+        std::iter::successors(Some(error.source()), |cause| cause.source())
+            .any(|cause| cause.to_string().contains(name))
+    };
     match error.code().as_deref() {
         Some(LEASE_LOST) => Error::LeaseLost,
+        _ if names(timeline::HAS_CHANGED) => Error::LeaseLost,
+        // The handlers' pool may have another role than the session. The attempt does not count.
+        Some(code) if timeline::is_denial(code) && names(timeline::FUNCTION) => {
+            state.link.timelines.stop();
+            let message = format!("could not {what}, because the server's timeline is unreadable");
+            Error::store_retryable(message, error.into_source())
+        }
         Some(IN_SAVEPOINT) => Error::transaction_ended(Some(Box::new(LeftSavepoint))),
-        _ => error.into_error_within(what, flags.budget),
+        _ => error.into_error_within(what, state.flags.budget),
     }
 }
 

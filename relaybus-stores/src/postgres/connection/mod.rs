@@ -24,6 +24,7 @@ pub(super) mod second_connection;
 pub(super) mod session_connection;
 pub(super) mod shares;
 pub(super) mod spare;
+pub(super) mod timeline;
 mod tls;
 pub(super) mod transaction;
 pub(super) mod values;

@@ -23,6 +23,7 @@ use sqlx::{ConnectOptions, Connection, Row};
 use tokio::sync::OnceCell;
 
 use super::read_only::ReadOnly;
+use super::timeline::TimelineChecks;
 use crate::postgres::background::{SERVER_TIMEOUT, timed_out, timeout};
 use crate::postgres::error::sqlstate;
 
@@ -93,6 +94,7 @@ pub(crate) struct ServerLink {
     /// Whether row-level security applied to the store's tables at the last check.
     has_row_security: AtomicBool,
     pub(crate) read_only: ReadOnly,
+    pub(crate) timelines: TimelineChecks,
     /// Whether the store's own pools close each connection after its use. Set once the application has closed the pool
     /// that it supplied, so that the store leaves no connection open.
     pub(crate) closes_on_release: AtomicBool,
@@ -107,6 +109,7 @@ impl ServerLink {
             opened: AtomicU64::new(0),
             has_row_security: AtomicBool::new(false),
             read_only: ReadOnly::default(),
+            timelines: TimelineChecks::default(),
             closes_on_release: AtomicBool::new(false),
         }
     }

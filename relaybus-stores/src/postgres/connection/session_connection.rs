@@ -5,18 +5,21 @@
 //! server may still run the old statement. That is harmless, because a session numbers its statements, and one with an
 //! outdated number cannot claim or settle deliveries, move lanes or update the session's row. It may still delete
 //! completed deliveries, but only under their fencing tokens.
+//!
+//! A session's connection also runs nothing on a server with another timeline: see `lease/failover`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row};
 
 use super::login::CurrentOptions;
 use super::pooler::{ServerLink, adapt_options};
+use super::timeline::{Timeline, WAL_FILE, is_denial};
 use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, timed_out, timeout};
 use crate::postgres::encoding::args::{Binds, cache_tid_types, query};
-use crate::postgres::error::{is_stale_plan, needs_new_connection};
+use crate::postgres::error::{is_stale_plan, needs_new_connection, sqlstate};
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
 
@@ -48,6 +51,18 @@ pub(crate) struct SessionConnection {
     /// Set whenever a connection is opened. The server may have restarted or failed over in the meantime, so the next
     /// dispatch cycle discards the session's low-water marks, and clears this flag.
     pub(crate) is_new: bool,
+    fence: Fence,
+}
+
+/// The timelines on which a connection may run statements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fence {
+    Any,
+    /// The one that it finds first.
+    First,
+    Only(Timeline),
+    /// None, because it has found a second one.
+    FailedOver,
 }
 
 impl SessionConnection {
@@ -64,6 +79,25 @@ impl SessionConnection {
             link,
             in_transaction: false,
             is_new: false,
+            fence: Fence::Any,
+        }
+    }
+
+    /// Makes every statement fail once the server's timeline has changed.
+    pub(crate) fn on_one_timeline(mut self) -> Self {
+        self.fence = Fence::First;
+        self
+    }
+
+    pub(crate) fn has_failed_over(&self) -> bool {
+        self.fence == Fence::FailedOver
+    }
+
+    /// The epoch for the tokens of the session that has drawn `number` on this connection.
+    pub(crate) fn epoch(&self, number: i64) -> i64 {
+        match self.fence {
+            Fence::Only(timeline) => timeline.epoch(number),
+            _ => number,
         }
     }
 
@@ -109,29 +143,41 @@ impl SessionConnection {
         let query = query(statement, binds).persistent(self.link.features().prepared);
         // Behind a pooler, startup settings do not work, so the statement runs in a transaction that sets them.
         let begin = (!self.in_transaction && !self.link.features().settings).then(|| self.begin());
+        let limit = self.client_timeout();
         let all = async {
             let Some(begin) = begin else {
-                return query.fetch_all(&mut connection).await;
+                return Ok(query.fetch_all(&mut connection).await);
             };
-            sqlx::raw_sql(AssertSqlSafe(begin))
-                .execute(&mut connection)
-                .await?;
+            self.enter(&mut connection, Some(&begin)).await?;
             let result = query.fetch_all(&mut connection).await;
             let end = if result.is_ok() { "COMMIT" } else { "ROLLBACK" };
             let ended = sqlx::raw_sql(end).execute(&mut connection).await;
-            result.and_then(|rows| ended.map(|_| rows))
+            Ok(result.and_then(|rows| ended.map(|_| rows)))
         };
         // If the future is dropped here, it drops the connection too, so no later statement can read this response.
-        let result = timeout(self.client_timeout(), all)
+        let result = timeout(limit, all)
             .await
-            .unwrap_or_else(timed_out);
+            .unwrap_or_else(|| Ok::<_, sqlx::Error>(timed_out()))?;
         self.give_back(connection, result)
     }
 
     /// Runs `BEGIN`, `COMMIT` or `ROLLBACK`, and records whether a transaction is open.
     pub(crate) async fn run(&mut self, text: &'static str) -> sqlx::Result<()> {
         self.in_transaction = text.starts_with("BEGIN");
-        self.set(text).await
+        if !self.in_transaction || self.link.features().settings {
+            return self.set(text).await;
+        }
+        // If no connection can be opened, the next statement must begin a transaction of its own, with its check.
+        self.in_transaction = false;
+        let mut connection = self.take().await?;
+        let entered = timeout(
+            self.client_timeout(),
+            self.enter(&mut connection, Some(text)),
+        )
+        .await;
+        entered.unwrap_or_else(timed_out)?;
+        self.in_transaction = true;
+        self.give_back(connection, Ok(()))
     }
 
     /// Runs SQL without parameters, such as `SET LOCAL`. To begin or end a transaction, use `run` instead, which
@@ -177,13 +223,65 @@ impl SessionConnection {
             .unwrap_or_else(timed_out)
     }
 
-    async fn open(&self) -> sqlx::Result<PgConnection> {
+    async fn open(&mut self) -> sqlx::Result<PgConnection> {
         let mut connection = self.options().connect().await?;
         self.link.note_opened();
         if !self.link.features().prepared {
             cache_tid_types(&mut connection).await?;
         }
+        // Behind a pooler, the next `BEGIN` makes the check, unless a dropped future has left a transaction unfinished.
+        if self.link.features().settings || self.in_transaction {
+            self.enter(&mut connection, None).await?;
+        }
         Ok(connection)
+    }
+
+    /// Sends `begin`, if given, and compares the timeline in the same message. After an error, the caller must drop the
+    /// connection.
+    async fn enter(
+        &mut self,
+        connection: &mut PgConnection,
+        begin: Option<&str>,
+    ) -> sqlx::Result<()> {
+        let mut rollback = "";
+        if self.fence != Fence::Any && self.link.timelines.are_on() {
+            let text = format!("{}; SELECT {WAL_FILE}", begin.unwrap_or_default());
+            match sqlx::raw_sql(AssertSqlSafe(text))
+                .fetch_all(&mut *connection)
+                .await
+            {
+                Ok(rows) => return self.compare(rows.first()),
+                Err(error) if sqlstate(&error).is_some_and(|code| is_denial(&code)) => {
+                    self.link.timelines.stop();
+                    rollback = "ROLLBACK; ";
+                }
+                Err(error) => {
+                    self.link.inspect_error(&error);
+                    return Err(error);
+                }
+            }
+        }
+        if let Some(begin) = begin {
+            sqlx::raw_sql(AssertSqlSafe(format!("{rollback}{begin}")))
+                .execute(connection)
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, wal_file: Option<&PgRow>) -> sqlx::Result<()> {
+        match wal_file.and_then(|row| Timeline::parse(row.try_get(0).ok()?)) {
+            None => self.link.timelines.stop(),
+            Some(found) if self.fence == Fence::First => self.fence = Fence::Only(found),
+            Some(found) if self.fence == Fence::Only(found) => {}
+            Some(_) => {
+                self.fence = Fence::FailedOver;
+                return Err(sqlx::Error::Protocol(
+                    "the server has failed over".to_owned(),
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn give_back<T>(

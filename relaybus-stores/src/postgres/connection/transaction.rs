@@ -28,7 +28,7 @@ use sqlx::{AssertSqlSafe, Connection};
 use super::checkout::Checkout;
 pub(crate) use super::commit::unusable;
 use super::commit::{
-    CHECK_MARKER, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
+    CHECK_MARKER, Chain, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
 };
 use super::handle::{Kind, PgHandle, PostgreSql, RunError};
 use super::pooled_transaction::{GUARD, PooledTransaction};
@@ -101,11 +101,7 @@ impl Lends<PgTransaction> for PostgreSql {}
 impl Inner {
     pub(crate) async fn begin(&self, options: &TransactionOptions) -> Result<PgTransaction> {
         self.detect_pooler().await?;
-        let share = if options.completes {
-            Some(self.shares.handler().await?)
-        } else {
-            None
-        };
+        let share = self.shares.transaction(options).await?;
         // A *guarded* connection is read-only outside this transaction, so that writes fail instead of autocommitting
         // if the application ends the transaction early. That is safe only if the store has the server session to
         // itself: on its own pool, and not behind a connection pooler.
@@ -113,17 +109,25 @@ impl Inner {
         let modes = isolation_text(options);
         let settings = settings_text(options, self.link.server().version);
         let (pooled, chain) = if is_guarded {
-            // `chain` begins the transaction for the handler's next delivery, right after this one commits.
-            // `READ WRITE` overrides the read-only default that the store sets on the connection. That is safe, because
-            // the commit has just completed a delivery, which proves that the connection may write.
-            let chain = format!("BEGIN READ WRITE{modes}; {settings}");
-            (self.begin_guarded(modes, &settings).await?, chain)
+            let text = match modes {
+                "" => format!("{GUARD}; {settings}"),
+                _ => format!("{GUARD}; SET TRANSACTION{modes}; {settings}"),
+            };
+            // `READ WRITE` overrides the read-only default that the store sets on the connection.
+            let chain = Chain::new(
+                format!("BEGIN READ WRITE{modes}; {settings}"),
+                Some(format!("BEGIN; {text}")),
+            );
+            (self.begin_guarded(&text).await?, chain)
         } else {
             let begin = format!(
                 "BEGIN{modes}; {settings}{}",
                 self.liveness_settings("LOCAL")
             );
-            (self.begin_on_pool(begin.clone(), false).await?, begin)
+            (
+                self.begin_on_pool(begin.clone(), false).await?,
+                Chain::new(begin, None),
+            )
         };
         let chains = self.builder.chains.unwrap_or(self.owns_pool);
         let chain = chains.then_some(chain);
@@ -134,18 +138,10 @@ impl Inner {
         })
     }
 
-    async fn begin_guarded(
-        &self,
-        modes: &str,
-        settings: &str,
-    ) -> Result<Checkout<PooledTransaction>> {
-        let text = match modes {
-            "" => format!("{GUARD}; {settings}"),
-            _ => format!("{GUARD}; SET TRANSACTION{modes}; {settings}"),
-        };
+    async fn begin_guarded(&self, text: &str) -> Result<Checkout<PooledTransaction>> {
         if let Some(mut pooled) = self.kept.take() {
             pooled.is_empty = false;
-            let sent = sqlx::raw_sql(AssertSqlSafe(text.as_str()));
+            let sent = sqlx::raw_sql(AssertSqlSafe(text));
             if sent.execute(&mut **pooled.transaction).await.is_ok() {
                 return Ok(pooled);
             }
@@ -203,6 +199,8 @@ pub(crate) fn settings_text(options: &TransactionOptions, version: u32) -> Strin
         set("statement_timeout", &millis);
         set("idle_in_transaction_session_timeout", &millis);
         if version >= TRANSACTION_TIMEOUT_SINCE {
+            // The timer of a role's timeout has run since `BEGIN`, and only zero stops it.
+            set("transaction_timeout", "0");
             set("transaction_timeout", &millis);
         }
     }
@@ -271,7 +269,7 @@ impl StoreTransaction for PgTransaction {
     async fn rollback(self) -> Result<()> {
         // If sqlx has ended the transaction early, a guarded connection has rejected any later write with a confusing
         // "read-only" error, so log the real cause. Skip the warning for a handler's transaction, because the bus
-        // itself reports when such a transaction ends early. Only a handler's transaction has a pool permit (`share`).
+        // itself reports when such a transaction ends early. The application's transactions have no pool permit (`share`).
         if self.state.is_guarded && self.state.share.is_none() && !self.is_in_transaction() {
             tracing::warn!(
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
@@ -336,6 +334,9 @@ mod tests {
                 "{MARK}; SET LOCAL statement_timeout = 1500; SET LOCAL idle_in_transaction_session_timeout = 1500"
             )
         );
-        assert!(settings_text(&options, 17).ends_with("; SET LOCAL transaction_timeout = 1500"));
+        assert!(
+            settings_text(&options, 17)
+                .ends_with("transaction_timeout = 0; SET LOCAL transaction_timeout = 1500")
+        );
     }
 }

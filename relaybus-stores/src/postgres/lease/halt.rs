@@ -20,14 +20,6 @@ use crate::postgres::inner::Inner;
 const ATTEMPTS: usize = 5;
 
 impl Inner {
-    /// If `error` shows that the session was taken over, stops counting it among the sessions that need the liveness
-    /// lock.
-    pub(crate) fn note_end(&self, error: &Error) {
-        if matches!(error, Error::SessionLost) {
-            self.wakeups.liveness_lock.closed();
-        }
-    }
-
     /// Publishes the session's status to other workers, by writing it to the session's row. The status is the key of
     /// its liveness lock, whether it asks for more lanes (`wants`), and which of its handlers have no slot to spare.
     ///

@@ -2,6 +2,7 @@
 //!
 //! A session whose lease has expired continues to work until another worker takes it over (`takeover`).
 
+mod failover;
 pub(super) mod halt;
 pub(super) mod lanes;
 pub(super) mod liveness_lock;
@@ -72,8 +73,11 @@ impl Inner {
             .collect();
         handlers.sort_by_key(|own| own.id);
         let timeout = (request.lease / 3).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
-        let connection =
-            SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.link));
+        let mut connection =
+            SessionConnection::new(self.login.clone(), timeout, Arc::clone(&self.link))
+                .on_one_timeline();
+        self.release_failed_over(&mut connection, request.now)
+            .await?;
         let mut session = PostgresSession::new(request.owner.clone(), connection, handlers);
         session.listener = self.wakeups.listeners.add(request);
         session.takeover.after_crash = request.after_crash.clone();
@@ -159,7 +163,9 @@ impl Inner {
                 .await?;
             if let Some(row) = rows.first() {
                 session.no = row.try_get_unchecked(0).map_err(failed)?;
-                session.epoch = row.try_get_unchecked(1).map_err(failed)?;
+                session.epoch = session
+                    .connection
+                    .epoch(row.try_get_unchecked(1).map_err(failed)?);
                 return Ok(());
             }
             let rows = session
@@ -202,18 +208,28 @@ impl Inner {
         session: &mut PostgresSession,
         now: Timestamp,
     ) -> Result<()> {
+        let ended = self.end_on_own_timeline(session, now).await;
+        match self.unless_lost(session, ended) {
+            Err(Error::SessionLost) => {
+                let mut connection =
+                    SessionConnection::new(self.login.clone(), MIN_TIMEOUT, Arc::clone(&self.link));
+                self.release_failed_over(&mut connection, now).await
+            }
+            ended => ended,
+        }
+    }
+
+    async fn end_on_own_timeline(
+        &self,
+        session: &mut PostgresSession,
+        now: Timestamp,
+    ) -> Result<()> {
         let failed = |error| store_error(CLOSING, error);
         if self.status_is_stale(session) {
             // Another worker may have halted the session, which advances the statement number in the session's row.
             // Writing the status catches up with that number, so that the closing statement is not rejected as
             // outdated.
-            match self.write_status(session, false).await {
-                Err(Error::SessionLost) => {
-                    self.wakeups.liveness_lock.closed();
-                    return Ok(());
-                }
-                written => written?,
-            }
+            self.write_status(session, false).await?;
         }
         let number = session.row.next_statement_number();
         session.connection.run(BEGIN).await.map_err(failed)?;

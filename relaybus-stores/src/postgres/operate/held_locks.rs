@@ -1,5 +1,7 @@
 //! Reports the transactions whose locks other database connections have been waiting for. Such a transaction's query
 //! text is never read, because it can contain the application's data.
+//!
+//! A read-only database is reported here too, because it stops the workers as a lock on the store's tables does.
 
 use relaybus::admin::words::{counted, printable, rough_span};
 use relaybus::store::operate::{Count, DatabaseProblem, Waiters};
@@ -17,7 +19,47 @@ pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<(Waiters, 
         &store.sql.lock_holders,
         Binds::default(),
     );
-    query.fetch(store, |row| lock_holder(row, now)).await
+    let mut found = query.fetch(store, |row| lock_holder(row, now)).await?;
+    // The check may read the store's tables, so it must not wait behind a lock on them.
+    if found
+        .iter()
+        .all(|(waiters, _)| *waiters != Waiters::Workers)
+    {
+        found.extend(
+            write_freeze(store, now)
+                .await?
+                .map(|problem| (Waiters::Workers, problem)),
+        );
+    }
+    Ok(found)
+}
+
+async fn write_freeze(store: &Inner, now: Timestamp) -> Result<Option<DatabaseProblem>> {
+    const CHECKING: &str = "check whether the database is read-only";
+    let query = AdminQuery::new(CHECKING, &store.sql.write_freeze, Binds::default());
+    let Some(problem) = query.fetch(store, read_only).await?.pop() else {
+        return Ok(None);
+    };
+    // The workers' role may override the setting.
+    let binds = Binds::default().bind("now", Time::from(now));
+    let query = AdminQuery::new(CHECKING, &store.sql.renewed_session, binds);
+    let renewed = query.fetch(store, |_| Ok(())).await?;
+    Ok(renewed.is_empty().then_some(problem))
+}
+
+fn read_only(row: &PgRow) -> sqlx::Result<DatabaseProblem> {
+    let fix = match row.try_get::<bool, _>(0)? {
+        true => format!(
+            "run `ALTER DATABASE {} RESET default_transaction_read_only` after `BEGIN READ WRITE`",
+            printable(row.try_get(1)?)
+        ),
+        false => "turn it off in the server's configuration, and reload that".to_owned(),
+    };
+    let detail = format!(
+        "`default_transaction_read_only` is on. Workers and publishers cannot continue, and workers can appear to be gone. \
+         To allow writes again, {fix}."
+    );
+    Ok(DatabaseProblem::new("The database is read-only", detail))
 }
 
 fn lock_holder(row: &PgRow, now: Timestamp) -> sqlx::Result<(Waiters, DatabaseProblem)> {

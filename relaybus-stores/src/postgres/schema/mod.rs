@@ -14,6 +14,8 @@ mod sequences;
 mod setup;
 mod upgrade;
 
+use std::sync::LazyLock;
+
 use super::sql::Names;
 use crate::revision::MINIMUM_READER;
 
@@ -197,10 +199,20 @@ pub(super) const REVISIONS: &[&[Step]] = &[
 pub(super) const DROP_REPLACED: &str =
     "DROP INDEX CONCURRENTLY IF EXISTS {schema}.{events_created}";
 
-/// The functions that complete deliveries by primary key: see `settle/complete`. They only save time, so they do not
-/// change the revision. The database stores their text, and no upgrade replaces that. Do not edit the file.
-pub(super) const COMPLETE_BY_ID: &str =
-    include_str!("../sql/complete_by_id_functions.sql").trim_ascii_end();
+/// The functions that complete deliveries by primary key, and the `_v2` variant of every completing function, which
+/// also compares the timeline: see `settle/complete`. They only save time, so they do not change the revision. The
+/// database stores their text, and no upgrade replaces that. Do not edit the files or the replacements.
+pub(super) static OPTIONAL_FUNCTIONS: LazyLock<String> = LazyLock::new(|| {
+    let general = include_str!("../sql/complete_function.sql").trim_ascii_end();
+    let by_id = include_str!("../sql/complete_by_id_functions.sql").trim_ascii_end();
+    // This follows the `DELETE`, so that a standby reports a rejected write.
+    let differs = "timeline <> ('x' || left(pg_walfile_name('0/1'), 8))::bit(32)::integer";
+    let variants = format!("{general};\n{by_id}")
+        .replace("}(handler_id", "_v2}(timeline integer, handler_id")
+        .replace("IF NOT FOUND", &format!("IF {differs} OR NOT FOUND"))
+        .replace("IF deleted <>", &format!("IF {differs} OR deleted <>"));
+    format!("{by_id};\n{variants}")
+});
 
 /// The objects for priorities, tenants and rate limits, which only `scheduling(true)` creates. They do not change the
 /// revision. Older publishers omit the columns, which puts their deliveries into the default queue.

@@ -3,7 +3,7 @@
 //!
 //! The bodies of the SQL functions contain the schema's name. After the schema is renamed or copied, they would use
 //! missing tables or those of the original. `setup` replaces such functions, and until then the store does not call
-//! them. `setup` also adds the functions that tables of release 0.5.0 and earlier lack.
+//! them. `setup` also adds the functions that tables of release 0.6.0 and earlier lack.
 
 use std::sync::atomic::Ordering;
 
@@ -11,17 +11,16 @@ use relaybus::__private::Escaped;
 use relaybus::Result;
 use sqlx::Row;
 
-use super::{COMPLETE_BY_ID, LOCK_TIMEOUT};
+use super::{LOCK_TIMEOUT, OPTIONAL_FUNCTIONS};
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 
 /// Selects the first schema of the connection's `search_path` that exists.
 pub(crate) const CURRENT_SCHEMA: &str = "SELECT current_schema()::text";
-const FUNCTIONS: [&str; 3] = [
+const FUNCTIONS: [&str; 2] = [
     include_str!("../sql/publish_function.sql"),
     include_str!("../sql/complete_function.sql"),
-    COMPLETE_BY_ID,
 ];
 
 /// The result of the statement `functions`.
@@ -30,8 +29,9 @@ struct Functions {
     may_complete: bool,
     /// Whether any function uses the tables of another schema.
     are_outdated: bool,
-    /// Whether a function of [`COMPLETE_BY_ID`] is missing, and this role owns the tables and can create it.
+    /// Whether one of [`OPTIONAL_FUNCTIONS`] is missing, and this role owns the tables and can create it.
     can_add: bool,
+    may_compare_timelines: bool,
 }
 
 impl Inner {
@@ -43,9 +43,10 @@ impl Inner {
         if repairs && (found.are_outdated || found.can_add) {
             let texts: &[&str] = match found.are_outdated {
                 true => &FUNCTIONS,
-                false => &[LOCK_TIMEOUT, COMPLETE_BY_ID],
+                false => &[LOCK_TIMEOUT],
             };
-            match self.create_functions(texts).await {
+            let texts = [texts, &[OPTIONAL_FUNCTIONS.as_str()]].concat();
+            match self.create_functions(&texts).await {
                 Ok(()) => found = self.functions().await?,
                 Err(error) => {
                     tracing::warn!(error = %Escaped(&error), "could not create or replace the store's SQL functions")
@@ -60,6 +61,8 @@ impl Inner {
                 Escaped(&self.names.table("publish"))
             );
         }
+        self.has_timeline_functions
+            .store(found.may_compare_timelines, Ordering::Relaxed);
         self.has_complete_function
             .store(found.may_complete && !found.are_outdated, Ordering::Relaxed);
         Ok(())
@@ -75,6 +78,7 @@ impl Inner {
                 may_complete: row.try_get(0)?,
                 are_outdated: row.try_get(1)?,
                 can_add: row.try_get(2)?,
+                may_compare_timelines: row.try_get(3)?,
             })
         });
         found.map_err(|error| store_error(LOOKING, error))

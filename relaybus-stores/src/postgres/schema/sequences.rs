@@ -6,6 +6,7 @@
 use relaybus::{Error, Result};
 use sqlx::Row;
 
+use crate::optional_steps::Goal;
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
@@ -14,12 +15,14 @@ const CHECKING: &str = "compare the sequences with the stored rows";
 
 impl Inner {
     /// Advances each sequence that is behind the stored rows. If the role lacks the privilege, the error contains the
-    /// `setval` statement for an operator to run. On a read-only connection, nothing is checked.
-    pub(crate) async fn advance_sequences(&self) -> Result<()> {
-        let lagging = match self
-            .fetch_with_retry(CHECKING, &self.sql.lagging_sequences)
-            .await
-        {
+    /// `setval` statement for an operator to run. On a read-only connection, nothing is checked. Only a complete setup
+    /// always scans the events.
+    pub(crate) async fn advance_sequences(&self, goal: Goal) -> Result<()> {
+        let statement = match goal {
+            Goal::Usable => &self.sql.lagging_sequences,
+            Goal::Complete => &self.sql.all_lagging_sequences,
+        };
+        let lagging = match self.fetch_with_retry(CHECKING, statement).await {
             // The check reads the tables, which a role that only publishes may not be allowed to do. Skip the check for
             // such a role, so that it can still start.
             Err(error) if lacks_a_privilege(&error) => return Ok(()),

@@ -44,7 +44,7 @@ impl Inner {
                 None => inner.existing_marker().await?,
             };
             inner.upgrade(marker.revision, goal).await?;
-            inner.advance_sequences().await?;
+            inner.advance_sequences(goal).await?;
             inner.detect_additions_and(true).await?;
             inner.check_tls().await?;
             inner.check_search_path().await
@@ -108,7 +108,7 @@ impl Inner {
         self.verify_timers().await?;
         self.check_tls().await?;
         self.check_search_path().await?;
-        self.advance_sequences().await?;
+        self.advance_sequences(Goal::Usable).await?;
         if self.has_history().await? {
             return Ok(());
         }

@@ -11,6 +11,10 @@
 //! latest due time, because a database that has lost its last transactions, as in a failover, gives their ids to new
 //! deliveries.
 //!
+//! Each function has a variant with the suffix `_v2`, which also compares the timeline (see `lease/failover`). The
+//! server then reads the timeline only once per connection, when it plans the comparison. If the schema lacks these
+//! variants, the message itself compares the timeline, which is much more expensive.
+//!
 //! No function may become a stored procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each
 //! distinct `CALL`.
 //!
@@ -40,6 +44,7 @@ use relaybus::{Error, Result};
 
 use crate::postgres::connection::commit::{Commits, commit_after};
 use crate::postgres::connection::handle::RunError;
+use crate::postgres::connection::timeline::Timeline;
 use crate::postgres::encoding::args::{Time, claims_column};
 use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
@@ -72,7 +77,7 @@ impl Inner {
         let is_late: bool = request.stored_since < late_before;
         let handler = self.claimed_handler(&first.handler).await?;
         let handler = handler.ok_or(Error::LeaseLost)?;
-        let claims = first.token.claims;
+        let (claims, timeline) = (first.token.claims, self.link.timelines.of(first));
         // Sort by id, the order in which deliveries are locked, to avoid deadlocks.
         leases.sort_unstable_by_key(|lease| lease.position);
         let is_usual: bool = !is_late && !self.builder.history;
@@ -80,12 +85,9 @@ impl Inner {
             && self.can_complete_by_id.load(Ordering::Relaxed)
             && leases.iter().all(|lease| lease.token.claims == claims)
         {
-            return Ok(Some(self.call_by_id(handler, claims, &leases)));
+            return Ok(Some(self.call_by_id(handler, claims, &leases, timeline)));
         }
-        let mut call = format!(
-            "SELECT {}({handler}::smallint",
-            self.names.table("complete")
-        );
+        let mut call = format!("{handler}::smallint");
         push_array(&mut call, &leases, |lease| lease.position);
         push_array(&mut call, &leases, |lease| Time::from(lease.due_at));
         push_array(&mut call, &leases, |lease| {
@@ -97,28 +99,48 @@ impl Inner {
             false => "NULL".to_owned(),
         };
         let (now, history) = (Time::from(request.now), self.builder.history);
-        Ok(Some(format!("{call}, '{now}', {late_before}, {history})")))
+        let arguments = format!("{call}, '{now}', {late_before}, {history}");
+        Ok(Some(self.call("complete", &arguments, timeline)))
     }
 
     /// Builds a call that completes deliveries by primary key. `claims` is the fencing token of them all.
-    fn call_by_id(&self, handler: i16, claims: i64, leases: &[&Lease]) -> String {
+    fn call_by_id(
+        &self,
+        handler: i16,
+        claims: i64,
+        leases: &[&Lease],
+        timeline: Option<Timeline>,
+    ) -> String {
         let due = leases.iter().map(|lease| lease.due_at);
         let last_due = Time::from(due.max().unwrap_or(Timestamp::EPOCH));
-        let fence = format!("{handler}, {}, '{last_due}'", claims_column(claims));
+        let mut arguments = format!("{handler}, {}, '{last_due}'", claims_column(claims));
         if let [lease] = leases {
-            let function = self.names.table("complete_by_id");
-            return format!("SELECT {function}({fence}, '{}')", lease.position);
+            let arguments = format!("{arguments}, '{}'", lease.position);
+            return self.call("complete_by_id", &arguments, timeline);
         }
-        let mut call = format!("SELECT {}({fence}", self.names.table("complete_by_ids"));
-        push_array(&mut call, leases, |lease| lease.position);
-        call + ")"
+        push_array(&mut arguments, leases, |lease| lease.position);
+        self.call("complete_by_ids", &arguments, timeline)
+    }
+
+    /// Builds a statement that calls `function`, and fails unless the server is on `timeline`.
+    fn call(&self, function: &str, arguments: &str, timeline: Option<Timeline>) -> String {
+        if let Some(Timeline(id)) = timeline
+            && self.has_timeline_functions.load(Ordering::Relaxed)
+        {
+            let function = self.names.table(&format!("{function}_v2"));
+            return format!("SELECT {function}({id}, {arguments})");
+        }
+        let check = timeline.map(Timeline::check).unwrap_or_default();
+        format!("SELECT {}({arguments}){check}", self.names.table(function))
     }
 
     /// Whether the server reports that one of the functions is missing (42883) or forbidden (42501). A handler's `SET ROLE`
     /// or a deferred trigger can cause the same codes, so the message must name the function, as it does in every language.
     pub(crate) fn is_function_rejected(&self, error: &RunError) -> bool {
         let is_function = |word: &str| {
-            let name = word.strip_prefix(&self.names.prefix);
+            let name = word
+                .trim_end_matches("_v2")
+                .strip_prefix(&self.names.prefix);
             matches!(
                 name,
                 Some("complete" | "complete_by_id" | "complete_by_ids")

@@ -129,15 +129,19 @@ FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) 
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
 -- name: functions
--- Returns three things: whether this role may call the function `complete`; whether one of the store's functions refers
--- to the tables of another schema, as it does after its schema was renamed or copied; and whether this role should
--- create the functions that complete by id. Only the tables' owner should, because it could not replace another's.
+-- Returns four things: whether this role may call the function `complete`; whether one of the store's functions refers
+-- to the tables of another schema, as it does after its schema was renamed or copied; whether this role should create
+-- the optional functions; and whether it may call those that compare the timeline. Only the tables' owner should create
+-- functions, because it could not replace another's.
 SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false),
-  EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{complete_by_id}'), to_regproc('{publish}'))
+  EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{complete_by_id}'), to_regproc('{complete_v2}'), to_regproc('{publish}'))
     AND strpos(prosrc, '{deliveries}') = 0),
-  (to_regproc('{complete_by_id}') IS NULL OR to_regproc('{complete_by_ids}') IS NULL) AND current_setting('transaction_read_only') = 'off'
+  (to_regproc('{complete_by_id}') IS NULL OR to_regproc('{complete_by_ids}') IS NULL OR bool_or(v2 IS NULL))
+    AND current_setting('transaction_read_only') = 'off'
     AND EXISTS (SELECT 1 FROM pg_class WHERE oid = to_regclass('{deliveries}')
-      AND pg_get_userbyid(relowner) = current_user AND has_schema_privilege(relnamespace, 'CREATE'))
+      AND pg_get_userbyid(relowner) = current_user AND has_schema_privilege(relnamespace, 'CREATE')),
+  bool_and(has_function_privilege(v2, 'EXECUTE') IS TRUE)
+FROM unnest(ARRAY[to_regproc('{complete_v2}'), to_regproc('{complete_by_id_v2}'), to_regproc('{complete_by_ids_v2}')]) v2
 
 -- name: settings
 SELECT name, value FROM {meta}

@@ -304,3 +304,14 @@ SELECT at, name, body FROM {reports} WHERE kind = :kind AND at >= :from AND at <
 
 -- name: delete_reports
 DELETE FROM {reports} WHERE kind = :kind AND at >= :from AND at < :to AND (:name::text IS NULL OR name = :name)
+
+-- name: write_freeze
+-- Returns a row if the primary or this database is read-only by default. A standby, or a setting of this role or
+-- connection, says nothing about the workers.
+SELECT source = 'database', quote_ident(current_database()) FROM pg_settings
+WHERE current_setting('transaction_read_only') = 'on' AND NOT pg_is_in_recovery()
+  AND name = 'default_transaction_read_only' AND source IN ('configuration file', 'command line', 'database')
+
+-- name: renewed_session
+-- Returns a row if a worker still renews its lease, which it does after a third of it.
+SELECT 1 FROM {sessions} WHERE lease_expires_at > :now::timestamptz + lease * interval '0.6 ms' LIMIT 1

@@ -31,19 +31,19 @@ WHERE c.relrowsecurity AND row_security_active(c.oid)
 -- Lists the store's sequences whose value is lower than a number that the stored rows already use, each with the
 -- highest number in use. A concurrent publish cannot cause a false result: the rows come from the statement's snapshot,
 -- and each sequence is read later, when it can only be higher. Finding the events' highest sequence number takes a full
--- scan. So the statement does that only if the sequence was never used, or if it is already behind the deliveries or
--- the sessions.
+-- scan. Without the part `thorough`, the statement does that only if the sequence was never used, or if it is already
+-- behind the deliveries or the sessions.
 WITH numbers AS MATERIALIZED (
   SELECT pg_sequence_last_value({numbers_literal}) AS last,
     greatest((SELECT max(id) FROM {deliveries}), (SELECT max(epoch) FROM {sessions})) AS used
   WHERE has_sequence_privilege({numbers_literal}, 'USAGE') AND current_setting('transaction_read_only') = 'off'
 ), highest AS MATERIALIZED (
-  SELECT greatest(used, (SELECT max(sequence) FROM {events})) AS used FROM numbers WHERE last IS NULL OR last < used
+  SELECT last, greatest(used, (SELECT max(sequence) FROM {events})) AS used FROM numbers{^thorough} WHERE last IS NULL OR last < used{/thorough}
 ), actions AS MATERIALIZED (
   SELECT s AS name FROM pg_get_serial_sequence('{actions}', 'number') s
   WHERE has_sequence_privilege(s, 'UPDATE') AND has_sequence_privilege(s, 'USAGE') AND current_setting('transaction_read_only') = 'off'
 )
-SELECT {numbers_literal}::text, used FROM highest WHERE used IS NOT NULL
+SELECT {numbers_literal}::text, used FROM highest WHERE coalesce(last, 0) < used
 UNION ALL
 SELECT name, used FROM actions, (SELECT max(number) AS used FROM {actions}) a WHERE coalesce(pg_sequence_last_value(name), 0) < used
 UNION ALL
