@@ -3,19 +3,24 @@
 //! **Invariant:** each committed set is replaced, cancelled or published, exactly once. One transaction deletes a timer and appends
 //! its event, and the store orders that transaction among the sets and cancels of the name: see `store::timers`.
 //!
+//! **Invariant:** a timer does not fire before an earlier one of its key that the pass has listed, unless that one is unreadable or
+//! the store rejects it.
+//!
 //! | Interleaving | Rule |
 //! | --- | --- |
 //! | A cancel or a set commits first | The take finds an empty timer, or one that is no longer due, or the new event. |
 //! | The firing commits first | The cancel finds nothing, and a set begins a new timer. |
 //! | Two buses fire, or a commit's response is lost | Only one transaction deletes the row. |
 //! | The application holds the event's key and then cancels, while the firing holds the row | The firing waits for a key only briefly, so it gives way before the database would abort the application. |
-//! | One timer cannot fire | Its page is halved until it stands alone. It is then *stuck*: later passes keep it out of their pages, and retry it singly. |
-//! | A key is always busy | A stuck timer first queues for the key, and only then takes its row, for which it never waits. |
-//! | Many timers are stuck | A pass limits its failures, and the next one continues the retries behind the last failure. |
+//! | A page cannot fire | The pass fires it key by key, and a key that fails timer by timer, without waiting for locks. |
+//! | A key is busy | The key is *blocked*: the pass skips its later timers, even if the key becomes free. |
+//! | The application or another bus holds a timer | Its key is blocked too. A transaction that has taken a later timer of that key rolls back. |
+//! | A key is always busy | At its end, the pass queues for a few busy keys. It takes the rows only when it has the key, and never waits for them. |
+//! | Many keys stay busy | If all those waits fail, the next pass queues for the keys behind them. |
 //! | Sets never leave the row free | The set that finds `max_wait` exceeded publishes the event itself. |
 //! | Another bus is firing the same page | This bus ends its pass. If a later pass finds that page still there, it continues behind it. |
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +30,7 @@ use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, TimerBody};
 use crate::error::{Error, ErrorInfo, Result};
 use crate::escaped::Escaped;
-use crate::event::EventType;
+use crate::event::{EventType, OrderingKey};
 use crate::observe::{Interest, PublishFinished, Stage};
 use crate::reports::MINUTE;
 use crate::store::timers::{StoredTimer, TimerQuery};
@@ -33,12 +38,13 @@ use crate::store::{AnyTransaction, AppendBatch, EventStore, StoreTransaction};
 
 const PAGE: usize = 100;
 const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
-const KEY_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many transactions may fail for one page. That isolates at least two timers.
-const MAX_PAGE_FAILURES: usize = 16;
-/// How many retries of stuck timers may fail in one pass.
-const MAX_FAILED_RETRIES: usize = 4;
-const MAX_STUCK: usize = 10_000;
+const PART_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
+const QUEUE_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
+/// For how many busy keys one pass queues.
+const MAX_QUEUES: usize = 4;
+/// So many new rejections in one pass are rather a failure of the store.
+const MAX_REJECTIONS: usize = 16;
+const MAX_LOGGED: usize = 10_000;
 
 /// A timer's place in the order of due times and names.
 type Place = (Timestamp, String);
@@ -52,17 +58,10 @@ pub(crate) struct Timers(Mutex<Memory>);
 struct Memory {
     /// The end of the last page that other transactions held completely.
     held_until: Option<Place>,
-    /// The stuck timers by name.
-    stuck: HashMap<String, Stuck>,
-    /// The last retry that failed in a pass which then had to skip the other retries.
-    retried_until: Option<Place>,
-}
-
-#[derive(Default)]
-struct Stuck {
-    is_logged: bool,
-    /// Whether the current pass has seen the timer.
-    is_listed: bool,
+    /// The last timer for whose key the previous pass queued, if all its waits failed.
+    queued_until: Option<Place>,
+    /// The names of the timers whose failure was logged, and whether they have failed in the current pass.
+    logged: HashMap<String, bool>,
 }
 
 impl Timers {
@@ -89,29 +88,28 @@ impl Timers {
     ) -> Result {
         let memory: &mut Memory = &mut *self.0.lock().await;
         let (now, mut may_leave) = (engine.asked_now().await?, manual.is_none());
-        let retries_after: Option<Place> = memory.retried_until.take();
         let mut pass = Pass {
             engine,
             now,
             memory,
-            retries_after,
-            failed_retries: 0,
+            blocked: HashSet::new(),
+            queues: Vec::new(),
+            rejections: 0,
         };
         let (mut query, mut has_more) = (TimerQuery::new(now, PAGE), true);
         while has_more {
             manual.map_or(Ok(()), |check| check())?;
             let page: Vec<StoredTimer> = engine.store.list_timers(&query).await?;
             has_more = query.advance(&page);
-            let page: Vec<StoredTimer> = pass.retry_stuck(page).await?;
             let is_new: bool = query.after > pass.memory.held_until;
             if pass
-                .fire_page(&page, has_more && may_leave && is_new)
+                .fire_page(page, has_more && may_leave && is_new)
                 .await?
                 && has_more
             {
                 pass.memory.held_until = pass.memory.held_until.take().max(query.after.clone());
                 if may_leave && is_new {
-                    return Ok(());
+                    return pass.queue_for_keys().await;
                 }
                 // No firing lasts that long, so the application may hold the next pages too.
                 may_leave = false;
@@ -119,9 +117,10 @@ impl Timers {
             // The in-memory store never yields by itself.
             tokio::task::coop::consume_budget().await;
         }
+        pass.queue_for_keys().await?;
         memory
-            .stuck
-            .retain(|_, stuck| std::mem::take(&mut stuck.is_listed));
+            .logged
+            .retain(|_, has_failed| std::mem::take(has_failed));
         Ok(())
     }
 }
@@ -130,121 +129,161 @@ struct Pass<'a> {
     engine: &'a Engine,
     now: Timestamp,
     memory: &'a mut Memory,
-    retries_after: Option<Place>,
-    failed_retries: usize,
+    blocked: HashSet<OrderingKey>,
+    /// The earliest timers of each busy key for which the pass will queue. No list is empty.
+    queues: Vec<Vec<Due>>,
+    rejections: usize,
+}
+
+/// A listed timer with the key of its event.
+struct Due {
+    timer: StoredTimer,
+    key: Option<OrderingKey>,
+}
+
+impl Due {
+    fn place(&self) -> Option<Place> {
+        Some((self.timer.due_at, self.timer.name.clone()))
+    }
 }
 
 /// The result of one transaction. A failure of the store as a whole is an error instead, and ends the pass.
 enum Firing {
-    Committed,
+    /// Has the keys of the timers that could not be taken.
+    Committed(Vec<OrderingKey>),
     /// Other transactions hold, have moved or have fired all the timers.
     NoneTaken,
-    /// Another transaction holds at least one of the timers, on a store that cannot skip it.
+    /// Another transaction holds a timer that cannot be skipped.
     Conflict(Error),
     Failed(Error),
 }
 
 impl Pass<'_> {
-    /// Retries the page's stuck timers, and returns the others.
-    async fn retry_stuck(&mut self, page: Vec<StoredTimer>) -> Result<Vec<StoredTimer>> {
-        let mut others: Vec<StoredTimer> = Vec::with_capacity(page.len());
-        for timer in page {
-            let Some(stuck) = self.memory.stuck.get_mut(&timer.name) else {
-                others.push(timer);
-                continue;
-            };
-            stuck.is_listed = true;
-            let place: Option<Place> = Some((timer.due_at, timer.name.clone()));
-            if self.failed_retries == MAX_FAILED_RETRIES || place <= self.retries_after {
-                continue;
-            }
-            match self.fire(std::slice::from_ref(&timer), true).await? {
-                Firing::Committed | Firing::NoneTaken => {
-                    self.memory.stuck.remove(&timer.name);
-                }
-                Firing::Conflict(error) | Firing::Failed(error) => {
-                    self.note_stuck(&timer, &error);
-                    self.failed_retries += 1;
-                    self.memory.retried_until =
-                        place.filter(|_| self.failed_retries == MAX_FAILED_RETRIES);
-                }
-            }
-        }
-        Ok(others)
-    }
-
     /// Returns whether other transactions seem to hold the whole page. With `may_leave`, one conflict is evidence enough.
-    async fn fire_page(&mut self, page: &[StoredTimer], may_leave: bool) -> Result<bool> {
-        let (mut parts, mut failures): (Vec<&[StoredTimer]>, usize) = (vec![page], 0);
-        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
-            let error: Error = match self.fire(part, false).await? {
-                Firing::NoneTaken if failures == 0 => return Ok(true),
-                Firing::Conflict(_) if failures == 0 && may_leave => return Ok(true),
-                Firing::Committed | Firing::NoneTaken => continue,
-                Firing::Conflict(error) | Firing::Failed(error) => error,
+    async fn fire_page(&mut self, page: Vec<StoredTimer>, may_leave: bool) -> Result<bool> {
+        let page = page.into_iter().filter_map(|timer| self.readable(timer));
+        let (mut parts, mut is_whole) = (vec![Vec::from_iter(page)], true);
+        while let Some(part) = parts.pop() {
+            let mut part = Vec::from_iter(part.into_iter().filter_map(|due| self.unblocked(due)));
+            if part.is_empty() {
+                continue;
+            }
+            let lock_timeout = if is_whole {
+                PAGE_LOCK_TIMEOUT
+            } else {
+                PART_LOCK_TIMEOUT
             };
-            match part.split_at(part.len() / 2) {
-                ([], [timer]) => self.note_stuck(timer, &error),
-                (earlier, later) => parts.extend([later, earlier]),
+            match self.fire(&part, lock_timeout).await? {
+                Firing::Committed(skipped) => self.blocked.extend(skipped),
+                Firing::NoneTaken => {
+                    self.blocked
+                        .extend(part.into_iter().filter_map(|due| due.key));
+                    if is_whole {
+                        return Ok(true);
+                    }
+                }
+                Firing::Conflict(_) if is_whole && may_leave => return Ok(true),
+                _ if part.len() > 1 => parts.extend(split(part).into_iter().rev()),
+                Firing::Conflict(error) | Firing::Failed(error) => {
+                    self.note_failure(part.remove(0), error)?
+                }
             }
-            failures += 1;
-            if failures == MAX_PAGE_FAILURES {
-                // So many failures of another kind than a lock are rather those of the store.
-                return is_contention(&error).then_some(false).ok_or(error);
-            }
+            is_whole = false;
         }
         Ok(false)
     }
 
-    /// Fires the timers in one transaction. If it `queues`, it waits for their keys before it takes their rows.
-    async fn fire(&self, timers: &[StoredTimer], queues: bool) -> Result<Firing> {
+    fn readable(&mut self, timer: StoredTimer) -> Option<Due> {
+        let body = timer.body.as_deref().map(TimerBody::decode).transpose();
+        let body = body.inspect_err(|error| self.log_once(&timer, error));
+        let key = body.ok()?.and_then(|body| body.key);
+        Some(Due { timer, key })
+    }
+
+    /// Returns the timer unless its key is blocked. In that case, it joins the key's queue if there is one.
+    fn unblocked(&mut self, due: Due) -> Option<Due> {
+        if due
+            .key
+            .as_ref()
+            .is_none_or(|key| !self.blocked.contains(key))
+        {
+            return Some(due);
+        }
+        let queue = self.queues.iter_mut().find(|queue| queue[0].key == due.key);
+        queue.filter(|queue| queue.len() < PAGE)?.push(due);
+        None
+    }
+
+    fn note_failure(&mut self, due: Due, error: Error) -> Result {
+        let is_new = !self.memory.logged.contains_key(&due.timer.name);
+        self.log_once(&due.timer, &error);
+        if !is_contention(&error) {
+            self.rejections += usize::from(is_new);
+        } else if let Some(key) = &due.key {
+            self.blocked.insert(key.clone());
+            if self.queues.len() < MAX_QUEUES && due.place() > self.memory.queued_until {
+                self.queues.push(vec![due]);
+            }
+        }
+        (self.rejections < MAX_REJECTIONS)
+            .then_some(())
+            .ok_or(error)
+    }
+
+    async fn queue_for_keys(&mut self) -> Result {
+        let mut last = self.queues.get(MAX_QUEUES - 1);
+        for queue in &self.queues {
+            if let Firing::Committed(_) = self.fire(queue, QUEUE_LOCK_TIMEOUT).await? {
+                last = None;
+            }
+        }
+        self.memory.queued_until = last.and_then(|queue| queue[0].place());
+        Ok(())
+    }
+
+    /// Fires the timers in one transaction. For a longer wait than a page's, it locks their keys before it takes their rows.
+    async fn fire(&self, timers: &[Due], lock_timeout: Duration) -> Result<Firing> {
         let (engine, began) = (self.engine, self.engine.clock.monotonic());
-        let lock_timeout: Duration = if queues {
-            KEY_LOCK_TIMEOUT
-        } else {
-            PAGE_LOCK_TIMEOUT
-        };
+        let queues = lock_timeout > PAGE_LOCK_TIMEOUT;
         let options = engine
             .store
             .capabilities()
             .timer_transaction(Some(lock_timeout));
         let mut transaction: AnyTransaction = engine.store.begin(&options).await?;
-        let firing: Result<Firing> = match self
-            .take_and_append(&mut transaction, timers, queues)
-            .await
-        {
-            Ok(batch) => {
-                let committed = transaction
-                    .commit()
-                    .await
-                    .map(|()| self.announce(&batch, began));
-                return Ok(committed
-                    .map_or_else(|error| Firing::Failed(error.into()), |()| Firing::Committed));
-            }
-            Err(firing) => firing,
-        };
+        let firing: Result<Firing> =
+            match self.take_and_append(&mut transaction, timers, queues).await {
+                Ok((batch, skipped)) => {
+                    let committed = transaction
+                        .commit()
+                        .await
+                        .map(|()| self.announce(&batch, began));
+                    return Ok(committed.map_or_else(
+                        |error| Firing::Failed(error.into()),
+                        |()| Firing::Committed(skipped),
+                    ));
+                }
+                Err(firing) => firing,
+            };
         // A failed rollback leaves nothing behind either: the store drops the connection.
         drop(transaction.rollback().await);
         firing
     }
 
-    /// Returns the batch to commit, or else the result of [`Self::fire`].
+    /// Returns the batch to commit and the keys of the skipped timers, or else the result of [`Self::fire`].
     async fn take_and_append(
         &self,
         transaction: &mut AnyTransaction,
-        timers: &[StoredTimer],
+        timers: &[Due],
         queues: bool,
-    ) -> Result<AppendBatch, Result<Firing>> {
+    ) -> Result<(AppendBatch, Vec<OrderingKey>), Result<Firing>> {
         let failed = |error: Error| Ok(Firing::Failed(error));
-        let queued: Option<AppendBatch> = match queues {
-            true => Some(
-                self.append(transaction, timers, false)
-                    .await
-                    .map_err(failed)?,
-            ),
-            false => None,
-        };
-        let names: Vec<&str> = timers.iter().map(|timer| timer.name.as_str()).collect();
+        let mut queued = None;
+        if queues {
+            let listed = Vec::from_iter(timers.iter().map(|due| due.timer.clone()));
+            let batch = self.append(transaction, &listed, false).await;
+            queued = Some((batch.map_err(failed)?, listed));
+        }
+        let names: Vec<&str> = timers.iter().map(|due| due.timer.name.as_str()).collect();
         let mut taken: Vec<StoredTimer> = match self
             .engine
             .store
@@ -257,10 +296,20 @@ impl Pass<'_> {
             taken => taken.map_err(Err)?,
         };
         taken.sort_by(|one, other| (one.due_at, &one.name).cmp(&(other.due_at, &other.name)));
+        let mut skipped = Vec::new();
+        for Due { timer, key } in timers {
+            if !taken.iter().any(|one| one.name == timer.name) {
+                skipped.extend(key.clone());
+            } else if key.as_ref().is_some_and(|key| skipped.contains(key)) {
+                let error = Error::SerializationFailure { source: None };
+                return Err(Ok(Firing::Conflict(error)));
+            }
+        }
         match queued {
-            Some(batch) if taken == timers => Ok(batch),
+            Some((batch, listed)) if taken == listed => Ok((batch, skipped)),
             None if !taken.is_empty() => {
-                self.append(transaction, &taken, true).await.map_err(failed)
+                let batch = self.append(transaction, &taken, true).await;
+                Ok((batch.map_err(failed)?, skipped))
             }
             _ => Err(Ok(Firing::NoneTaken)),
         }
@@ -335,18 +384,29 @@ impl Pass<'_> {
         }
     }
 
-    /// Remembers that a timer cannot fire, and logs the cause once. A short wait for a lock is normal, and is not logged.
-    fn note_stuck(&mut self, timer: &StoredTimer, error: &Error) {
-        if self.memory.stuck.len() == MAX_STUCK {
-            return;
-        }
-        let stuck: &mut Stuck = self.memory.stuck.entry(timer.name.clone()).or_default();
-        stuck.is_listed = true;
-        if !stuck.is_logged && (!is_contention(error) || self.now.since(timer.due_at) > MINUTE) {
-            stuck.is_logged = true;
+    /// Logs why a timer cannot fire. A short wait for a lock is normal, and is not logged.
+    fn log_once(&mut self, timer: &StoredTimer, error: &Error) {
+        let logged = &mut self.memory.logged;
+        if (!is_contention(error) || self.now.since(timer.due_at) > MINUTE)
+            && (logged.len() < MAX_LOGGED || logged.contains_key(&timer.name))
+            && logged.insert(timer.name.clone(), true).is_none()
+        {
             tracing::warn!(timer = %Escaped(&timer.name), error = %Escaped(&ErrorInfo::of(error).message), "a timer cannot fire, and stays in the store");
         }
     }
+}
+
+/// Splits timers by key, or into single timers if they all have the same key. Each part keeps their order.
+fn split(timers: Vec<Due>) -> Vec<Vec<Due>> {
+    let has_one_key = timers.iter().all(|due| due.key == timers[0].key);
+    let mut parts: Vec<Vec<Due>> = Vec::new();
+    for due in timers {
+        match parts.iter_mut().find(|part| part[0].key == due.key) {
+            Some(part) if !has_one_key => part.push(due),
+            _ => parts.push(vec![due]),
+        }
+    }
+    parts
 }
 
 /// Whether the error can be that of a lock timeout or a write conflict.

@@ -9,7 +9,7 @@ use relaybus::admin::{ErrorId, HandlerId};
 use relaybus::event::{EventType, OrderingKey};
 use relaybus_web::input::{Moment, duration};
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(next_help_heading = "Store and output")]
 pub(crate) struct Options {
     /// The store to open: a SQLite file, `postgres://..` or `mongodb://..`. Defaults to `DATABASE_URL`. Other

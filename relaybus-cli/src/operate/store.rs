@@ -1,24 +1,24 @@
 //! Selects and opens the store, and formats errors without revealing its password.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use relaybus::admin::words::printable;
 use relaybus::admin::{Admin, Level};
+use relaybus::clock::Timestamp;
 use relaybus::observe::ErrorInfo;
-use relaybus::store::{AnyStore, EventStore};
-use relaybus::{Error, Result};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::store::{
+    AnyFamily, AnySession, AnyStore, Capabilities, EventStore, TransactionOptions, forward_store,
+};
+use relaybus::{AnyTransaction, Error, Result};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::SqliteStoreBuilder;
-use tokio::time::timeout;
+use tokio::sync::OnceCell;
 
 use super::arguments::Options;
 use super::output::Output;
 use super::text::Text;
 use crate::outcome::Failure;
-
-/// How long the dashboard's start waits to detect timers. After that, it shows them only with `--timers`.
-const DETECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 enum Place {
     Sqlite(SqliteStoreBuilder),
@@ -30,7 +30,11 @@ enum Place {
 
 /// A store that has its tables. Nothing is created.
 pub(super) async fn admin(options: &Options) -> Result<Admin> {
-    let admin = admin_over(open_with_detection(options).await?, options);
+    verified(open_with_detection(options).await?, options).await
+}
+
+pub(super) async fn verified(store: AnyStore, options: &Options) -> Result<Admin> {
+    let admin = admin_over(store, options);
     match admin.verify().await {
         // A wrong address is likelier than missing tables, and `setup` would create an empty store there.
         Err(Error::Configuration { message, .. }) if is_missing(&message) => {
@@ -51,13 +55,74 @@ fn is_missing(message: &str) -> bool {
         && signs.iter().any(|sign| message.contains(sign))
 }
 
-#[allow(clippy::disallowed_methods, reason = "the CLI runs in real time")]
 pub(super) async fn unverified(options: &Options) -> Result<Admin> {
-    let store: AnyStore = match timeout(DETECTION_TIMEOUT, open_with_detection(options)).await {
-        Ok(Ok(store)) => store,
-        _ => open(options).await?,
+    let store = LazyTimers {
+        store: open(options).await?,
+        options: options.clone(),
+        detected: OnceCell::new(),
     };
-    Ok(admin_over(store, options))
+    Ok(admin_over(AnyStore::new(Arc::new(store)), options))
+}
+
+/// Detects timers when they are first used, because the database may be unavailable when the dashboard starts.
+struct LazyTimers {
+    store: AnyStore,
+    options: Options,
+    detected: OnceCell<AnyStore>,
+}
+
+impl LazyTimers {
+    async fn detected(&self) -> Result<&AnyStore> {
+        let detect = || async {
+            self.store.verify().await?;
+            open_with_detection(&self.options).await
+        };
+        self.detected.get_or_try_init(detect).await
+    }
+}
+
+impl EventStore for LazyTimers {
+    type Family = AnyFamily;
+    type Transaction = AnyTransaction;
+    type Session = AnySession;
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = self.store.capabilities();
+        capabilities.timers = self
+            .detected
+            .get()
+            .is_none_or(|store| store.capabilities().timers);
+        capabilities
+    }
+
+    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+        match self.detected().await? {
+            store if store.capabilities().timers => store.list_timers(query).await,
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Every page reads the time first. The detection also verifies `store`, which thereby learns its optional tables.
+    async fn server_time(&self) -> Result<Option<Timestamp>> {
+        let time = self.store.server_time().await?;
+        drop(self.detected().await);
+        Ok(time)
+    }
+
+    /// An `Admin` begins a transaction only to cancel a timer.
+    async fn begin(&self, options: &TransactionOptions) -> Result<AnyTransaction> {
+        self.detected().await?.begin(options).await
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        transaction: &'c mut AnyTransaction,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.detected().await?.put_timer(transaction, timer).await
+    }
+
+    forward_store!(store, except capabilities, list_timers, server_time, begin, put_timer);
 }
 
 fn admin_over(store: AnyStore, options: &Options) -> Admin {
@@ -86,12 +151,6 @@ fn also_hidden() -> Vec<String> {
         .map(str::to_owned)
         .chain(std::env::var("RELAYBUS_HIDE"))
         .collect()
-}
-
-pub(super) async fn has_timers(options: &Options) -> Result<bool> {
-    let store: AnyStore = open_with_detection(options).await?;
-    store.verify().await?;
-    Ok(store.capabilities().timers)
 }
 
 pub(super) fn capped(admin: Admin, read_only: bool) -> Admin {
@@ -177,7 +236,7 @@ pub(super) fn schema(options: &Options) -> Result<String> {
 }
 
 /// Like [`open`], but enables timers if the store has their table or collection.
-async fn open_with_detection(options: &Options) -> Result<AnyStore> {
+pub(super) async fn open_with_detection(options: &Options) -> Result<AnyStore> {
     let store: AnyStore = match place(options)? {
         Place::Sqlite(builder) => match builder.timers(true).build().await {
             Ok(store) => AnyStore::new(Arc::new(store)),

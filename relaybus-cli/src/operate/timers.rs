@@ -3,6 +3,7 @@
 use relaybus::admin::words::time;
 use relaybus::admin::{Admin, Timer};
 use relaybus::clock::Timestamp;
+use relaybus::store::EventStore;
 use relaybus::store::operate::Page;
 
 use super::arguments::Options;
@@ -20,10 +21,11 @@ pub(super) async fn list(
     limit: usize,
     out: &Output,
 ) -> Result<(), Failure> {
-    let admin: Admin = store::admin(options).await?;
+    let opened = store::open_with_detection(options).await?;
+    let admin: Admin = store::verified(opened.clone(), options).await?;
     let (page, now): (Page<Timer>, Timestamp) =
         (admin.timers(after, limit).await?, admin.now().await?);
-    if page.items.is_empty() && !store::has_timers(options).await? {
+    if !opened.capabilities().timers {
         return out.show(&page, Text::of(NOT_SET_UP));
     }
     let columns = ["NAME", "DUE (UTC)", "EVENT TYPE", "KEY"].map(Column::Name);

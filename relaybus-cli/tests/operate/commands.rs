@@ -91,9 +91,13 @@ fn drill(evening: &Evening) {
             .map(str::to_owned)
             .collect()
     };
-    let [dead, hand_over, explain] = offered(evening.sh(1, "relaybus status"))
-        .try_into()
-        .unwrap();
+    let status = evening.sh(1, "relaybus status");
+    let hand_over = status
+        .split('`')
+        .find(|part| part.starts_with("relaybus hand-over"))
+        .unwrap()
+        .to_owned();
+    let [dead, _handler, explain] = offered(status).try_into().unwrap();
     let [some, rest] = offered(evening.sh(0, &dead)).try_into().unwrap();
     let [run_now, _give_up] = offered(evening.sh(1, &explain)).try_into().unwrap();
     evening.services_are_back();

@@ -1,11 +1,14 @@
 //! Timers in the CLI.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
 
 use relaybus::admin::Action;
 use relaybus::admin::words::shell_word;
 use relaybus::clock::VirtualClock;
 use relaybus::{Event, RelayBus};
+use relaybus_servers::Process;
 use relaybus_stores::SqliteStore;
 use serde_json::Value;
 
@@ -117,4 +120,29 @@ fn an_overdue_timer_is_reported_and_a_cancel_is_confirmed_and_audited() {
         &printed.replacen("relaybus timers cancel", "timers cancel --yes", 1),
     );
     assert_eq!(cli(evening, 0, "timers"), "No pending timers.\n");
+}
+
+#[test]
+fn a_dashboard_that_starts_before_its_store_is_usable_shows_timers() {
+    let evening = &Evening::on_sqlite();
+    std::fs::write(evening.folder.path().join("timers.db"), "").unwrap();
+    let mut web = evening.command(env!("CARGO_BIN_EXE_relaybus"));
+    web.args("web --store timers.db --listen 127.0.0.1:0 --token secret".split(' '));
+    let mut web = Process::start(web, evening.folder.path()).unwrap();
+    let link = web.wait_for_link().unwrap();
+    let host = link.split('/').nth(2).unwrap();
+    let timers = || {
+        let mut stream = TcpStream::connect(host).unwrap();
+        write!(
+            stream,
+            "GET /api/v1/timers HTTP/1.0\r\nHost: {host}\r\nAuthorization: Bearer secret\r\n\r\n"
+        )
+        .unwrap();
+        std::io::read_to_string(stream).unwrap()
+    };
+    assert!(!timers().contains("trial:a"));
+    cli(evening, 0, "setup --timers");
+    set(evening, "timers.db", &[("trial:a", "1d")]);
+    let response = timers();
+    assert!(response.contains("trial:a"), "{response}");
 }

@@ -1,7 +1,9 @@
 //! Publishing through a pooler whose only server connection is the one of the publisher's transaction.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use relaybus::publish::{Publish, PublishAll};
+use relaybus::store::{EventStore, forward_store};
 use relaybus::{DispatcherOptions, Error, Event, Handler, RelayBus};
 use relaybus_servers::pgbouncer::Pooler;
 use relaybus_servers::wait::until;
@@ -23,7 +25,7 @@ struct Note {}
 /// A publisher behind a pooler, without handlers of its own.
 struct Service {
     bus: RelayBus<PostgresStore>,
-    _pooler: Pooler,
+    pooler: Pooler,
     desk: Desk,
 }
 
@@ -38,7 +40,7 @@ impl Service {
         let bus = RelayBus::builder(store.build().unwrap()).setup_store(false);
         Self {
             bus: bus.build().unwrap(),
-            _pooler: pooler,
+            pooler,
             desk,
         }
     }
@@ -176,4 +178,126 @@ async fn the_subscriptions_are_reloaded_in_the_background_after_a_publish_has_gi
         )))
         .await
         .unwrap();
+}
+
+/// Panics at any operation that takes a connection of its own, except those with which a detached publish begins.
+struct OneConnection(PostgresStore);
+
+impl OneConnection {
+    async fn call<T>(
+        &self,
+        operation: &'static str,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let allowed = ["begin", "append", "append_alone", "put_timer"];
+        assert!(allowed.contains(&operation), "a publish called {operation}");
+        work.await
+    }
+}
+
+impl EventStore for OneConnection {
+    type Family = <PostgresStore as EventStore>::Family;
+    type Transaction = <PostgresStore as EventStore>::Transaction;
+    type Session = <PostgresStore as EventStore>::Session;
+
+    forward_store!(0, through call);
+}
+
+#[derive(Clone, Copy)]
+enum Form {
+    One(for<'a> fn(Publish<'a, OneConnection>) -> Publish<'a, OneConnection>),
+    All(for<'a> fn(PublishAll<'a, OneConnection>) -> PublishAll<'a, OneConnection>),
+    Cancel,
+}
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+const FORMS: &[Form] = &[
+    Form::One(|one| one),
+    Form::One(|one| one.key("k")),
+    Form::One(|one| one.id("repeated")),
+    Form::One(|one| one.key("k").delay(DAY).in_order()),
+    Form::One(|one| one.at(SystemTime::now() + DAY)),
+    Form::One(|one| one.at(SystemTime::now() - DAY)),
+    Form::One(|one| one.timer("t").delay(DAY)),
+    Form::One(|one| one.timer("t").at(SystemTime::now() + DAY)),
+    // The timer is overdue, so the set publishes its event.
+    Form::One(|one| one.timer("t").key("k").max_wait("1ms")),
+    Form::All(|all| all),
+    Form::All(|all| all.key("k").delay(DAY)),
+    Form::All(|all| all.at(SystemTime::now() + DAY)),
+    Form::Cancel,
+];
+
+impl Form {
+    async fn run(self, bus: &RelayBus<OneConnection>, place: &str) -> Result<(), Error> {
+        macro_rules! through {
+            ($tx:expr) => {
+                match self {
+                    Self::One(set) => set(bus.publish($tx, Note {})).await.map(drop),
+                    Self::All(set) => set(bus.publish_all($tx, [Note {}, Note {}]))
+                        .await
+                        .map(drop),
+                    Self::Cancel => bus.cancel_timer($tx, "t").await.map(drop),
+                }
+            };
+        }
+        match (place, self) {
+            ("detached", Self::One(set)) => set(bus.publish_detached(Note {})).await.map(drop),
+            ("detached", Self::All(set)) => set(bus.publish_all_detached([Note {}, Note {}]))
+                .await
+                .map(drop),
+            ("sqlx", _) => {
+                let mut tx = bus.store().0.pool().begin().await.unwrap();
+                through!(&mut tx)?;
+                tx.commit().await.unwrap();
+                Ok(())
+            }
+            _ => bus.transaction(async |tx| through!(tx)).await,
+        }
+    }
+}
+
+/// Each form runs on a new bus, whose caches are empty, and on one that has missed a subscription.
+#[tokio::test]
+async fn no_form_of_publishing_or_cancelling_needs_a_second_connection() {
+    let service = Service::new(1).await;
+    let schema = &service.desk.schema;
+    schema
+        .builder()
+        .timers(true)
+        .build()
+        .unwrap()
+        .setup()
+        .await
+        .unwrap();
+    let new_bus = || {
+        let pooled = options().host("127.0.0.1").port(service.pooler.port());
+        let store = PostgresStore::with_options(pooled)
+            .schema(&schema.name)
+            .timers(true);
+        RelayBus::builder(OneConnection(store.build().unwrap()))
+            .build()
+            .unwrap()
+    };
+    let outdated = ["sqlx", "bus", "detached"].map(|place| (place, new_bus()));
+    for (number, form) in FORMS.iter().enumerate() {
+        service.subscribe(&format!("h{number}")).await;
+        for (place, outdated) in &outdated {
+            let new = new_bus();
+            for bus in [outdated, &new] {
+                service
+                    .desk
+                    .run("UPDATE @timers SET body = 'pending', first_set_at = 'epoch'")
+                    .await;
+                let result =
+                    tokio::time::timeout(Duration::from_secs(30), form.run(bus, place)).await;
+                assert!(
+                    matches!(result, Ok(Ok(()))),
+                    "form {number}, {place}: {result:?}"
+                );
+            }
+            new.store().0.close().await.unwrap();
+        }
+    }
 }

@@ -105,3 +105,20 @@ async fn a_publisher_that_runs_on_older_tables_follows_their_upgrade() {
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
 }
+
+/// The metrics forget their backlog when the stage `backlog` fails.
+#[tokio::test]
+async fn a_failed_backfill_is_reported_under_its_own_stage() {
+    let (desk, warnings) = (Desk::new().await, crate::log::Warnings::collect());
+    let bus = RelayBus::builder(desk.store.clone())
+        .durable_subscriptions(true)
+        .handler(Handler::raw("h", [Note::TYPE], |_, _| async {}))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    desk.store.force_close();
+    relaybus_servers::wait::until("the backfill task fails", async || {
+        warnings.count("stage=\"backfill\"") > 0
+    })
+    .await;
+}

@@ -11,6 +11,7 @@ use relaybus::store::{
     TransactionOptions,
 };
 use relaybus::{DispatcherOptions, Event, Handler, RelayBus, Result};
+use relaybus_servers::wait::until;
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
 use relaybus_testing::store_suite::kit::begin;
@@ -140,6 +141,79 @@ async fn an_unprivileged_role_uses_timers_unless_row_level_security_hides_them()
     restricted(false).verify().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
+}
+
+#[tokio::test]
+async fn a_role_that_cannot_read_events_cannot_read_timers_and_still_sees_the_problems() {
+    let desk = Desk::new().await;
+    let role = &desk.schema.name;
+    desk.run(&format!(
+        "CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {role} TO {role}; GRANT SELECT ON ALL TABLES IN SCHEMA {role} TO {role};
+         GRANT USAGE ON ALL SEQUENCES IN SCHEMA {role} TO {role}; REVOKE ALL ON @events FROM {role}"
+    )).await;
+    with_timers(&desk.schema).setup().await.unwrap();
+    desk.run(&format!("GRANT SELECT ON @events TO {role}"))
+        .await;
+    let store = PostgresStore::with_options(options().username(role)).schema(role);
+    let admin = relaybus::admin::Admin::over(store.timers(true).build().unwrap());
+    let (timers, problems) = (admin.timers(None, 1).await, admin.needs().await);
+    desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
+        .await;
+    assert_says(timers, "privilege");
+    problems.unwrap();
+}
+
+#[tokio::test]
+async fn the_timers_of_other_keys_fire_in_the_first_pass_beside_a_busy_key() {
+    let desk = desk().await;
+    let bus = bus(desk.store.clone());
+    let mut tx = begin(bus.store()).await;
+    for number in 0..330 {
+        let name = format!("{number:03}");
+        let key = if number % 11 == 10 { &name } else { "busy" };
+        bus.publish(&mut tx, Reminder {})
+            .key(key)
+            .timer(&name)
+            .await
+            .unwrap();
+    }
+    tx.commit().await.unwrap();
+    let mut holder = begin(bus.store()).await;
+    bus.publish(&mut holder, Reminder {})
+        .key("busy")
+        .await
+        .unwrap();
+    bus.run_once().await.unwrap();
+    let left = number(&desk, "SELECT count(*) FROM @timers").await;
+    holder.commit().await.unwrap();
+    assert_eq!(left, 300);
+    bus.run_once().await.unwrap();
+    assert_eq!(number(&desk, "SELECT count(*) FROM @timers").await, 0);
+}
+
+#[tokio::test]
+async fn detached_sets_that_wait_leave_connections_to_the_application() {
+    let desk = desk().await;
+    let bus = bus(desk.store.clone());
+    let mut holder = begin(bus.store()).await;
+    bus.publish(&mut holder, Reminder {})
+        .timer("t")
+        .await
+        .unwrap();
+    let sets = (0..30).map(|_| bus.publish_detached(Reminder {}).timer("t"));
+    let waiting = format!(
+        "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
+        desk.schema.name
+    );
+    let application = async {
+        until("the sets wait", async || number(&desk, &waiting).await >= 4).await;
+        begin(bus.store()).await.commit().await.unwrap();
+        let connections = number(&desk, &waiting).await;
+        holder.commit().await.unwrap();
+        connections
+    };
+    let (sets, connections) = tokio::join!(futures_util::future::try_join_all(sets), application);
+    assert_eq!((sets.unwrap().len(), connections), (30, 4));
 }
 
 /// Returns the fewest statements that `work` sends in a few runs, because a connection's first use sends more.
@@ -306,6 +380,7 @@ async fn the_servers_clock_replaces_the_clock_of_the_setter() {
     let fast = relaybus::clock::VirtualClock::starting_at(now.after(Duration::from_secs(3_600)));
     let setter = RelayBus::builder(with_timers(&desk.schema))
         .clock(fast)
+        .handler(Handler::raw("h", [Reminder::TYPE], |_, _| async {}))
         .build()
         .unwrap();
     let set = setter
@@ -313,6 +388,20 @@ async fn the_servers_clock_replaces_the_clock_of_the_setter() {
         .at(now.after(Duration::from_secs(1_800)));
     set.timer("t").await.unwrap();
     assert_eq!(number(&desk, MINUTES).await, 30);
+    let later = now.after(Duration::from_secs(7_200));
+    setter
+        .publish_detached(Reminder {})
+        .at(later)
+        .await
+        .unwrap();
+    assert_eq!(
+        number(
+            &desk,
+            "SELECT round(extract(epoch FROM available_at - now()) / 60)::bigint FROM @deliveries"
+        )
+        .await,
+        120
+    );
 }
 
 /// A timer's event gets its UUIDv7 at the set, and its `created_at` at the firing.

@@ -96,7 +96,7 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
         tasks.push(supervise::spawn(
             engine,
             name,
-            Stage::Backlog,
+            Stage::Backfill,
             run_backfills,
         ));
         if engine.options.dispatcher.enabled {
@@ -202,7 +202,7 @@ async fn run_backfills(engine: Arc<Engine>) {
             .continue_backfills(&handlers, engine.worker_id())
             .await
         {
-            engine.observers.failure(Stage::Backlog, &error);
+            engine.observers.failure(Stage::Backfill, &error);
         }
         engine.clock.sleep(INTERVAL).await;
     }

@@ -306,6 +306,7 @@ async fn open<S: EventStore>(
             budget: engine.options.transaction_timeout,
             completes: false,
             contended_keys: contended_keys.to_vec(),
+            is_for_timers: false,
             lock_timeout: None,
         })
         .await

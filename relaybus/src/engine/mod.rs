@@ -148,6 +148,7 @@ impl Engine {
         {
             self.store_time.learn(sent, told, self.clock.monotonic());
         }
+        self.store_time.note_asked();
         if self.store_time.is_known() {
             self.clock.__ignored_by_store(self.store.name());
         }

@@ -11,6 +11,7 @@
 //! The estimate is the latest time that the store's clock could show, so a delivery that was just stored is never
 //! mistaken for one that is not due yet.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -23,7 +24,10 @@ const DRIFT: i64 = 2_000;
 
 /// What is known; nothing for a store on this machine.
 #[derive(Debug, Default)]
-pub(crate) struct StoreTime(Mutex<Option<Known>>);
+pub(crate) struct StoreTime {
+    known: Mutex<Option<Known>>,
+    was_asked: AtomicBool,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Known {
@@ -38,11 +42,20 @@ struct Known {
 
 impl StoreTime {
     fn lock(&self) -> MutexGuard<'_, Option<Known>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn is_known(&self) -> bool {
         self.lock().is_some()
+    }
+
+    /// Whether the store has ever reported its time, or that it has no clock.
+    pub(crate) fn was_asked(&self) -> bool {
+        self.was_asked.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_asked(&self) {
+        self.was_asked.store(true, Ordering::Relaxed);
     }
 
     /// Whether an answer came not long before `now`.

@@ -94,6 +94,8 @@ pub enum Stage {
     Recurring,
     /// Firing timers.
     Timers,
+    /// Creating the deliveries of past events for a new handler.
+    Backfill,
 }
 
 impl Stage {
@@ -114,6 +116,7 @@ impl Stage {
             Self::Stop => "stop",
             Self::Recurring => "recurring",
             Self::Timers => "timers",
+            Self::Backfill => "backfill",
         }
     }
 }

@@ -25,9 +25,6 @@ use crate::store::timers::TimerFound;
 use crate::store::{AppendOutcome, EventStore, HandleOf};
 use crate::trace;
 
-/// How long a publish with `at` waits for the store's time, before it relies on the last reading or on its own clock.
-const CLOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
-
 /// The result of publishing an event: its id, and whether it was a duplicate.
 ///
 /// A receipt can stand in for its [`EventId`]: it dereferences to the id, displays as the id,
@@ -431,21 +428,12 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     settings.check()?;
     let timer: Option<Timer> = settings.timer.clone().map(|name| Timer {
         name,
-        is_at: settings.at.is_some(),
+        at: settings.at,
         max_wait: settings.max_wait,
         occurred_at: settings.occurred_at,
     });
     if let Some(timer) = &timer {
         timer::check(&engine.store, &timer.name)?;
-    }
-    if settings.at.is_some() {
-        // The time is compared with now, for which this machine's clock may be too far off.
-        // The query needs a second connection.
-        let (asked, timeout) = (
-            Box::pin(engine.asked_now()),
-            engine.clock.sleep(CLOCK_TIMEOUT),
-        );
-        drop(futures_util::future::select(asked, Box::pin(timeout)).await);
     }
     let mut prepared: Prepared = prepare(engine, drafts, settings, span_headers)?;
     let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match timer {

@@ -20,8 +20,8 @@ const MAX_RUNS: u32 = 20;
 /// The settings of a publish that make it a timer.
 pub(super) struct Timer {
     pub(super) name: String,
-    /// Whether the due time is a point in time, which the store must not shift to its own clock.
-    pub(super) is_at: bool,
+    /// The due time, if it is a point in time, which the store must not shift to its own clock.
+    pub(super) at: Option<Timestamp>,
     pub(super) max_wait: Option<Duration>,
     pub(super) occurred_at: Option<Timestamp>,
 }
@@ -97,9 +97,13 @@ async fn set_in<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let write = TimerWrite {
         body: Some(&body),
         event: Some(event),
-        due_at: event.due_at,
+        due_at: match timer.at {
+            // A time that has passed on this machine's clock may still lie ahead on the store's.
+            Some(at) if !engine.store_time.was_asked() => at.max(Timestamp::EPOCH),
+            _ => event.due_at,
+        },
         max_wait: timer.max_wait,
-        by_store_clock: !timer.is_at,
+        by_store_clock: timer.at.is_none(),
         ..emptying(&timer.name, batch.now)
     };
     let found: TimerFound = store.put_timer(H::handle(handle), &write).await?;

@@ -482,5 +482,5 @@ impl EventStore for AnyStore {
         self.0.take_timers(transaction, names, now)
     }
 
-    forward_store!(0, except share, put_timer, take_timers);
+    forward_store!(0, except share, subscriptions_in, put_timer, take_timers);
 }

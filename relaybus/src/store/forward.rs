@@ -43,6 +43,20 @@ macro_rules! __forward_store {
             put_timer(timer: &'a $crate::store::timers::TimerWrite<'a>) -> $crate::store::timers::TimerFound;
             take_timers(names: &'a [&'a str], now: $crate::clock::Timestamp) -> Vec<$crate::store::timers::StoredTimer>;
         }
+        // A wrapper that hides or replaces the subscriptions must not read those of its inner store.
+        $crate::__unless_own! { subscription_store [$($($own)+)?] {
+            $crate::__unless_own! { subscriptions_in [$($($own)+)?] {
+                async fn __inner_subscriptions_in<'a>(
+                    &'a self,
+                    handle: <Self::Family as $crate::store::Family>::Handle<'a>,
+                    batch: &'a $crate::store::AppendBatch,
+                ) -> $crate::Result<Option<$crate::store::subscriptions::Versioned>> {
+                    use $crate::store::timers::OtherFamily;
+                    fn _uses<T: OtherFamily>() {}
+                    $crate::__pass_on! { by family, self [$inner] subscriptions_in (handle, batch) }
+                }
+            } }
+        } }
     };
 }
 
@@ -192,6 +206,7 @@ macro_rules! __unless_own {
     (database [database $($more:ident)*] $code:tt) => {};
     (operate [operate $($more:ident)*] $code:tt) => {};
     (subscription_store [subscription_store $($more:ident)*] $code:tt) => {};
+    (subscriptions_in [subscriptions_in $($more:ident)*] $code:tt) => {};
     (require_revision [require_revision $($more:ident)*] $code:tt) => {};
     (share [share $($more:ident)*] $code:tt) => {};
     (is_serialization_failure [is_serialization_failure $($more:ident)*] $code:tt) => {};

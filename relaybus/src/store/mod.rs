@@ -332,9 +332,19 @@ pub trait EventStore: Send + Sync + 'static {
 
     /// Reads the subscriptions for a publisher that is about to append `batch` through `handle`, without waiting indefinitely
     /// for a second connection. With the default, `None`, the bus reads them from [`Self::subscription_store`].
-    /// [`forward_store`] does not forward this method.
     #[doc(hidden)]
     fn subscriptions_in<'c>(
+        &'c self,
+        handle: <Self::Family as Family>::Handle<'c>,
+        batch: &'c AppendBatch,
+    ) -> impl Future<Output = Result<Option<subscriptions::Versioned>>> + Send {
+        self.__inner_subscriptions_in(handle, batch)
+    }
+
+    /// Not public API. [`forward_store`] defines this method instead of [`Self::subscriptions_in`], which a wrapper may
+    /// define without listing it after `except`.
+    #[doc(hidden)]
+    fn __inner_subscriptions_in<'c>(
         &'c self,
         _handle: <Self::Family as Family>::Handle<'c>,
         _batch: &'c AppendBatch,

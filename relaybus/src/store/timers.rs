@@ -17,12 +17,15 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use super::{Capabilities, EventStore, Family, IsolationLevel, NewEvent, TransactionOptions};
+use super::subscriptions::Versioned;
+use super::{
+    AppendBatch, Capabilities, EventStore, Family, IsolationLevel, NewEvent, TransactionOptions,
+};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 
-/// PostgreSQL ends the transaction of a frozen bus after this long, which releases its timers and keys. MongoDB applies
-/// its own limit of 60 seconds, and SQLite has none.
+/// PostgreSQL ends the transaction of a frozen bus after this long, which releases its timers and keys. On MongoDB, a takeover
+/// or the server's own limit ends it. SQLite has no limit.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A timer as a store keeps it.
@@ -133,6 +136,7 @@ impl Capabilities {
                 .map(|_| IsolationLevel::ReadCommitted),
             budget: Some(TRANSACTION_TIMEOUT),
             lock_timeout,
+            is_for_timers: true,
             ..TransactionOptions::default()
         }
     }
@@ -171,11 +175,29 @@ impl<'s, S: EventStore<Family = F>, F: Family> ForwardTimers<'s, S, F> {
     ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
         self.0.take_timers(handle, names, now)
     }
+
+    #[doc(hidden)]
+    pub fn subscriptions_in(
+        self,
+        handle: F::Handle<'s>,
+        batch: &'s AppendBatch,
+    ) -> impl Future<Output = Result<Option<Versioned>>> + Send {
+        self.0.subscriptions_in(handle, batch)
+    }
 }
 
 /// Not public API. See [`ForwardTimers`].
 #[doc(hidden)]
 pub trait OtherFamily: Sized {
+    #[doc(hidden)]
+    fn subscriptions_in<H>(
+        self,
+        _: H,
+        _: &AppendBatch,
+    ) -> std::future::Ready<Result<Option<Versioned>>> {
+        std::future::ready(Ok(None))
+    }
+
     #[doc(hidden)]
     fn put_timer<H>(self, _: H, _: &TimerWrite<'_>) -> std::future::Ready<Result<TimerFound>> {
         std::future::ready(Err(unsupported("wrapping")))

@@ -50,6 +50,9 @@ pub struct TransactionOptions {
     /// How long a statement may wait for another transaction's lock on a key or a row. A database that has no such waits ignores
     /// it. The default is no limit.
     pub lock_timeout: Option<Duration>,
+    /// Not public API. Whether the bus opens the transaction only to set, cancel or fire timers.
+    #[doc(hidden)]
+    pub is_for_timers: bool,
 }
 
 impl TransactionOptions {

@@ -2,7 +2,7 @@
 
 use std::any::{Any, TypeId};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use relaybus::admin::{Action, Actor, NeedKind};
 use relaybus::bus::{RelayBusBuilder, UnroutedEvents};
@@ -442,8 +442,8 @@ async fn a_detached_set_inside_the_transaction_that_holds_its_name_fails_at_once
     );
 }
 
-/// Fails every append of an event whose key starts with `busy`, as a lock timeout would, and counts the appends.
-struct BusyKeys(MemoryStore, Arc<AtomicBool>, Arc<AtomicUsize>);
+/// Fails the given number of appends with a key that starts with `busy`, as a lock timeout would, and counts all appends.
+struct BusyKeys(MemoryStore, Arc<AtomicUsize>, Arc<AtomicUsize>);
 
 impl EventStore for BusyKeys {
     type Family = relaybus::memory::Memory;
@@ -457,7 +457,9 @@ impl EventStore for BusyKeys {
     ) -> Result<Appended> {
         self.2.fetch_add(1, SeqCst);
         let mut keys = batch.events.iter().filter_map(|event| event.order_key());
-        match self.1.load(SeqCst) && keys.any(|key| key.as_str().starts_with("busy")) {
+        let fails = self.1.load(SeqCst) > 0 && keys.any(|key| key.as_str().starts_with("busy"));
+        self.1.fetch_sub(fails.into(), SeqCst);
+        match fails {
             true => Err(relaybus::Error::store_retryable("lock timeout", "55P03")),
             false => self.0.append(handle, batch).await,
         }
@@ -467,13 +469,13 @@ impl EventStore for BusyKeys {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_held_keys_cost_a_pass_few_transactions_and_all_fire_afterwards() {
-    let (service, is_busy, appends) = (
+async fn many_held_keys_cost_a_pass_one_transaction_each_and_all_fire_afterwards() {
+    let (service, failures, appends) = (
         Service::new(),
-        Arc::new(AtomicBool::new(true)),
+        Arc::new(AtomicUsize::new(usize::MAX)),
         Arc::<AtomicUsize>::default(),
     );
-    let store = BusyKeys(service.store.clone(), is_busy.clone(), appends.clone());
+    let store = BusyKeys(service.store.clone(), failures.clone(), appends.clone());
     let (api, firing) = (
         service.worker().build().unwrap(),
         RelayBus::builder(store)
@@ -491,16 +493,71 @@ async fn many_held_keys_cost_a_pass_few_transactions_and_all_fire_afterwards() {
             .await
             .unwrap();
     }
-    for _ in 0..60 {
+    for _ in 0..3 {
         firing.run_once().await.unwrap();
-        assert!(appends.swap(0, SeqCst) <= 3 * 16 + 4 + 1);
+        assert!(appends.swap(0, SeqCst) <= 3 + 300 + 4 + 1);
         assert_eq!(service.rows().await, 300);
     }
-    is_busy.store(false, SeqCst);
+    failures.store(0, SeqCst);
     for _ in 0..2 {
         firing.run_once().await.unwrap();
     }
     assert_eq!(api.drain().await.unwrap(), 301);
+}
+
+/// Sets due timers on one key. Returns their names, which are also their texts, in due order.
+async fn set_on(bus: &RelayBus<MemoryStore>, key: &str, count: usize) -> Vec<String> {
+    let names = Vec::from_iter((0..count).map(|number| format!("{number:03}")));
+    for name in &names {
+        bus.publish_detached(reminder(name))
+            .key(key)
+            .timer(name)
+            .await
+            .unwrap();
+    }
+    names
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timers_of_a_key_fire_in_due_order_whenever_it_becomes_free() {
+    for failures in 1..12 {
+        let service = Service::new();
+        let api = service.worker().build().unwrap();
+        let names = set_on(&api, "busy", 120).await;
+        let store = BusyKeys(
+            service.store.clone(),
+            Arc::new(failures.into()),
+            Arc::default(),
+        );
+        let firing = RelayBus::builder(store)
+            .clock(service.clock)
+            .build()
+            .unwrap();
+        for _ in 0..6 {
+            firing.run_once().await.unwrap();
+        }
+        assert_eq!(service.rows().await, 0);
+        api.drain().await.unwrap();
+        assert_eq!(service.texts(), names, "after {failures} failures");
+    }
+}
+
+/// Another bus holds a timer in the same way while it waits for the key.
+#[tokio::test(start_paused = true)]
+async fn a_held_timer_is_not_overtaken_by_later_ones_of_its_key() {
+    for held in [0, 1, 99] {
+        let service = Service::new();
+        let bus = service.worker().build().unwrap();
+        let names = set_on(&bus, "k", 120).await;
+        let mut open = bus.begin().await.unwrap();
+        bus.cancel_timer(open.store_transaction(), &names[held])
+            .await
+            .unwrap();
+        assert_eq!(bus.drain().await.unwrap(), held);
+        open.rollback().await.unwrap();
+        bus.drain().await.unwrap();
+        assert_eq!(service.texts(), names);
+    }
 }
 
 /// A wrapper with a family of its own, as a program could write it before timers existed.

@@ -188,6 +188,8 @@ impl Inner {
             let other = &other.queued.batch;
             !self.contended_keys.overlaps(other)
                 && other.subscriptions_version == batch.subscriptions_version
+                // A statement takes all its timestamps from one clock.
+                && other.by_store_clock == batch.by_store_clock
         });
         let batches =
             || std::iter::once(batch).chain(others.iter().map(|other| &other.queued.batch));
@@ -196,12 +198,7 @@ impl Inner {
         let of = batches().flat_map(|batch| std::iter::repeat_n(batch, batch.events.len()));
         let all = events.iter().zip(&names).zip(of);
         let rows = all.map(|((event, names), batch)| Row::new(event, names, batch));
-        let mut rows: Vec<Row<'_>> = rows.collect();
-        // The rows may come from several publishers, but a statement takes all its timestamps from one source: the
-        // publishers' clocks if any row requires that, and otherwise the server's.
-        let uses_publisher_clock = rows.iter().any(|row| row.uses_publisher_clock);
-        rows.iter_mut()
-            .for_each(|row| row.uses_publisher_clock = uses_publisher_clock);
+        let rows: Vec<Row<'_>> = rows.collect();
         let result = self
             .insert_rows(&mut PgHandle(Kind::Detached(&mut connection)), &rows, fresh)
             .await;

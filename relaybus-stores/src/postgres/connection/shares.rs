@@ -1,7 +1,7 @@
 //! Limits how many pool connections the store uses, so that some always remain for the application.
 //!
 //! A transactional handler holds a connection for as long as it runs. A publish without a transaction that waits
-//! for a locked key or id holds a connection until the locking transaction ends. Each of these two groups gets a
+//! for a locked key, id or timer holds a connection until the locking transaction ends. Each of these two groups gets a
 //! fixed share of the pool, and waits outside the pool when its share is used up. The remaining connections are
 //! reserved for the application:
 //!
@@ -17,6 +17,7 @@
 
 use std::sync::Arc;
 
+use relaybus::store::TransactionOptions;
 use relaybus::{Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -53,7 +54,21 @@ impl PoolQuotas {
         }
     }
 
-    pub(crate) async fn handler(&self) -> Result<PoolPermit> {
+    /// Waits for the permit that a transaction needs, if any. A firing needs none, because it has a lock timeout.
+    pub(crate) async fn transaction(
+        &self,
+        options: &TransactionOptions,
+    ) -> Result<Option<PoolPermit>> {
+        if options.completes {
+            self.handler().await.map(Some)
+        } else if options.is_for_timers && options.lock_timeout.is_none() {
+            self.publish().await.map(Some)
+        } else {
+            Ok(None)
+        }
+    }
+
+    async fn handler(&self) -> Result<PoolPermit> {
         let share = Arc::clone(&self.handlers).acquire_owned().await;
         share
             .map(PoolPermit)

@@ -79,7 +79,7 @@ impl Admin {
 }
 
 /// A server can deny access to its statistics, which must not hide the other problems.
-fn or_none<T>(found: Result<Vec<T>>) -> Vec<T> {
+pub(super) fn or_none<T>(found: Result<Vec<T>>) -> Vec<T> {
     found.unwrap_or_else(|error| {
         tracing::debug!(error = %Escaped(&error), "could not check the database for problems");
         Vec::new()

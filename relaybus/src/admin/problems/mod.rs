@@ -50,7 +50,9 @@ impl Admin {
         problems.extend(workers::unresponsive(scene, handlers));
         problems.extend(self.hung_attempts(scene).await?);
         problems.extend(self.actions_and_pauses(handlers, scene.now).await?);
-        problems.extend(self.overdue_timers(scene.now).await?);
+        // A monitoring role may lack the privilege to read timers.
+        let overdue = self.overdue_timers(scene.now).await;
+        problems.extend(database::or_none(overdue.map(Vec::from_iter)));
         Ok(rank::ranked(problems))
     }
 }

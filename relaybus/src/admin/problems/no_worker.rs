@@ -150,8 +150,12 @@ fn renamed(queue: &Queue, to: HandlerId, down: Option<&str>, scene: &Scene) -> P
         to: to.clone(),
     };
     let Some(service) = down else {
-        problem.need.detail += &format!(" Workers run {to} instead: was the handler renamed?");
-        return problem.fixed_by(hand_over);
+        // The new id is a guess, and a hand-over unsubscribes the old one, so it is not the problem's command.
+        problem.need.detail += &format!(
+            " Workers run {to} instead. Only if the handler was renamed, run `{}`.",
+            hand_over.command()
+        );
+        return problem.offering(hand_over);
     };
     problem.need.detail += &format!(
         " No worker of {service} is running: start one. Only if the handler is now {to}, run `{}`.",

@@ -97,7 +97,7 @@ async fn needs_come_worst_first_and_their_remedies_end_them() {
             "answered 503”. The first was dead-lettered 2 min after version 2.14.0 started. The last was dead-lettered 7 min",
         ),
         (
-            "relaybus hand-over search.reindex search.index",
+            "relaybus handlers search.reindex",
             "2 deliveries are waiting, the oldest for 7 min",
         ),
         (
