@@ -15,7 +15,7 @@ use super::append::subscriptions_version::SubscriptionsVersion;
 use super::connection::key_locks::{KeyLockGuard, KeyLocks};
 use super::connection::lock;
 use super::connection::server::{Server, TIMEOUT};
-use super::connection::transaction::{MongoTransaction, TransactionState, Transactions};
+use super::connection::transaction::{MongoTransaction, Purpose, TransactionState, Transactions};
 use super::options::{MongoOptions, with_defaults};
 use super::wakeups::Wakeups;
 use crate::background::timeout;
@@ -97,7 +97,12 @@ impl Inner {
         if requested.completes {
             options.write_concern = Some(WriteConcern::majority());
         }
-        let transaction: MongoTransaction = self.transactions.begin(options, requested).await?;
+        let purpose = match (requested.completes, requested.is_for_timers) {
+            (true, _) => Purpose::Handler,
+            (_, true) => Purpose::Timers,
+            _ => Purpose::Application,
+        };
+        let transaction = self.transactions.begin(options, requested, purpose).await?;
         let state: &TransactionState = transaction.state();
         let lock_keys = async {
             for &key in &requested.contended_keys {
@@ -118,7 +123,11 @@ impl Inner {
         let mut requested: TransactionOptions = TransactionOptions::default();
         requested.budget = budget;
         self.transactions
-            .begin(with_defaults(Default::default()), &requested)
+            .begin(
+                with_defaults(Default::default()),
+                &requested,
+                Purpose::Internal,
+            )
             .await
     }
 }

@@ -367,6 +367,7 @@ impl EventStore for MongoStore {
         self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
         self.inner.transactions.handler_sessions.clear();
+        self.inner.transactions.own_sessions.clear();
         if self.owns_client {
             let shutdown = self.client().clone().shutdown();
             timeout(CLOSE_TIMEOUT, shutdown.into_future()).await;
@@ -380,6 +381,7 @@ impl EventStore for MongoStore {
         self.inner.wakeups.close();
         self.inner.server.close();
         self.inner.transactions.handler_sessions.clear();
+        self.inner.transactions.own_sessions.clear();
         if self.owns_client {
             let shutdown = self.client().clone().shutdown().immediate(true);
             detach(shutdown.into_future());

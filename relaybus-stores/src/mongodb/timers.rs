@@ -51,7 +51,7 @@ impl Inner {
         let hashes = BTreeSet::from([stable_hash(timer.name).rotate_left(1)]);
         self.lock_keys(session, &state, &hashes, DEADLOCK).await?;
         let was_partial: bool = state.has_partial_publish.swap(true, Ordering::Relaxed);
-        let is_first: bool = session.operation_time().is_none();
+        let is_first: bool = state.can_restart(session);
         let mut backoff = Backoff::new(state.max_lock_wait());
         loop {
             match self.upsert_timer(session, timer, now).await {
@@ -61,8 +61,10 @@ impl Inner {
                         .store(was_partial, Ordering::Relaxed);
                     return Ok(found);
                 }
-                Err(error) if is_first && can_retry_transaction(&error) && backoff.wait().await => {
-                }
+                Err(error)
+                    if is_first
+                        && can_retry_transaction(&error)
+                        && backoff.wait_after(&error).await => {}
                 Err(error) => {
                     if is_conflict(&error) {
                         lock(&state.contended_keys).extend(hashes);

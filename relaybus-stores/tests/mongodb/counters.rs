@@ -102,7 +102,7 @@ async fn a_turn_of_200_costs_three_commands_and_six_at_most() {
 }
 
 #[tokio::test]
-async fn an_idle_poll_is_one_command_a_takeover_five_and_a_purge_three() {
+async fn an_idle_poll_is_one_command_a_takeover_six_and_a_purge_three() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let mut worker = Worker::open(&store, &["h", "i"], at(1)).await;
@@ -117,7 +117,7 @@ async fn an_idle_poll_is_one_command_a_takeover_five_and_a_purge_three() {
     let mut stranger = Worker::open(&store, &[], sweep.now).await;
     proxy.take();
     assert_eq!(stranger.send(&sweep).await.unwrap().taken_over, 1);
-    assert_eq!(cost(&proxy), (1 + 5, 101));
+    assert_eq!(cost(&proxy), (1 + 6, 101));
 
     Worker::open(&store, &["h", "i"], sweep.now)
         .await

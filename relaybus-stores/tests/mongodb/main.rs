@@ -31,6 +31,7 @@ mod lent_settings;
 #[path = "../postgres/log.rs"]
 mod log;
 mod many_keys;
+mod open_transactions;
 mod optional_indexes;
 mod parked;
 #[path = "../shared/parked_keys.rs"]

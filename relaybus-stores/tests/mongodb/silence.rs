@@ -22,9 +22,9 @@ use crate::kit::*;
 use crate::proxy::Fault;
 
 /// A session of the handlers `plain` and `tx`, which sweeps when the test says so.
-struct Sweeper {
+pub struct Sweeper {
     store: Arc<MongoStore>,
-    session: MongoSession,
+    pub session: MongoSession,
 }
 
 impl Sweeper {
@@ -33,6 +33,20 @@ impl Sweeper {
     }
 
     async fn open_at(store: &Arc<MongoStore>, interval: Option<u64>, second: i64) -> Self {
+        Self::open_with(store, interval, second, &["tx"]).await
+    }
+
+    /// Opens a session in which neither handler is transactional.
+    pub async fn open_plain(store: &Arc<MongoStore>) -> Self {
+        Self::open_with(store, Some(1), 0, &[]).await
+    }
+
+    async fn open_with(
+        store: &Arc<MongoStore>,
+        interval: Option<u64>,
+        second: i64,
+        transactional: &[&str],
+    ) -> Self {
         let mut request = SessionRequest::new(
             format!("w{}", fastrand::u64(..)),
             vec![handler("plain"), handler("tx")],
@@ -40,7 +54,7 @@ impl Sweeper {
             at(second),
         );
         request.sweep_interval = interval.map(Duration::from_secs);
-        request.transactional = vec![handler("tx")];
+        request.transactional = transactional.iter().copied().map(handler).collect();
         Self {
             store: store.clone(),
             session: store.open_session(&request).await.unwrap(),
@@ -48,14 +62,21 @@ impl Sweeper {
     }
 
     async fn sweep(&mut self, second: i64) -> Result<Turn> {
+        self.turn(second, 1).await
+    }
+
+    pub async fn turn(&mut self, second: i64, run_length: usize) -> Result<Turn> {
         let slots = ["plain", "tx"].map(|name| HandlerSlots::new(handler(name), 10));
         let mut request = TurnRequest::new(at(second));
-        (request.sweep, request.claim) = (true, Some(ClaimRequest::new(&slots, 10, 1)));
+        (request.sweep, request.claim) = (true, Some(ClaimRequest::new(&slots, 10, run_length)));
         self.store.turn(&mut self.session, &request).await
     }
 
     /// Sweeps once per second. Returns the seconds at which it took a session over or claimed for a handler.
-    async fn sweep_all(&mut self, seconds: std::ops::RangeInclusive<i64>) -> Vec<(i64, String)> {
+    pub async fn sweep_all(
+        &mut self,
+        seconds: std::ops::RangeInclusive<i64>,
+    ) -> Vec<(i64, String)> {
         let mut seen: Vec<(i64, String)> = Vec::new();
         for second in seconds {
             let turn: Turn = self.sweep(second).await.unwrap();

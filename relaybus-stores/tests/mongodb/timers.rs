@@ -15,7 +15,7 @@ use crate::kit::*;
 use crate::proxy::{Fault, Proxy, WRITE_CONFLICT};
 use crate::timer_rules::{self, all, bus, firing, set};
 
-async fn open(place: &Place) -> (MongoStore, Proxy) {
+pub async fn open(place: &Place) -> (MongoStore, Proxy) {
     let (client, proxy) = proxied_client(&place.url).await;
     let store = place.options().timers(true).with_client(client).unwrap();
     store.setup().await.unwrap();

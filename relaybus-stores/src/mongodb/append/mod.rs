@@ -8,7 +8,8 @@
 //! A write conflict also aborts the transaction. If the store opened the transaction and the publish is its first
 //! command, no work is lost, so the store restarts the transaction and the caller only notices a delay. Otherwise the
 //! caller gets a serialization failure. The same usually applies inside a transactional handler: handlers reuse their
-//! `ClientSession`, and on a reused one the store cannot tell whether a command is the transaction's first.
+//! `ClientSession`, and on a reused one the store cannot tell whether a command is the transaction's first. A handler
+//! does wait for the publishers of its own process: see `key_locks`.
 
 pub(super) mod insert_batcher;
 mod plan;
@@ -180,8 +181,7 @@ impl Inner {
         hashes: &BTreeSet<u64>,
         deadlock: &str,
     ) -> Result<()> {
-        let mut may_wait: bool =
-            session.operation_time().is_none() && lock(&state.key_locks).is_empty();
+        let mut may_wait: bool = state.seems_unused(session) && lock(&state.key_locks).is_empty();
         for &key in hashes {
             let guard = match self.key_locks.holder(key) {
                 Some(holder) if holder == state.name => continue,
@@ -220,11 +220,7 @@ impl Inner {
     ) -> Result<Appended> {
         // After a conflict, the loop may restart the transaction only if this publish is the transaction's first
         // command. A restart would lose any earlier work.
-        //
-        // A `ClientSession` has no operation time until it gets its first response, so `None` shows that no command
-        // came before. A `ClientSession` that is reused from an earlier handler call always has an operation time, so
-        // its transaction is never restarted here.
-        let is_first = session.operation_time().is_none();
+        let is_first = state.can_restart(session);
         let mut backoff = Backoff::new(state.max_lock_wait());
         let mut check = DuplicateCheck::SuppliedIds;
         loop {
@@ -238,7 +234,7 @@ impl Inner {
             } else if !can_retry_transaction(&error) {
                 return Err(error);
             }
-            if !backoff.wait().await {
+            if !backoff.wait_after(&error).await {
                 return Err(error);
             }
             abort(session).await;

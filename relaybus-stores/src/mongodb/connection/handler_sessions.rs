@@ -43,6 +43,28 @@ impl Registry {
         self.owners.push(Arc::downgrade(owner));
         self.ids.clone()
     }
+
+    pub(crate) fn has_owners(&self) -> bool {
+        self.owners.iter().any(|owner| owner.strong_count() > 0)
+    }
+
+    /// Adds the ids of driver sessions to the documents of all owners.
+    pub(crate) async fn record(&self, server: &Server, ids: &[Document]) -> Result<()> {
+        let owners: Vec<String> = self
+            .owners
+            .iter()
+            .filter_map(|owner| Some(owner.upgrade()?.to_string()))
+            .collect();
+        if !owners.is_empty() {
+            let push = doc! { "$push": { "ss": { "$each": ids.to_vec(), "$slice": -crate::mongodb::encoding::documents::long(MAX_REGISTERED) } } };
+            let statement = doc! { "q": { "_id": { "$in": owners } }, "u": push, "multi": true };
+            server
+                .commands("register a driver session")
+                .write_all("update", &server.sessions, vec![statement])
+                .await?;
+        }
+        Ok(())
+    }
 }
 
 impl HandlerSessions {
@@ -69,19 +91,7 @@ impl HandlerSessions {
         if registry.ids.contains(&id) {
             return Ok(());
         }
-        let owners: Vec<String> = registry
-            .owners
-            .iter()
-            .filter_map(|owner| Some(owner.upgrade()?.to_string()))
-            .collect();
-        if !owners.is_empty() {
-            let push = doc! { "$push": { "ss": { "$each": [&id], "$slice": -crate::mongodb::encoding::documents::long(MAX_REGISTERED) } } };
-            let statement = doc! { "q": { "_id": { "$in": owners } }, "u": push, "multi": true };
-            server
-                .commands("register a handler's session")
-                .write_all("update", &server.sessions, vec![statement])
-                .await?;
-        }
+        registry.record(server, std::slice::from_ref(&id)).await?;
         if registry.ids.len() == MAX_REGISTERED {
             registry.ids.remove(0);
         }

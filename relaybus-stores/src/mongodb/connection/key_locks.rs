@@ -10,6 +10,9 @@
 //! A transaction that has already sent a command cannot wait, because its snapshot would be outdated afterwards. If it
 //! finds a lock taken and the bus can retry the transaction, it fails immediately. The retry then waits for that lock
 //! before its first command.
+//!
+//! On a reused driver session, a transaction can seem to have sent nothing although it has. It then waits in vain and gets
+//! the write conflict afterwards. It holds no other lock while it waits, and is never restarted, so it loses no write.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

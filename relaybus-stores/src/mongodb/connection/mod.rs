@@ -4,6 +4,7 @@ pub(super) mod clock;
 pub(super) mod commands;
 pub(super) mod handler_sessions;
 pub(super) mod key_locks;
+mod own_sessions;
 pub(super) mod server;
 pub(super) mod transaction;
 mod transaction_number;

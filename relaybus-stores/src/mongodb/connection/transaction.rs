@@ -30,18 +30,25 @@ use relaybus::{Error, Result};
 
 use super::handler_sessions::HandlerSessions;
 use super::key_locks::KeyLockGuard;
+use super::own_sessions::OwnSessions;
 use super::server::{Server, TIMEOUT};
-use super::transaction_number::transaction_number;
+use super::transaction_number::{is_starting, transaction_number};
 use super::{lock, random_byte};
 use crate::background::{detach, elapsed_since, instant, run_to_completion, sleep, timeout};
 use crate::mongodb::error::{
-    DriverError, MAX_TIME_EXPIRED, code, is_transient, store_error, timed_out,
+    DriverError, MAX_TIME_EXPIRED, code, is_conflict, is_transient, store_error, timed_out,
 };
 use crate::mongodb::wakeups::Wakeups;
 
 /// How long a caller waits for a rollback, which then continues in the background. The transaction never commits either
 /// way.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a transaction waits for [`OwnSessions`] to grow, before it uses an unlisted driver session.
+const GROWTH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A write that conflicts for this long logs a warning. By then, a takeover would have freed its documents.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// A marker type for the MongoDB store. It tells the compiler which types you can use to publish events: the driver's
 /// `ClientSession` and [`MongoTransaction`].
@@ -78,6 +85,16 @@ pub struct MongoTransaction {
     all: Arc<Transactions>,
 }
 
+/// What a transaction is for, which decides where its driver session comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Application,
+    Handler,
+    Timers,
+    /// The transaction never leaves the store. If it appends, it does nothing else.
+    Internal,
+}
+
 /// The store's state for a transaction that it opened itself, as opposed to one that the application started.
 #[derive(Debug)]
 pub(crate) struct TransactionState {
@@ -99,8 +116,7 @@ pub(crate) struct TransactionState {
     pub(crate) has_partial_publish: AtomicBool,
     pub(crate) has_due: AtomicBool,
     options: TransactionOptions,
-    /// Whether this is a handler's transaction, whose driver session returns to [`HandlerSessions`] afterwards.
-    is_of_handler: bool,
+    purpose: Purpose,
     /// The driver session's operation time before the transaction began. Each response from the server updates the
     /// session's time, so an unchanged time at a rollback means that the transaction has had no response. Its first
     /// command may then still be on its way, and could reach the server after the abort.
@@ -118,6 +134,7 @@ pub(crate) struct Transactions {
     wakeups: Arc<Wakeups>,
     open: Mutex<HashMap<Uuid, Arc<TransactionState>>>,
     pub(crate) handler_sessions: HandlerSessions,
+    pub(crate) own_sessions: OwnSessions,
 }
 
 impl Transactions {
@@ -127,6 +144,7 @@ impl Transactions {
             wakeups,
             open: Mutex::default(),
             handler_sessions: HandlerSessions::default(),
+            own_sessions: OwnSessions::default(),
         })
     }
 
@@ -134,14 +152,14 @@ impl Transactions {
         self: &Arc<Self>,
         mut options: TransactionOptions,
         requested: &relaybus::store::TransactionOptions,
+        purpose: Purpose,
     ) -> Result<MongoTransaction> {
-        let (budget, is_of_handler): (Option<Duration>, bool) =
-            (requested.budget, requested.completes);
+        let budget = requested.budget;
         self.server.require_supported().await?;
         // The server expects whole milliseconds that fit in 31 bits, and would interpret 0 as unlimited.
         let max = budget.map(|budget| budget.clamp(Duration::from_millis(1), TIMEOUT));
         options.max_commit_time = options.max_commit_time.or(max);
-        let mut session = Box::new(self.session(is_of_handler).await?);
+        let mut session = Box::new(self.session(purpose).await?);
         let id = id_of(&session);
         let state = Arc::new(TransactionState {
             name: Database::new(id.to_string()),
@@ -153,7 +171,7 @@ impl Transactions {
             has_partial_publish: AtomicBool::new(false),
             has_due: AtomicBool::new(false),
             options,
-            is_of_handler,
+            purpose,
             began_after: session.operation_time(),
             number: Mutex::default(),
         });
@@ -166,18 +184,43 @@ impl Transactions {
         })
     }
 
-    async fn session(&self, is_of_handler: bool) -> Result<ClientSession> {
-        if is_of_handler && let Some(session) = self.handler_sessions.take() {
+    async fn session(self: &Arc<Self>, purpose: Purpose) -> Result<ClientSession> {
+        let pooled = match purpose {
+            Purpose::Application => None,
+            Purpose::Handler => self.handler_sessions.take(),
+            Purpose::Timers | Purpose::Internal => self.own_session().await,
+        };
+        if let Some(session) = pooled {
             return Ok(session);
         }
         let client = self.server.db.client();
         let session: ClientSession = client.start_session().await.map_err(not_begun)?;
-        if is_of_handler {
+        if purpose == Purpose::Handler {
             self.handler_sessions
                 .register(&self.server, session.id().clone())
                 .await?;
         }
         Ok(session)
+    }
+
+    async fn own_session(self: &Arc<Self>) -> Option<ClientSession> {
+        loop {
+            let idle = self.own_sessions.take();
+            if idle.is_some() || !self.own_sessions.should_grow() {
+                return idle.or_else(|| self.own_sessions.take());
+            }
+            let all = Arc::clone(self);
+            let growing = Box::pin(async move {
+                let registry = all.handler_sessions.registry.lock().await;
+                match all.own_sessions.should_grow() {
+                    true => all.own_sessions.grow(&all.server, &registry).await,
+                    false => Some(()),
+                }
+            });
+            timeout(GROWTH_TIMEOUT, run_to_completion(growing))
+                .await
+                .flatten()??;
+        }
     }
 
     pub(crate) fn state(&self, session: &ClientSession) -> Option<Arc<TransactionState>> {
@@ -200,6 +243,22 @@ impl TransactionState {
     /// How long the transaction's first write waits for an in-process lock, or retries after write conflicts.
     pub(crate) fn max_lock_wait(&self) -> Duration {
         self.lock_timeout.or(self.budget).unwrap_or(TIMEOUT)
+    }
+
+    /// Whether the transaction has probably sent no command. On a reused driver session this is no proof, because a
+    /// response can repeat the previous operation time, even the response to a write.
+    pub(crate) fn seems_unused(&self, session: &ClientSession) -> bool {
+        session.operation_time() == self.began_after
+    }
+
+    /// Whether the transaction has certainly done no work that a restart would lose.
+    pub(crate) fn can_restart(&self, session: &ClientSession) -> bool {
+        session.operation_time().is_none()
+            || match self.purpose {
+                Purpose::Internal => true,
+                Purpose::Timers => self.seems_unused(session) && is_starting(session),
+                Purpose::Application | Purpose::Handler => false,
+            }
     }
 
     pub(crate) async fn start(&self, session: &mut ClientSession) -> Result<()> {
@@ -245,6 +304,7 @@ pub(crate) struct Backoff {
     began: Instant,
     limit: Duration,
     max_delay: Duration,
+    has_warned: bool,
 }
 
 impl Backoff {
@@ -253,7 +313,21 @@ impl Backoff {
             began: instant(),
             limit,
             max_delay: Duration::from_millis(4),
+            has_warned: false,
         }
+    }
+
+    /// Like [`Self::wait`], and warns once if `error` is a write conflict that has lasted long.
+    pub(crate) async fn wait_after(&mut self, error: &Error) -> bool {
+        if !self.has_warned && is_conflict(error) && elapsed_since(self.began) >= WARN_AFTER {
+            self.has_warned = true;
+            tracing::warn!(
+                waited = ?WARN_AFTER,
+                "a write is blocked by another transaction that holds its key, event or timer: if that transaction's process has crashed, \
+                 the wait can last for the server's `transactionLifetimeLimitSeconds`, so consider lowering it"
+            );
+        }
+        self.wait().await
     }
 
     /// Sleeps before the next retry and returns `true`, or returns `false` immediately if the total timeout has passed.
@@ -344,7 +418,7 @@ impl EndingTransaction {
     }
 
     async fn roll_back(mut self) {
-        let may_be_overtaken = self.session.operation_time() == self.state.began_after
+        let may_be_overtaken = self.state.seems_unused(&self.session)
             || self.state.has_partial_publish.load(Ordering::Relaxed);
         abort(&mut self.session).await;
         if may_be_overtaken {
@@ -355,8 +429,12 @@ impl EndingTransaction {
     }
 
     fn keep_session(self) {
-        if self.state.is_of_handler && self.all.server.require_open().is_ok() {
-            self.all.handler_sessions.put(*self.session);
+        match self.state.purpose {
+            Purpose::Handler if self.all.server.require_open().is_ok() => {
+                self.all.handler_sessions.put(*self.session)
+            }
+            Purpose::Timers | Purpose::Internal => self.all.own_sessions.put(*self.session),
+            Purpose::Application | Purpose::Handler => {}
         }
     }
 

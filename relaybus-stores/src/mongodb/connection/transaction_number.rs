@@ -1,4 +1,4 @@
-//! Reads the number of a `ClientSession`'s latest transaction, which MongoDB's driver reveals only in its `Debug`
+//! Reads the number and state of a `ClientSession`'s latest transaction, which MongoDB's driver reveals only in its `Debug`
 //! output.
 //!
 //! The store uses the number to detect that application code has ended the store's transaction and begun another. If a
@@ -35,4 +35,12 @@ impl Write for Reader {
         self.has_seen_name |= piece == "txn_number";
         Ok(())
     }
+}
+
+/// Whether the session's transaction has sent no command yet. This formats the whole client, so keep it off hot paths.
+/// If a driver version changes its output, the result is `false`, which is safe.
+pub(super) fn is_starting(session: &ClientSession) -> bool {
+    format!("{session:?}")
+        .rsplit_once("transaction: Transaction { state: ")
+        .is_some_and(|(_, state)| state.starts_with("Starting"))
 }

@@ -71,9 +71,10 @@ impl Inner {
             document.insert("tx", transactional.collect::<Vec<_>>());
         }
         let mut registry = self.transactions.handler_sessions.registry.lock().await;
-        if !request.transactional.is_empty() {
-            document.insert("ss", registry.add_owner(&session.owner_name));
-        }
+        let own = &self.transactions.own_sessions;
+        let mut ids = own.ids(&self.server, &registry).await;
+        ids.extend(registry.add_owner(&session.owner_name));
+        document.insert("ss", ids);
         commands
             .write(doc! { "insert": &self.server.sessions, "documents": [document] })
             .await?;

@@ -10,7 +10,7 @@
 //! - *A worker that missed its heartbeats is alive, and still runs its handlers.* The deliveries of non-transactional
 //!   handlers stay reserved for it until its lease would have expired: see `reservation`. Those of transactional
 //!   handlers need not wait, because a transaction under the old claim cannot commit.
-//! - *The worker has left a transaction open.* The takeover first kills the driver sessions of its handlers.
+//! - *The worker has left a transaction open.* The takeover first kills the driver sessions that its document lists.
 //! - *A handler's transaction concurrently completes one of the deliveries.* Both transactions write that document, so
 //!   only one commits. If the takeover gets the write conflict, it gives up, and a later sweep tries again.
 //! - *The server was unavailable*, and every lease has expired. The first worker to reconnect gives the others time to
@@ -147,7 +147,7 @@ impl Inner {
         peers.into_iter().filter_map(dead).collect()
     }
 
-    /// Aborts the open transactions of a dead session's handlers, with `killSessions`. That does not work for another
+    /// Aborts the open transactions that a dead session's store has listed, with `killSessions`. That does not work for another
     /// database user's sessions or under the strict Stable API. The transactions then stay open until
     /// `transactionLifetimeLimitSeconds` has passed.
     async fn kill_transactions(&self, by: &MongoSession, filter: Document, dead: &[String]) {
@@ -165,7 +165,7 @@ impl Inner {
             if ids.is_empty() {
                 return Ok(());
             }
-            // `ids` are the `ClientSession`s of the dead session's handlers. All dispatchers of one store share their
+            // `ids` are the `ClientSession`s of the dead session's store. All dispatchers of one store share their
             // `ClientSession`s, so a live dispatcher's handlers may be using the same ones. Kill nothing if the
             // document of a session that is not dead lists them too.
             let sharing = doc! { "_id": { "$nin": dead }, "ss": &ids[0] };
@@ -195,9 +195,16 @@ impl Inner {
                 .await
             {
                 Err(error) if can_retry_transaction(&error) && backoff.wait().await => {}
-                ended => return ended.map(drop),
+                Err(error) => return Err(error),
+                Ok(_) => break,
             }
         }
+        drop(session);
+        let registry = self.transactions.handler_sessions.registry.lock().await;
+        if !registry.has_owners() {
+            self.transactions.own_sessions.clear();
+        }
+        Ok(())
     }
 
     /// Deletes the session document that matches `filter` and ends its claims, in a new transaction. Returns whether a

@@ -46,7 +46,7 @@ impl Inner {
             match self.try_step(&edits).await {
                 Err(error)
                     if (can_retry_transaction(&error) || code_in(&error) == Some(DUPLICATE))
-                        && backoff.wait().await => {}
+                        && backoff.wait_after(&error).await => {}
                 result => return result,
             }
         }
