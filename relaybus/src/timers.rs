@@ -233,7 +233,13 @@ impl Pass<'_> {
     async fn queue_for_keys(&mut self) -> Result {
         let mut last = self.queues.get(MAX_QUEUES - 1);
         for queue in &self.queues {
-            if let Firing::Committed(_) = self.fire(queue, QUEUE_LOCK_TIMEOUT).await? {
+            let mut firing = self.fire(queue, QUEUE_LOCK_TIMEOUT).await?;
+            let is_busy = matches!(&firing, Firing::Failed(error) if is_contention(error));
+            if queue.len() > 1 && !is_busy && !matches!(firing, Firing::Committed(_)) {
+                // A later timer that is held or rejected must not hold up the first.
+                firing = self.fire(&queue[..1], QUEUE_LOCK_TIMEOUT).await?;
+            }
+            if let Firing::Committed(_) = firing {
                 last = None;
             }
         }

@@ -388,7 +388,7 @@ async fn the_servers_clock_replaces_the_clock_of_the_setter() {
         .at(now.after(Duration::from_secs(1_800)));
     set.timer("t").await.unwrap();
     assert_eq!(number(&desk, MINUTES).await, 30);
-    let later = now.after(Duration::from_secs(7_200));
+    let later = now.after(Duration::from_secs(2_400));
     setter
         .publish_detached(Reminder {})
         .at(later)
@@ -400,7 +400,7 @@ async fn the_servers_clock_replaces_the_clock_of_the_setter() {
             "SELECT round(extract(epoch FROM available_at - now()) / 60)::bigint FROM @deliveries"
         )
         .await,
-        120
+        40
     );
 }
 

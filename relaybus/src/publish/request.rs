@@ -435,6 +435,10 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     if let Some(timer) = &timer {
         timer::check(&engine.store, &timer.name)?;
     }
+    if alone && timer.is_none() && settings.at.is_some() && !engine.store_time.was_asked() {
+        // Only a publish that holds no connection may wait for the store's time.
+        Box::pin(engine.asked_now()).await?;
+    }
     let mut prepared: Prepared = prepare(engine, drafts, settings, span_headers)?;
     let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match timer {
         None => (
