@@ -157,7 +157,7 @@ async fn waits(plan: &Plan, seed: u64) -> Vec<Duration> {
     );
     let starts = Arc::new(Mutex::new(Vec::new()));
     let bus = |worker: usize, backfills: bool| {
-        let (starts, time) = (starts.clone(), clock.clone());
+        let (starts, time) = (starts.clone(), clock);
         let bystander = Handler::new("bystander", move |event: Envelope<Order>, _| {
             starts
                 .lock()
@@ -167,7 +167,7 @@ async fn waits(plan: &Plan, seed: u64) -> Vec<Duration> {
         });
         let options = DispatcherOptions::default().concurrency(plan.slots);
         let mut bus = RelayBus::builder(store.clone())
-            .clock(clock.clone())
+            .clock(clock)
             .seed(seed * 10 + worker as u64)
             .durable_subscriptions(true)
             .dispatcher(
