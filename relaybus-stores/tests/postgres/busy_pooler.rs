@@ -181,7 +181,8 @@ async fn the_subscriptions_are_reloaded_in_the_background_after_a_publish_has_gi
 }
 
 /// Panics at any operation that takes a connection of its own, except those with which a detached publish begins.
-struct OneConnection(PostgresStore);
+/// The flag says that the publisher is detached, and so holds no connection while it reads the clock.
+struct OneConnection(PostgresStore, bool);
 
 impl OneConnection {
     async fn call<T>(
@@ -190,7 +191,10 @@ impl OneConnection {
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let allowed = ["begin", "append", "append_alone", "put_timer"];
-        assert!(allowed.contains(&operation), "a publish called {operation}");
+        assert!(
+            allowed.contains(&operation) || self.1 && operation == "server_time",
+            "a publish called {operation}"
+        );
         work.await
     }
 }
@@ -271,20 +275,20 @@ async fn no_form_of_publishing_or_cancelling_needs_a_second_connection() {
         .setup()
         .await
         .unwrap();
-    let new_bus = || {
+    let new_bus = |place: &str| {
         let pooled = options().host("127.0.0.1").port(service.pooler.port());
         let store = PostgresStore::with_options(pooled)
             .schema(&schema.name)
             .timers(true);
-        RelayBus::builder(OneConnection(store.build().unwrap()))
+        RelayBus::builder(OneConnection(store.build().unwrap(), place == "detached"))
             .build()
             .unwrap()
     };
-    let outdated = ["sqlx", "bus", "detached"].map(|place| (place, new_bus()));
+    let outdated = ["sqlx", "bus", "detached"].map(|place| (place, new_bus(place)));
     for (number, form) in FORMS.iter().enumerate() {
         service.subscribe(&format!("h{number}")).await;
         for (place, outdated) in &outdated {
-            let new = new_bus();
+            let new = new_bus(place);
             for bus in [outdated, &new] {
                 service
                     .desk
