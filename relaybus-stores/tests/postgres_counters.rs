@@ -215,8 +215,13 @@ async fn main_job(budgets: &mut Budgets) {
         let (bus, _) = totals::bus(store.build().unwrap(), form).await;
         let mut count = |name: &str, before: proxy::Counts, events: i32| {
             let sent = proxy.counts().since(&before);
+            // A slower machine makes more checks per event, so they have their own budget.
+            if name == "transactional" {
+                let checks = sent.freeze_checks as f64 / f64::from(events);
+                budgets.check("transactional: freeze checks an event", checks);
+            }
             for (what, count) in [
-                ("statements", sent.statements),
+                ("statements", sent.statements - 3 * sent.freeze_checks),
                 ("round trips", sent.answered),
             ] {
                 budgets.check(

@@ -21,6 +21,8 @@ pub struct Counts {
     pub parsed: u64,
     /// Times the server was asked to answer.
     pub answered: u64,
+    /// Commits after which a chain checked for a write freeze. Each has three more statements.
+    pub freeze_checks: u64,
 }
 
 impl Counts {
@@ -30,6 +32,7 @@ impl Counts {
             statements: self.statements - before.statements,
             parsed: self.parsed - before.parsed,
             answered: self.answered - before.answered,
+            freeze_checks: self.freeze_checks - before.freeze_checks,
         }
     }
 }
@@ -41,6 +44,7 @@ struct Shared {
     further: AtomicU64,
     parsed: AtomicU64,
     answered: AtomicU64,
+    freeze_checks: AtomicU64,
     /// Questions until the answer to one is lost, and its connection with it; 0 for never.
     lose_at: AtomicU64,
     /// Questions until one never reaches the server, and its connection is lost; 0 for never.
@@ -107,6 +111,7 @@ impl Proxy {
             statements: read(&self.shared.executed) + read(&self.shared.further),
             parsed: read(&self.shared.parsed),
             answered: read(&self.shared.answered),
+            freeze_checks: read(&self.shared.freeze_checks),
         }
     }
 
@@ -195,6 +200,9 @@ async fn requests(
                 b'S' => drop(shared.answered.fetch_add(1, Ordering::SeqCst)),
                 b'Q' => {
                     let text = String::from_utf8_lossy(&message[5..message.len() - 1]);
+                    if text.contains("COMMIT; BEGIN; SET default_transaction_read_only") {
+                        shared.freeze_checks.fetch_add(1, Ordering::SeqCst);
+                    }
                     let further = text.trim_end_matches([';', ' ']).matches(';').count();
                     shared.further.fetch_add(further as u64, Ordering::SeqCst);
                     shared.executed.fetch_add(1, Ordering::SeqCst);
