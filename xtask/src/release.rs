@@ -16,7 +16,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 28] = [
+const PARTS: [Part; 30] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -36,7 +36,13 @@ const PARTS: [Part; 28] = [
         let suite = swapped(Suite::only("postgres", "pooled::contract::"));
         Servers::start(&[])?.run(vec![suite], tally)
     }),
+    ("clients", |tally| {
+        Servers::start(&[])?.run(gated("clients"), tally)
+    }),
     ("previous-clients", on_previous_clients),
+    ("mongodb-contract", |tally| {
+        Servers::start(&["mongodb"])?.run(gated("mongodb-contract"), tally)
+    }),
     ("mongodb-newest", |tally| on_mongodb(NEWEST_MONGODB, tally)),
     ("mongodb-oldest", |tally| on_mongodb(OLDEST_MONGODB, tally)),
     ("mongodb-swapped", |tally| {

@@ -39,7 +39,7 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 23] = [
+const GATED: [(&str, &str, &str); 27] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     (
@@ -66,6 +66,10 @@ const GATED: [(&str, &str, &str); 23] = [
     ("drills", "operate", "a_hung_attempt_is_named_"),
     ("drills", "subscriptions", "::mongodb"),
     ("sizes", "mongodb", "fail_points::"),
+    ("sizes", "mongodb", "admin_query_costs::"),
+    ("sizes", "postgres_failures", "held_back::costs::with_"),
+    ("mongodb-contract", "mongodb", "contract::"),
+    ("clients", "clients", ""),
     ("behaviour", "regressions", ""),
 ];
 /// The quickstart's tests that plain `cargo test` does not run, or not completely.
