@@ -22,7 +22,8 @@ use crate::{Outcome, child, cpu, workspace};
 /// How many suites run at once.
 const WORKERS: usize = 3;
 /// The slowest suites start first, so that no worker is left with a long one at the end.
-const SLOWEST: [&str; 8] = [
+const SLOWEST: [&str; 9] = [
+    "subscriptions",
     "mongodb",
     "postgres",
     "kafka",
