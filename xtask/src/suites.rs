@@ -40,7 +40,7 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 27] = [
+const GATED: [(&str, &str, &str); 29] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     (
@@ -71,6 +71,8 @@ const GATED: [(&str, &str, &str); 27] = [
     ("sizes", "postgres_failures", "held_back::costs::with_"),
     ("mongodb-contract", "mongodb", "contract::"),
     ("clients", "clients", ""),
+    ("drills", "subscriptions", "mongodb::the_simulation_"),
+    ("drills", "subscriptions", "postgres::the_simulation_"),
     ("behaviour", "regressions", ""),
 ];
 /// The quickstart's tests that plain `cargo test` does not run, or not completely.
