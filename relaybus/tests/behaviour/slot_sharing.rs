@@ -344,6 +344,20 @@ async fn a_manual_drain_keeps_the_due_order() {
     assert_eq!(seen.all(), [100]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_long_scan_that_finds_nothing_causes_no_further_claim() {
+    let mut cycles = Vec::new();
+    for ids in [&["a"][..], &["a", "b"]] {
+        let (calls, store) = (Calls::of(ms(1)), store());
+        (0..505).for_each(|_| store.once("pass over", Fault::Fail));
+        let bus = bus(&store, ids.iter().map(|id| calls.plain::<Note>(id)));
+        bus.start().await.unwrap();
+        pass(ms(1_900)).await;
+        cycles.push(store.takes().count());
+    }
+    assert_eq!(cycles[0], cycles[1]);
+}
+
 type Kind = fn(&Arc<Calls>, &str) -> Handler;
 
 /// The dispatch cycles in which `busy` of five handlers drain 4,000 deliveries, and those of the idle minute afterwards.

@@ -216,6 +216,10 @@ impl Shares {
         let is_cut = is_cut && self.empty_claims < MAX_EMPTY_CLAIMS;
         turn.more |= favoured && !turn.full;
         for (demand, offer) in self.demands.iter_mut().zip(offers) {
+            if is_cut && turn.runs.is_empty() && offer.runs > 0 {
+                // The store is still scanning, and has preferred no other handler.
+                continue;
+            }
             let (mut runs, mut has_long_key) = (0, false);
             for run in turn.runs.iter().filter(|_| offer.may_have_work) {
                 if let Some(head) = run.deliveries.first()
