@@ -283,10 +283,7 @@ impl EventStore for PostgresStore {
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
         let code: String = error::sqlstate_of_cause(error)?;
-        if code == "25006" {
-            self.inner.link.read_only.request_check();
-        }
-        error::fault_of_code(&code, self.inner.link.read_only.server_is_read_only())
+        self.inner.link.read_only.fault_of(&code)
     }
 
     async fn setup(&self) -> Result<()> {

@@ -75,14 +75,15 @@ async fn write(bus: &RelayBus<PostgresStore>, name: String) -> Result<(), BoxErr
 }
 
 /// Every connection of a pool is opened while new ones can write nothing. The dispatcher's is
-/// older, so it goes on claiming.
+/// older, so it goes on claiming. The last pool never has an idle connection, like a busy one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_of_a_read_only_time_do_not_outlive_it() {
-    for is_own in [true, false] {
+    for (is_own, keeps_idle) in [(true, true), (false, true), (false, false)] {
         let server = Server::start().await;
         let theirs = || {
             PgPoolOptions::new()
                 .max_connections(4)
+                .after_release(move |_, _| Box::pin(async move { Ok(keeps_idle) }))
                 .connect_lazy_with(server.options())
         };
         let store = if is_own {

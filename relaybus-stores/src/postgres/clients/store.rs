@@ -18,7 +18,6 @@ use crate::postgres::connection::commit::may_complete;
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::PoolQuotas;
 use crate::postgres::encoding::decode::each_row;
-use crate::postgres::error::fault_of_code;
 use crate::postgres::schema::name::CURRENT_SCHEMA;
 use crate::postgres::settle::complete::complete_and_commit;
 use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
@@ -140,9 +139,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
 
     fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
         match P::sqlstate(error) {
-            Some(code) => {
-                fault_of_code(&code, self.store.inner.link.read_only.server_is_read_only())
-            }
+            Some(code) => self.store.inner.link.read_only.fault_of(&code),
             None => self.store.fault_in(error),
         }
     }

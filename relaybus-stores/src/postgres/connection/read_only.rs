@@ -8,10 +8,11 @@
 //! The store closes an internal connection as soon as a write on it is rejected. Pool connections also run
 //! application statements, whose errors the store does not see. So every transaction that does not commit, and
 //! every SQLSTATE `25006`, triggers a check of the pools' idle connections, at most once per [`CHECK_INTERVAL`]. If one
-//! of them is read-only, the store opens a new connection to test whether the server accepts writes:
+//! of them is read-only, or a write was rejected, the store opens a new connection to test whether the server accepts
+//! writes:
 //!
 //! - If it does not, nothing is closed, because a replacement would be read-only too. The store tests again after
-//!   [`CHECK_INTERVAL`], and until then attributes rejected writes to the database rather than to handlers.
+//!   [`CHECK_INTERVAL`]. Until the checks end, it attributes rejected writes to the database rather than to handlers.
 //! - If it does, the store closes the idle read-only connections, and checks again later for those that were in
 //!   use.
 //!
@@ -22,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use relaybus::store::StoreFault;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool};
 use sqlx::{ConnectOptions, Connection, Row};
 use tokio::sync::Notify;
@@ -29,7 +31,7 @@ use tokio::sync::Notify;
 use super::login::CurrentOptions;
 use super::pooler::ServerLink;
 use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, lock, sleep, timeout};
-use crate::postgres::error::sqlstate;
+use crate::postgres::error::{fault_of_code, sqlstate};
 
 /// The minimum interval between two checks for read-only connections.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,7 +46,9 @@ const RECHECKS: u32 = 4;
 #[derive(Debug, Default)]
 pub(crate) struct ReadOnly {
     check_requested: Notify,
-    /// Whether the server itself is read-only: at the last check, even a new connection could not write.
+    /// Whether a write was rejected since the last check. Its connection may be in use again, or in another client's pool.
+    was_rejected: AtomicBool,
+    /// Whether even a new connection could not write. It stays set until the connections of that time are replaced.
     is_server: AtomicBool,
     retired_at: Mutex<Option<Instant>>,
 }
@@ -64,7 +68,7 @@ impl ReadOnly {
 
     /// Asks the background task to check the pools for read-only connections and replace them, because a statement may
     /// have run on one.
-    pub(crate) fn request_check(&self) {
+    fn request_check(&self) {
         self.check_requested.notify_one();
     }
 
@@ -76,8 +80,16 @@ impl ReadOnly {
         }
     }
 
-    /// Whether the server is known to reject writes even on new connections.
-    pub(crate) fn server_is_read_only(&self) -> bool {
+    /// Classifies the SQLSTATE of a handler's error, and has the server tested if it means a rejected write.
+    pub(crate) fn fault_of(&self, code: &str) -> Option<StoreFault> {
+        if code == "25006" {
+            self.was_rejected.store(true, Ordering::Relaxed);
+            self.request_check();
+        }
+        fault_of_code(code, self.server_is_read_only())
+    }
+
+    fn server_is_read_only(&self) -> bool {
         self.is_server.load(Ordering::Relaxed)
     }
 
@@ -127,10 +139,12 @@ pub(crate) async fn replace(link: Arc<ServerLink>, pools: Vec<PgPool>, login: Cu
         let mut checks = 1;
         while checks > 0 && link.features().listens {
             checks -= 1;
-            if link.read_only.server_is_read_only() || count_read_only(&pools, false).await > 0 {
+            if link.read_only.was_rejected.swap(false, Ordering::Relaxed)
+                || link.read_only.server_is_read_only()
+                || count_read_only(&pools, false).await > 0
+            {
                 match can_write(&login.options()).await {
                     Some(true) => {
-                        link.read_only.set(false);
                         let closed = count_read_only(&pools, true).await;
                         if closed > 0 {
                             tracing::info!(
@@ -151,6 +165,7 @@ pub(crate) async fn replace(link: Arc<ServerLink>, pools: Vec<PgPool>, login: Cu
             }
             sleep(CHECK_INTERVAL).await;
         }
+        link.read_only.set(false);
     }
 }
 
