@@ -16,7 +16,7 @@
 //! | A key is busy | The key is *blocked*: the pass skips its later timers, even if the key becomes free. |
 //! | The application or another bus holds a timer | Its key is blocked too. A transaction that has taken a later timer of that key rolls back. |
 //! | A key is always busy | At its end, the pass queues for a few busy keys. It takes the rows only when it has the key, and never waits for them. |
-//! | Many keys stay busy | If all those waits fail, the next pass queues for the keys behind them. |
+//! | Many keys stay busy | A wait that fails ends the pass, so that other timers are not delayed. The next pass queues for the keys behind it. |
 //! | Sets never leave the row free | The set that finds `max_wait` exceeded publishes the event itself. |
 //! | Another bus is firing the same page | This bus ends its pass. If a later pass finds that page still there, it continues behind it. |
 
@@ -58,7 +58,7 @@ pub(crate) struct Timers(Mutex<Memory>);
 struct Memory {
     /// The end of the last page that other transactions held completely.
     held_until: Option<Place>,
-    /// The last timer for whose key the previous pass queued, if all its waits failed.
+    /// The timer for whose key the previous pass waited in vain, if other busy keys may follow it.
     queued_until: Option<Place>,
     /// The names of the timers whose failure was logged, and whether they have failed in the current pass.
     logged: HashMap<String, bool>,
@@ -231,19 +231,21 @@ impl Pass<'_> {
     }
 
     async fn queue_for_keys(&mut self) -> Result {
-        let mut last = self.queues.get(MAX_QUEUES - 1);
+        self.memory.queued_until = None;
         for queue in &self.queues {
-            let mut firing = self.fire(queue, QUEUE_LOCK_TIMEOUT).await?;
-            let is_busy = matches!(&firing, Firing::Failed(error) if is_contention(error));
-            if queue.len() > 1 && !is_busy && !matches!(firing, Firing::Committed(_)) {
-                // A later timer that is held or rejected must not hold up the first.
-                firing = self.fire(&queue[..1], QUEUE_LOCK_TIMEOUT).await?;
-            }
+            let firing = self.fire(queue, QUEUE_LOCK_TIMEOUT).await?;
             if let Firing::Committed(_) = firing {
-                last = None;
+                continue;
+            }
+            self.memory.queued_until = queue[0].place().filter(|_| self.queues.len() > 1);
+            if matches!(&firing, Firing::Failed(error) if is_contention(error)) {
+                break;
+            }
+            if queue.len() > 1 {
+                // A later timer that is held or rejected must not hold up the first.
+                self.fire(&queue[..1], QUEUE_LOCK_TIMEOUT).await?;
             }
         }
-        self.memory.queued_until = last.and_then(|queue| queue[0].place());
         Ok(())
     }
 

@@ -495,7 +495,7 @@ async fn many_held_keys_cost_a_pass_one_transaction_each_and_all_fire_afterwards
     }
     for _ in 0..3 {
         firing.run_once().await.unwrap();
-        assert!(appends.swap(0, SeqCst) <= 3 + 300 + 4 + 1);
+        assert!(appends.swap(0, SeqCst) <= 3 + 300 + 1 + 1);
         assert_eq!(service.rows().await, 300);
     }
     failures.store(0, SeqCst);
@@ -540,6 +540,23 @@ async fn the_timers_of_a_key_fire_in_due_order_whenever_it_becomes_free() {
         api.drain().await.unwrap();
         assert_eq!(service.texts(), names, "after {failures} failures");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_timer_of_a_busy_key_fires_although_a_later_one_is_held() {
+    let service = Service::new();
+    let api = service.worker().build().unwrap();
+    let names = set_on(&api, "busy", 3).await;
+    let mut open = api.begin().await.unwrap();
+    api.cancel_timer(open.store_transaction(), &names[1])
+        .await
+        .unwrap();
+    // The key is busy until the pass queues for it.
+    let store = BusyKeys(service.store.clone(), Arc::new(1.into()), Arc::default());
+    let firing = RelayBus::builder(store).clock(service.clock);
+    firing.build().unwrap().run_once().await.unwrap();
+    open.rollback().await.unwrap();
+    assert_eq!(service.rows().await, 2);
 }
 
 /// Another bus holds a timer in the same way while it waits for the key.
