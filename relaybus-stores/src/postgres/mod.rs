@@ -302,6 +302,10 @@ impl EventStore for PostgresStore {
         self.inner.subscriptions_in(handle, batch).await
     }
 
+    async fn __server_time_in<'c>(&'c self, handle: PgHandle<'c>) -> Result<Option<Timestamp>> {
+        self.inner.server_time_in(handle).await.map(Some)
+    }
+
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
         self.with_address(self.inner.append_alone(batch).await)
     }

@@ -314,6 +314,7 @@ statements! {
         advance_version;
         all_subscriptions;
         subscriptions_access;
+        clock_for_client;
         snapshot_has_subscriptions;
         subscriptions_for_client;
         add_subscriptions;

@@ -142,13 +142,21 @@ impl Engine {
     /// Like [`Engine::now`], but first queries the store's time if the last reading is stale. For callers that do not
     /// receive the store's time with each dispatch cycle.
     pub(crate) async fn asked_now(&self) -> Result<Timestamp> {
+        self.now_from(async { self.store.server_time().await })
+            .await
+    }
+
+    /// Like [`Engine::asked_now`], with the caller's query.
+    pub(crate) async fn now_from(
+        &self,
+        query: impl Future<Output = Result<Option<Timestamp>>>,
+    ) -> Result<Timestamp> {
         let sent = self.clock.monotonic();
         if !self.store_time.is_fresh(sent)
-            && let Some(told) = self.store.server_time().await?
+            && let Some(told) = query.await?
         {
             self.store_time.learn(sent, told, self.clock.monotonic());
         }
-        self.store_time.note_asked();
         if self.store_time.is_known() {
             self.clock.__ignored_by_store(self.store.name());
         }

@@ -11,7 +11,6 @@
 //! The estimate is the latest time that the store's clock could show, so a delivery that was just stored is never
 //! mistaken for one that is not due yet.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -26,7 +25,6 @@ const DRIFT: i64 = 2_000;
 #[derive(Debug, Default)]
 pub(crate) struct StoreTime {
     known: Mutex<Option<Known>>,
-    was_asked: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -47,15 +45,6 @@ impl StoreTime {
 
     pub(crate) fn is_known(&self) -> bool {
         self.lock().is_some()
-    }
-
-    /// Whether the store has ever reported its time, or that it has no clock.
-    pub(crate) fn was_asked(&self) -> bool {
-        self.was_asked.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn note_asked(&self) {
-        self.was_asked.store(true, Ordering::Relaxed);
     }
 
     /// Whether an answer came not long before `now`.

@@ -143,7 +143,7 @@ pub(super) fn prepare(
         batch: AppendBatch::new(Vec::with_capacity(drafts.len()), now),
         delayed: !delay.is_zero(),
     };
-    // The store must not shift a point in time. Reading its clock instead would take a second connection.
+    // The store must not shift a point in time.
     prepared.batch.by_store_clock = settings.at.is_none() || !prepared.delayed;
     let correlation = settings.correlation_id.or_else(cause::correlation_id);
     let causation = settings.causation_id.or_else(cause::event_id);

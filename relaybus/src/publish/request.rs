@@ -419,7 +419,7 @@ async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
 
 async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
-    target: Target<'_, S, H>,
+    mut target: Target<'_, S, H>,
     drafts: Vec<Draft>,
     mut settings: PublishSettings,
     span_headers: Vec<(String, String)>,
@@ -435,9 +435,9 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     if let Some(timer) = &timer {
         timer::check(&engine.store, &timer.name)?;
     }
-    if alone && timer.is_none() && settings.at.is_some() && !engine.store_time.was_asked() {
-        // Only a publish that holds no connection may wait for the store's time.
-        Box::pin(engine.asked_now()).await?;
+    if settings.at.is_some() {
+        // Whether the time has passed depends on the store's clock.
+        Box::pin(engine.now_from(target.server_time())).await?;
     }
     let mut prepared: Prepared = prepare(engine, drafts, settings, span_headers)?;
     let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match timer {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::clock::Timestamp;
 use crate::engine::Isolated;
 use crate::error::{Error, Result};
 use crate::store::subscriptions::Versioned;
@@ -47,6 +48,15 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
                 store.subscriptions_in(H::handle(handle), batch).await
             }
             Self::Alone(_) | Self::Elsewhere => Ok(None),
+        }
+    }
+
+    /// Reads the store's clock, without a second connection.
+    pub(super) async fn server_time(&mut self) -> Result<Option<Timestamp>> {
+        match self {
+            Self::Handle(store, handle, _) => store.__server_time_in(H::handle(handle)).await,
+            Self::Alone(store) => store.server_time().await,
+            Self::Elsewhere => Ok(None),
         }
     }
 

@@ -97,11 +97,7 @@ async fn set_in<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let write = TimerWrite {
         body: Some(&body),
         event: Some(event),
-        due_at: match timer.at {
-            // A time that has passed on this machine's clock may still lie ahead on the store's.
-            Some(at) if !engine.store_time.was_asked() => at.max(Timestamp::EPOCH),
-            _ => event.due_at,
-        },
+        due_at: event.due_at,
         max_wait: timer.max_wait,
         by_store_clock: timer.at.is_none(),
         ..emptying(&timer.name, batch.now)

@@ -230,6 +230,10 @@ trait DynSessions: Send + Sync {
         transaction: &'a mut AnyTransaction,
         batch: &'a AppendBatch,
     ) -> BoxFuture<'a, Result<Option<Versioned>>>;
+    fn server_time_in<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+    ) -> BoxFuture<'a, Result<Option<Timestamp>>>;
     fn put_timer<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -315,6 +319,16 @@ impl<S: EventStore> DynSessions for Erased<S> {
             self.0
                 .subscriptions_in(transaction_of::<S>(transaction)?.handle(), batch)
                 .await
+        })
+    }
+
+    fn server_time_in<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+    ) -> BoxFuture<'a, Result<Option<Timestamp>>> {
+        Box::pin(async move {
+            let handle = transaction_of::<S>(transaction)?.handle();
+            self.0.__server_time_in(handle).await
         })
     }
 
@@ -482,5 +496,12 @@ impl EventStore for AnyStore {
         self.0.take_timers(transaction, names, now)
     }
 
-    forward_store!(0, except share, subscriptions_in, put_timer, take_timers);
+    fn __server_time_in<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
+        self.0.server_time_in(transaction)
+    }
+
+    forward_store!(0, except share, subscriptions_in, __server_time_in, put_timer, take_timers);
 }

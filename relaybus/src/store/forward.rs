@@ -43,6 +43,9 @@ macro_rules! __forward_store {
             put_timer(timer: &'a $crate::store::timers::TimerWrite<'a>) -> $crate::store::timers::TimerFound;
             take_timers(names: &'a [&'a str], now: $crate::clock::Timestamp) -> Vec<$crate::store::timers::StoredTimer>;
         }
+        $crate::__unless_own! { server_time [$($($own)+)?] {
+            $crate::__forward_timers! { [$inner] [$($($own)+)?] __server_time_in() -> ::core::option::Option<$crate::clock::Timestamp>; }
+        } }
         // A wrapper that hides or replaces the subscriptions must not read those of its inner store.
         $crate::__unless_own! { subscription_store [$($($own)+)?] {
             $crate::__unless_own! { subscriptions_in [$($($own)+)?] {
@@ -207,6 +210,7 @@ macro_rules! __unless_own {
     (operate [operate $($more:ident)*] $code:tt) => {};
     (subscription_store [subscription_store $($more:ident)*] $code:tt) => {};
     (subscriptions_in [subscriptions_in $($more:ident)*] $code:tt) => {};
+    (__server_time_in [__server_time_in $($more:ident)*] $code:tt) => {};
     (require_revision [require_revision $($more:ident)*] $code:tt) => {};
     (share [share $($more:ident)*] $code:tt) => {};
     (is_serialization_failure [is_serialization_failure $($more:ident)*] $code:tt) => {};

@@ -352,6 +352,16 @@ pub trait EventStore: Send + Sync + 'static {
         std::future::ready(Ok(None))
     }
 
+    /// Not public API. Like [`Self::server_time`], for a publisher that holds `handle` and must not wait for a second
+    /// connection. With the default, `None`, the bus relies on its last reading.
+    #[doc(hidden)]
+    fn __server_time_in<'c>(
+        &'c self,
+        _handle: <Self::Family as Family>::Handle<'c>,
+    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
+        std::future::ready(Ok(None))
+    }
+
     /// Writes events and their deliveries in a transaction of their own, with as few round trips as possible.
     fn append_alone<'a>(
         &'a self,

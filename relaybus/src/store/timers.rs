@@ -184,11 +184,24 @@ impl<'s, S: EventStore<Family = F>, F: Family> ForwardTimers<'s, S, F> {
     ) -> impl Future<Output = Result<Option<Versioned>>> + Send {
         self.0.subscriptions_in(handle, batch)
     }
+
+    #[doc(hidden)]
+    pub fn __server_time_in(
+        self,
+        handle: F::Handle<'s>,
+    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
+        self.0.__server_time_in(handle)
+    }
 }
 
 /// Not public API. See [`ForwardTimers`].
 #[doc(hidden)]
 pub trait OtherFamily: Sized {
+    #[doc(hidden)]
+    fn __server_time_in<H>(self, _: H) -> std::future::Ready<Result<Option<Timestamp>>> {
+        std::future::ready(Ok(None))
+    }
+
     #[doc(hidden)]
     fn subscriptions_in<H>(
         self,

@@ -1,6 +1,6 @@
-//! Reads the subscriptions for a publisher that has a transaction open.
+//! Reads the subscriptions and the server's clock for a publisher that has a transaction open.
 //!
-//! Normally the publisher reads them in its own transaction, after it has read their version. That is not possible in
+//! Normally the publisher reads the subscriptions in its own transaction, after it has read their version. That is not possible in
 //! two cases: its database role may not see them all, or its transaction uses a single snapshot (`REPEATABLE READ` or
 //! `SERIALIZABLE`) that predates their last change. The store then reads them on a second connection
 //! (`second_connection`), and caches them with their version. The read continues even if the publisher times out, so
@@ -25,6 +25,12 @@ use crate::statements::Statement;
 type Rows = Vec<Vec<PgValue<'static>>>;
 
 impl Inner {
+    pub(crate) async fn server_time_in(&self, mut handle: PgHandle<'_>) -> Result<Timestamp> {
+        let clock = &self.sql.clock_for_client;
+        let rows = self.rows_in(&mut handle, clock, &[PgColumn::Int8]).await?;
+        number(rows.first().and_then(|row| row.first())).map(Timestamp::from_micros)
+    }
+
     pub(crate) async fn subscriptions_in(
         self: &Arc<Self>,
         mut handle: PgHandle<'_>,

@@ -42,6 +42,9 @@ SELECT 1::bigint FROM {meta} WHERE name = 'subscriptions' AND xmax::text = '0'
 SELECT h.id::bigint, h.name::text, s.type::text, s.ready::int::bigint, (extract(epoch FROM s.seen_at) * 1000000)::bigint
 FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
 
+-- name: clock_for_client
+SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint
+
 -- name: given_subscriptions
 unnest(:types::text[], :handlers::smallint[], :seen::timestamptz[]) AS g(type, handler, seen_at)
 
