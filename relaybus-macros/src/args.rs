@@ -285,8 +285,15 @@ fn lookup(name: &Ident, place: Place, diag: &mut Diagnostics) -> Option<&'static
     match known {
         Some(argument) if argument.places.contains(&place) => return Some(argument),
         Some(argument) => {
+            // Moving these arguments would not work.
+            let instead = match (argument.name, place) {
+                ("id", Place::CatalogConsumers) => ": use `prefix` instead",
+                ("timeout", Place::Transaction) => ": set the bus's `transaction_timeout` instead",
+                ("companion", Place::Method) => ": move it to the block's `#[consumers(..)]`",
+                _ => "",
+            };
             let message = format!(
-                "`{word}` belongs in {}, not in {}",
+                "`{word}` belongs in {}, not in {}{instead}",
                 right_places(argument, place),
                 place.shown()
             );

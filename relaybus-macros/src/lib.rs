@@ -304,7 +304,8 @@ pub fn catalog(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///   Each attempt gets a new transaction with its own timeout. By default, the body is retried at
 ///   `"repeatable read"` and `"serializable"` until the bus's transaction timeout has passed since the first run. Other
 ///   levels are never retried. To allow retries, values that the body consumes are cloned for
-///   each attempt, and the error type must implement `IsSerializationFailure`. Observers and the dispatcher are
+///   each attempt. The error type must implement `IsSerializationFailure`, or keep the failure among its causes, as
+///   `anyhow::Error` and a standard error with a `source` do. Observers and the dispatcher are
 ///   notified only of the events of the attempt that commits.
 /// - `crate`: the path to relaybus, if you use it through a crate that re-exports it.
 ///

@@ -103,7 +103,7 @@ fn check(
 fn report(event: &Event, service: &Service, diag: &mut Diagnostics) {
     let message = format!(
         "{} {} inside a transaction, which holds its locks and its connection until the call returns: move \
-         the call before the transaction or into a consumer of the event, or allow it with \
+         the call before the transaction or into a consumer of the event, or mark its statement with \
          `#[allow_external_call(reason = \"..\")]`",
         event.shown(),
         service.does,

@@ -6,7 +6,9 @@ pub use core;
 pub use inventory;
 pub use serde;
 
-pub use crate::bus::{TransactionScope, rerun_transaction, run_transaction, run_transaction_at};
+pub use crate::bus::{
+    ErrorProbe, TransactionScope, rerun_transaction, run_transaction, run_transaction_at,
+};
 pub use crate::catalog::contract::{ContractPart, belongs, consumes};
 pub use crate::catalog::generated::{
     add_member, decode_as, distinct, distinct_wire, not_in_catalog,

@@ -99,7 +99,9 @@ fn event(variant: &mut Variant, diag: &mut Diagnostics) -> Option<Event> {
     }
     let name = &variant.ident;
     let Some(ty) = event_type(&variant.fields) else {
-        let text = format!("a catalog variant must hold exactly one event: write `{name}({name})`");
+        let text = format!(
+            "a catalog variant must hold exactly one event: write `{name}(E)`, where `E` is a type that derives `Event`"
+        );
         diag.over(&*variant, text);
         return None;
     };

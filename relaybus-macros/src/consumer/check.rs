@@ -34,8 +34,8 @@ pub(crate) fn signature(signature: &Signature, diag: &mut Diagnostics) {
         diag.over(
             signature.fn_token,
             format!(
-                "a consumer must be an async function: write `async fn {}`",
-                signature.ident
+                "a consumer must be an async function: {}",
+                make_async(signature)
             ),
         );
     }
@@ -68,6 +68,15 @@ pub(crate) fn signature(signature: &Signature, diag: &mut Diagnostics) {
             "a consumer must return `()` or `Result<(), E>`: replace `impl` with a concrete type",
         );
     }
+}
+
+/// The advice for a function that lacks `async`.
+pub(crate) fn make_async(signature: &Signature) -> String {
+    let output = match find_impl(&signature.output) {
+        Some(_) => ", and return the future's output instead of the future",
+        None => "",
+    };
+    format!("write `async fn {}`{output}", signature.ident)
 }
 
 fn argument(ty: &Type, diag: &mut Diagnostics) {

@@ -14,8 +14,8 @@ use crate::rewrite::ungrouped;
 pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
     let block = &model.block;
     if let Some((name, _)) = &block.trait_ {
-        diag.over(name, "`#[consumers]` without a catalog cannot be placed on a trait implementation: move the methods to an \
-             inherent impl block");
+        diag.over(name, "`#[consumers]` without a catalog cannot be placed on a trait implementation: for a catalog's handler \
+             trait, name the catalog, as in `#[consumers(OrderEvents)]`; otherwise, move the methods to an inherent impl block");
     }
     for parameter in &block.generics.params {
         diag.over(

@@ -130,7 +130,8 @@ fn key_field(input: &DeriveInput, argument: &str, first: &Member, diag: &mut Dia
         let what = format!(
             "is an enum, so its {value} cannot be a field: {fixed}name a function that returns the {argument}, such as"
         );
-        diag.over(first, format!("`{event}` {what} `{argument} = {function}`"));
+        let message = format!("`{event}` {what} `{argument} = Self::{function}`");
+        diag.over(first, message);
         return;
     }
     let names = field_names(input);
@@ -147,8 +148,8 @@ fn key_field(input: &DeriveInput, argument: &str, first: &Member, diag: &mut Dia
                 names.join(", ")
             };
             format!(
-                "its fields are: {names}; to compute the {argument} with a function instead, write the function's path, such as `{}`",
-                as_function(argument, first)
+                "its fields are: {names}; to compute the {argument} with a function instead, write the function's path, such as `Self::{function}` for a method or `self::{function}` for a free function",
+                function = as_function(argument, first)
             )
         }
     };
@@ -161,8 +162,8 @@ fn key_field(input: &DeriveInput, argument: &str, first: &Member, diag: &mut Dia
 /// The function that was perhaps meant by the name of a field.
 fn as_function(argument: &str, field: &Member) -> String {
     match field {
-        Member::Named(name) => format!("Self::{name}"),
-        Member::Unnamed(_) => format!("Self::{argument}"),
+        Member::Named(name) => name.to_string(),
+        Member::Unnamed(_) => argument.to_owned(),
     }
 }
 

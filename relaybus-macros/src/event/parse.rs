@@ -189,7 +189,7 @@ fn key(argument: &str, expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {
     match expr {
         Expr::Closure(closure) => return Some(Key::Closure(closure.clone())),
         Expr::Path(function) if !function.path.is_ident("self") => return Some(Key::Function(function.clone())),
-        Expr::Field(_) => {
+        Expr::Field(_) if is_field_of_self(expr) => {
             let written = expr.to_token_stream().to_string().replace(' ', "");
             let field = written.trim_start_matches("self.");
             diag.over(expr, format!("the field name in `{argument}` must not start with `self.`: write `{argument} = {field}`"));
@@ -205,6 +205,14 @@ fn key(argument: &str, expr: &Expr, diag: &mut Diagnostics) -> Option<Key> {
         ),
     }
     None
+}
+
+fn is_field_of_self(expr: &Expr) -> bool {
+    match ungrouped(expr) {
+        Expr::Field(field) => is_field_of_self(&field.base),
+        Expr::Path(path) => path.path.is_ident("self"),
+        _ => false,
+    }
 }
 
 /// The members of `order_id`, `customer.id`, `0` or `0.1`; nothing for other expressions.

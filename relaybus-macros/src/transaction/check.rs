@@ -3,6 +3,7 @@
 use syn::{FnArg, PatType, ReceiverKind, Signature, Type};
 
 use super::parse::{Model, is_transaction};
+use crate::consumer::check::make_async;
 use crate::diag::Diagnostics;
 use crate::rewrite::{find_impl, ungrouped};
 
@@ -30,8 +31,8 @@ pub(crate) fn model<'m>(model: &'m Model, diag: &mut Diagnostics) -> Option<Hand
     }
     if signature.asyncness.is_none() {
         let message = format!(
-            "a `#[transaction]` function must be async: write `async fn {}`",
-            signature.ident
+            "a `#[transaction]` function must be async: {}",
+            make_async(signature)
         );
         diag.over(signature.fn_token, message);
     }
@@ -61,7 +62,7 @@ fn handle<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<(&'s P
         FnArg::Receiver(_) => None,
     });
     let expected =
-        "write `tx: &mut PgTransaction`, using your store's transaction or connection type";
+        "write `tx: &mut PgConnection`, using your store's transaction or connection type";
     let Some(argument) = first else {
         diag.over(
             &signature.ident,

@@ -76,5 +76,8 @@ fn run(model: &Model, handle: &Handle<'_>, scope: &Ident, work: &TokenStream) ->
         Some(attempts) => quote!(#krate::__private::Option::Some(#attempts)),
         None => quote!(#krate::__private::Option::None),
     };
-    quote_spanned!(at=> #krate::__private::rerun_transaction(#scope, #level, #attempts, #work).await)
+    let output = handle.output;
+    let classifier =
+        quote_spanned!(at=> #krate::__private::ErrorProbe::<#output>::FIRST.classifier());
+    quote_spanned!(at=> #krate::__private::rerun_transaction(#scope, #level, #attempts, #classifier, #work).await)
 }

@@ -111,7 +111,7 @@ fn attempts(
                 diag.at(
                     attempts.span,
                     "`attempts` only retries serialization failures, which do not occur at this isolation \
-                     level: add `isolation = \"serializable\"`, or remove `attempts`",
+                     level: set `isolation` to `\"repeatable read\"` or `\"serializable\"`, or remove `attempts`",
                 );
             }
             Some(1)

@@ -8,6 +8,7 @@ mod background;
 mod build;
 mod builder;
 mod closure;
+mod error_probe;
 mod health;
 mod lifecycle;
 mod missed_events;
@@ -35,6 +36,8 @@ pub use builder::RelayBusBuilder;
 pub use closure::Handler;
 #[allow(deprecated, reason = "the name is re-exported, not used")]
 pub use closure::Subscribe;
+#[doc(hidden)]
+pub use error_probe::ErrorProbe;
 pub use health::{Health, HealthStatus, OverdueHandler};
 pub use scope::TransactionScope;
 #[doc(hidden)]

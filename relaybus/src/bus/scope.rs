@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::RelayBus;
-use super::transaction::{IsSerializationFailure, Unfinished, Work, attempt};
+use super::error_probe::Classifier;
+use super::transaction::{Unfinished, Work, attempt};
 use crate::engine::{Engine, Isolated};
 use crate::error::{Error, Result};
 use crate::store::{AnyTransaction, EventStore, IsolationLevel, Lends, StoreTransaction};
@@ -45,9 +46,11 @@ const RETRY_WITHOUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is neither a bus nor a transaction handle `&mut {H}`",
-    label = "pass `&bus` to open a transaction, or `&mut *tx` to join one",
+    label = "expected `&RelayBus<_>` or `&mut {H}`",
     note = "a `#[transaction]` function opens a new transaction if you pass a reference to the bus, and runs in your transaction if you pass that instead",
-    note = "if the function takes the database client's own type, pass `tx.connection()`"
+    note = "if the bus is in an `Arc` or a `State`, dereference it: `&*bus`, or `&**bus` behind a reference",
+    note = "if the function takes the database client's own type, pass `tx.connection()`; for a `MongoTransaction` pass `&mut **tx`, and for an `AnyTransaction` pass `tx.connection::<{H}>()?`",
+    note = "otherwise, give both functions the same handle type: a store's own handle cannot be passed as an `AnyTransaction`"
 )]
 pub trait TransactionScope<H>: Sized + Send {
     /// Returns whether to open a new transaction or to join the caller's.
@@ -153,12 +156,13 @@ pub fn rerun_transaction<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,
     level: IsolationLevel,
     attempts: Option<u32>,
+    is_conflict: Classifier<E>,
     work: F,
 ) -> BoxFuture<'s, Result<T, E>>
 where
     H: Send + 'static,
     T: Send + 's,
-    E: From<Error> + IsSerializationFailure + Send + 's,
+    E: From<Error> + Send + 's,
     F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Clone + Send + 's,
 {
     let scope = scope.scope().0;
@@ -183,7 +187,8 @@ where
             )
             .await
             {
-                Err(unfinished) if unfinished.may_run_again(&engine.store) && is_in_time() => {}
+                Err(Unfinished::RolledBack(error))
+                    if is_conflict(&error, &engine.store) && is_in_time() => {}
                 ended => return ended.map_err(Unfinished::into_error),
             }
             engine.pause_after_conflict(run).await;

@@ -96,7 +96,8 @@ impl<S: EventStore> RelayBus<S> {
     ///
     /// A serialization failure can come from the store, from the commit, or from one of your own statements in `work`.
     /// To detect the last case, the store searches the error that `work` returned, and its causes, for an error from
-    /// its database client. This requires [`IsSerializationFailure::as_error`] to return the error.
+    /// its database client. This requires [`IsSerializationFailure::as_error`] to return the error. If you use
+    /// `anyhow`, let `work` return a [`BoxError`](crate::BoxError) and add `.map_err(anyhow::Error::from_boxed)`.
     ///
     /// For events published in `work`, the bus calls the observers' `publish_finished` hook and wakes the dispatcher
     /// only after the commit. It does neither for a run that was rolled back.
@@ -141,9 +142,9 @@ impl<S: EventStore> RelayBus<S> {
                 )
                 .await
                 {
-                    Err(unfinished)
+                    Err(Unfinished::RolledBack(error))
                         if level > IsolationLevel::ReadCommitted
-                            && unfinished.may_run_again(&*self.store) => {}
+                            && is_conflict(&error, &*self.store) => {}
                     ended => return ended.map_err(Unfinished::into_error),
                 }
                 self.engine.pause_after_conflict(run).await;
@@ -204,23 +205,19 @@ impl<E> Unfinished<E> {
     }
 }
 
-impl<E: IsSerializationFailure> Unfinished<E> {
-    /// Whether the database could not serialize it: as the error itself knows, or as the store
-    /// finds among its causes.
-    pub(super) fn may_run_again<S: EventStore>(&self, store: &S) -> bool {
-        match self {
-            Self::RolledBack(error) => {
-                error.is_serialization_failure()
-                    || error.as_error().is_some_and(|error| {
-                        causes(error).any(|error| {
-                            Steering::of(error) == Some(Steering::Rerun)
-                                || store.is_serialization_failure(error)
-                        })
-                    })
-            }
-            Self::InDoubt(_) => false,
-        }
-    }
+/// Whether the error reports a serialization failure, or has one among its causes.
+pub(super) fn is_conflict(error: &impl IsSerializationFailure, store: &impl EventStore) -> bool {
+    error.is_serialization_failure()
+        || (error.as_error()).is_some_and(|error| caused_by_conflict(error, store))
+}
+
+pub(super) fn caused_by_conflict(
+    error: &(dyn std::error::Error + 'static),
+    store: &impl EventStore,
+) -> bool {
+    causes(error).any(|error| {
+        Steering::of(error) == Some(Steering::Rerun) || store.is_serialization_failure(error)
+    })
 }
 
 /// One run: opens a transaction, gives `work` what `lend` takes out of it, commits or rolls back. `contended_keys`
@@ -358,6 +355,9 @@ impl<S: EventStore> BusTransaction<S> {
 /// Implemented by error types that can report whether they are a serialization failure. [`RelayBus::transaction_at`]
 /// uses it to decide whether to retry a transaction.
 ///
+/// A `#[transaction]` function uses this trait if its error type implements it. Otherwise, it searches the causes of
+/// any standard error or `anyhow::Error`.
+///
 /// ```
 /// # use relaybus::bus::IsSerializationFailure;
 /// #[derive(Debug, thiserror::Error)]
@@ -382,7 +382,9 @@ impl<S: EventStore> BusTransaction<S> {
 #[diagnostic::on_unimplemented(
     message = "the error type `{Self}` does not implement `IsSerializationFailure`",
     label = "needed to decide whether to retry the transaction after a serialization failure",
-    note = "implement `relaybus::bus::IsSerializationFailure` for `{Self}`, and make it recognize serialization failures in any database errors that it wraps"
+    note = "if the type is your own, implement `relaybus::bus::IsSerializationFailure` for it, and make it recognize serialization failures in any database errors that it wraps",
+    note = "otherwise, return `relaybus::BoxError` and convert it after the transaction, as in `.map_err(anyhow::Error::from_boxed)`",
+    note = "a `#[transaction]` function can also return `anyhow::Error`, or a type that implements `std::error::Error`"
 )]
 pub trait IsSerializationFailure {
     /// Whether the database aborted the transaction with a serialization failure, so that retrying the whole

@@ -183,7 +183,7 @@ pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed:
                     .with(handler)
                     .with("` handles `")
                     .with(events[j].name)
-                    .with("`, which is not in the module's `consumes` list: add the event to that list, or remove the handler");
+                    .with("`, which is not in the module's `consumes` list: list a `#[catalog]` enum that contains the event (it can be private), or move the handler to the builder's `.handlers(..)`; if the catalog is already listed, add the variant to its entry");
                 panic!("{}", message.as_str());
             }
             j += 1;

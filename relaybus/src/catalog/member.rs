@@ -6,8 +6,8 @@ use crate::event::{Event, HashedType};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event of the catalog `{C}`",
     label = "not in `{C}`",
-    note = "publish the event with `bus.publish(..)`, use a catalog that contains the event, or add the event to `{C}`",
-    note = "to publish a value of the enum `{C}` itself, use `publish_all(tx, [value])` or `publish_all_detached([value])`"
+    note = "to publish a value of the catalog's enum itself, use `publish_all(tx, [value])` or `publish_all_detached([value])`",
+    note = "otherwise, name a `#[catalog]` enum that contains the event, add the event to your catalog, or publish it with `bus.publish(..)`"
 )]
 pub trait MemberOf<C>: Event {}
 

@@ -47,7 +47,9 @@ impl OrderingKey {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an ordering key",
     label = "not usable as a key",
-    note = "an ordering key must be a string, a UUID, an integer or an `Option` of one of these; to use your own type, implement `KeyValue` for it"
+    note = "an ordering key must be a string, a UUID, an integer or an `Option` of one of these",
+    note = "convert the value in a closure, as in `key = |event| event.id.to_string()`, or with `to_hex()` for an `ObjectId`",
+    note = "if the type is your own, you can implement `relaybus::event::KeyValue` for it instead"
 )]
 pub trait KeyValue {
     /// Returns the key as text, or `None` if the event is unordered.

@@ -14,7 +14,7 @@ use crate::event::{Event, HashedType, type_name_of};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",
-    note = "to make the type an event, add `#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)] #[event(\"order.placed.v1\")]`",
+    note = "to make your own type an event, derive `relaybus::Event`, `serde::Serialize` and `serde::Deserialize`, and add `#[event(\"order.placed.v1\")]`; wrap another crate's type in such an event",
     note = "to handle several event types in one consumer, put them in an enum with `#[relaybus::catalog]` and use that enum as the consumer's event"
 )]
 pub trait Consumable: Any + Send + Sync + Sized {

@@ -140,7 +140,8 @@ pub trait Consumer: 'static {
 /// macros implement this trait. Do not implement it yourself.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a consumer",
-    label = "`#[consumer(..)]` is missing on this function, or `#[consumers]` on the `impl` block of this type"
+    label = "`#[consumer(..)]` is missing on this function, or `#[consumers]` on the `impl` block of this type",
+    note = "if the attribute has `companion = Name`, list `Name` instead; wrap another crate's type in a struct of your own"
 )]
 pub trait Consumers: 'static {
     /// The transaction types that the handlers take as arguments, as a type-level list of nested pairs: `(A, (B, ()))`.

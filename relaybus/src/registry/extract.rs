@@ -147,7 +147,7 @@ pub struct Handle<F>(PhantomData<F>);
     label = "the bus cannot supply this argument when it delivers `{E}`",
     note = "a consumer can take the event (`{E}`, `Envelope<{E}>` or a reference to one), `&HandlerContext`, `State<T>`, `CancellationToken` or, in a `transactional` consumer, a `&mut` reference to the store's transaction or connection",
     note = "a consumer with `batch` can take its events as `&[{E}]` or `Vec<Envelope<{E}>>`",
-    note = "take your own dependencies as `State<T>`; to accept any other type, implement `FromDelivery` for it"
+    note = "take a dependency as `State<T>` and pass it to the builder's `.provide(..)`; if the type is your own, you can implement `relaybus::registry::FromDelivery` for it instead"
 )]
 pub trait FromDelivery<'p, E, Kind = Part>: Sized {
     /// The argument's dependency, which the bus checks when it is built. Defaults to [`Needs::Nothing`].

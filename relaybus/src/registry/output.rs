@@ -37,7 +37,8 @@ impl<E: HandlerError> HandlerOutput for std::result::Result<(), E> {
     message = "a consumer cannot use `{Self}` as its error type",
     label = "unsupported error type",
     note = "a consumer's error type must implement `std::error::Error`, `Send` and `Sync`, or be a string, a `relaybus::BoxError` or an `anyhow::Error`",
-    note = "`Box<dyn Error>` is not `Send` or `Sync`: replace it with `relaybus::BoxError`"
+    note = "`Box<dyn Error>` is not `Send` or `Sync`: replace it with `relaybus::BoxError`",
+    note = "if the type belongs to another crate, return a `String`, as in `.map_err(|error| format!(\"{{error:?}}\"))`"
 )]
 pub trait HandlerError {
     /// Converts the error into a [`BoxError`].

@@ -67,6 +67,7 @@ use canonical::canonical;
     label = "does not implement `JsonSchema`",
     note = "add `#[derive(schemars::JsonSchema)]` to the event and to the types of its fields, with \
          `schemars = \"1\"` in the dependencies",
+    note = "if a field's type belongs to another crate, name its JSON form instead, as in `#[schemars(with = \"String\")]`",
     note = "or remove `schema` from `#[catalog(..)]`"
 )]
 pub trait Described {
