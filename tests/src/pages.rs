@@ -47,6 +47,7 @@ page!(Program, include_str!("../../docs/program.md"));
 page!(Dashboard, include_str!("../../docs/dashboard.md"));
 page!(Options, include_str!("../../docs/options.md"));
 page!(Catalogs, include_str!("../../docs/catalogs.md"));
+#[cfg(feature = "brokers")]
 page!(Brokers, include_str!("../../docs/brokers.md"));
 #[cfg(feature = "brokers")]
 page!(RabbitMq, include_str!("../../docs/transports/rabbitmq.md"));

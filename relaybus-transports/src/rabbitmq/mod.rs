@@ -23,6 +23,7 @@ mod connection;
 mod consume;
 mod copy_headers;
 mod error;
+mod exchange;
 mod message;
 mod options;
 mod publisher;

@@ -31,6 +31,7 @@ pub struct RabbitMqOptions {
     pub(super) codec: Arc<dyn Codec>,
     pub(super) ordered: bool,
     pub(super) ordered_batches: bool,
+    pub(super) is_existing_exchange: bool,
     pub(super) is_existing_queue: bool,
     pub(super) prefetch: Option<u16>,
     pub(super) batch_size: usize,
@@ -61,6 +62,18 @@ impl RabbitMqOptions {
     /// uses it whatever its type is. Defaults to `relaybus`.
     pub fn exchange(mut self, exchange: impl Into<String>) -> Self {
         self.exchange = exchange.into();
+        self.is_existing_exchange = false;
+        self
+    }
+
+    /// Uses an exchange that is declared outside relaybus, whatever its type is. The transport never declares it. A
+    /// consumer still declares its queues and its [dead-letter exchange](Self::dead_letter_exchange).
+    ///
+    /// A missing exchange is treated like an unreachable broker: startup fails, unless
+    /// [`fail_on_connect_error`](Self::fail_on_connect_error) is `false`, which makes the transport wait for it.
+    pub fn existing_exchange(mut self, exchange: impl Into<String>) -> Self {
+        self.exchange = exchange.into();
+        self.is_existing_exchange = true;
         self
     }
 
@@ -330,6 +343,7 @@ impl RabbitMqOptions {
             codec: Arc::new(CloudEvents::Binary),
             ordered: false,
             ordered_batches: false,
+            is_existing_exchange: false,
             is_existing_queue: false,
             prefetch: None,
             batch_size: 250,

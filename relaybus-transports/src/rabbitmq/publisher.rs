@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lapin::ExchangeKind;
-use lapin::types::ShortString;
 use relaybus::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::channels::Channels;
-use super::connection::{Link, close_channel};
-use super::error::{cannot, unavailable};
+use super::connection::Link;
+use super::error::unavailable;
+use super::exchange::Exchange;
 use super::message::Outgoing;
 use super::options::RabbitMqOptions;
 use super::reconnect::Duty;
-use super::topology::{channel_to, name};
+use super::topology::name;
 use super::writer::{Address, Answer, Run, Writer};
 use crate::shared::background::{lock, spawn};
 
@@ -29,15 +29,16 @@ const MAX_WRITERS: usize = 100;
 /// The publishing side of a transport, across its connections.
 pub(super) struct Publishing {
     options: Arc<RabbitMqOptions>,
-    pub(super) exchange: ShortString,
+    pub(super) exchange: Exchange,
     /// The publisher of the moment, or why there is none.
     current: Mutex<Result<Arc<Publisher>, String>>,
 }
 
 impl Publishing {
     pub(super) fn new(options: Arc<RabbitMqOptions>) -> Result<Self> {
+        let kind = (!options.is_existing_exchange).then_some(ExchangeKind::Topic);
         Ok(Self {
-            exchange: name(&options.exchange)?,
+            exchange: Exchange::new(name(&options.exchange)?, kind),
             options,
             current: Mutex::new(Err("the transport has not started".to_owned())),
         })
@@ -54,11 +55,7 @@ impl Duty for Publishing {
     type Session = Owned;
 
     async fn prepare(&self, link: Link) -> Result<Owned> {
-        let declared = channel_to(&link, &self.exchange, ExchangeKind::Topic).await;
-        let channel = declared.map_err(|error| {
-            cannot(&format!("declare the exchange `{}`", self.exchange), &error)
-        })?;
-        close_channel(&channel).await;
+        self.exchange.ensure(&link).await?;
         let publisher = Arc::new(Publisher {
             channels: Arc::new(Channels::new(link.channel_max())),
             link: Arc::new(link),
@@ -95,7 +92,7 @@ impl Drop for Owned {
 pub(super) struct Publisher {
     pub(super) link: Arc<Link>,
     channels: Arc<Channels>,
-    exchange: ShortString,
+    exchange: Exchange,
     patience: Duration,
     writers: Mutex<HashMap<Address, mpsc::Sender<Run>>>,
     /// A writer that is known to have nothing in flight.
@@ -149,7 +146,7 @@ impl Publisher {
             link: self.link.clone(),
             channels: self.channels.clone(),
             address: to.clone(),
-            declares: to.exchange == self.exchange,
+            exchange: (to.exchange == self.exchange.name).then(|| self.exchange.clone()),
             patience: self.patience,
         };
         spawn(

@@ -272,7 +272,7 @@ impl Settler {
         let mut backoff = self.options.store_backoff;
         while let Err(error) = self
             .copy(
-                &self.topology.dead_exchange,
+                &self.topology.dead_exchange.name,
                 queue,
                 properties.clone(),
                 delivery,

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
+use lapin::options::{QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{Channel, ExchangeKind};
 use relaybus::{Error, Result};
 
 use super::connection::Link;
 use super::error::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, cannot, reply_code};
+use super::exchange::Exchange;
 use super::message::{short, text};
 use super::options::RabbitMqOptions;
 
@@ -20,13 +21,13 @@ const BATCHES_MARKER: (&str, i64) = ("x-max-length-bytes", (1 << 53) - 1);
 /// What a subscription needs at the broker.
 #[derive(Clone)]
 pub(super) struct Topology {
-    exchange: ShortString,
+    exchange: Exchange,
     pub(super) queue: ShortString,
     /// `None` for a queue that is declared and bound outside relaybus.
     arguments: Option<FieldTable>,
     /// Whether the broker has confirmed that the queue has these arguments. Clones share it.
     is_verified: Arc<AtomicBool>,
-    pub(super) dead_exchange: ShortString,
+    pub(super) dead_exchange: Exchange,
     dead_queue: ShortString,
     /// With their delays in milliseconds.
     retry_queues: Vec<(u64, ShortString)>,
@@ -34,7 +35,7 @@ pub(super) struct Topology {
 
 impl Topology {
     /// None when the options name no queue.
-    pub(super) fn of(options: &RabbitMqOptions) -> Result<Option<Self>> {
+    pub(super) fn of(options: &RabbitMqOptions, exchange: Exchange) -> Result<Option<Self>> {
         let of_group = |group| format!("{}.{group}", options.queue_prefix);
         let Some(queue) = options
             .queue
@@ -43,12 +44,12 @@ impl Topology {
         else {
             return Ok(None);
         };
-        let (exchange, queue) = (name(&options.exchange)?, name(&queue)?);
+        let queue = name(&queue)?;
         let dead =
             |given: &Option<String>, of| name(given.as_ref().unwrap_or(&format!("{of}.dead")));
-        let dead_exchange = dead(&options.dead_letter_exchange, &exchange)?;
+        let dead_exchange = dead(&options.dead_letter_exchange, &exchange.name)?;
         let dead_queue = dead(&options.dead_letter_queue, &queue)?;
-        if dead_exchange == exchange || dead_queue == queue {
+        if dead_exchange == exchange.name || dead_queue == queue {
             return Err(Error::configuration(format!(
                 "dead letters from `{queue}` would be routed back to the same queue: configure a separate dead-letter exchange and queue"
             )));
@@ -75,7 +76,7 @@ impl Topology {
             queue,
             arguments: (!options.is_existing_queue).then_some(arguments),
             is_verified: Arc::default(),
-            dead_exchange,
+            dead_exchange: Exchange::new(dead_exchange, Some(ExchangeKind::Direct)),
             dead_queue,
             retry_queues,
         }))
@@ -94,6 +95,9 @@ impl Topology {
 
     /// Declares everything, and returns a new channel. Messages come last, when they have somewhere to go.
     pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
+        if self.arguments.is_some() {
+            self.exchange.ensure(link).await?;
+        }
         let queue: &ShortString = &self.queue;
         let channel: Channel = self.declare_all(link, patterns).await.map_err(|error| {
             match reply_code(&error) {
@@ -119,7 +123,7 @@ impl Topology {
     }
 
     async fn declare_all(&self, link: &Link, patterns: &[ShortString]) -> lapin::Result<Channel> {
-        let mut channel = channel_to(link, &self.dead_exchange, ExchangeKind::Direct).await?;
+        let mut channel = self.dead_exchange.channel(link).await?;
         // RabbitMQ forgets the quorum queue that it created last, with its confirmed messages, if it crashes within about
         // a second. A later retry queue is still empty then. Without one, the dead-letter queue is the smallest loss.
         let is_dead_queue_last: bool = self.arguments.is_some() && self.retry_queues.len() < 2;
@@ -130,7 +134,6 @@ impl Topology {
             find_queue(&channel, &self.queue).await?;
             return Ok(channel);
         };
-        channel_to(link, &self.exchange, ExchangeKind::Topic).await?;
         let is_verified: bool =
             ensure_queue(link, &mut channel, &self.queue, arguments.clone()).await?;
         self.is_verified.store(is_verified, Relaxed);
@@ -146,7 +149,7 @@ impl Topology {
             self.declare_dead_queue(link, &mut channel).await?;
         }
         for pattern in patterns {
-            bind(&channel, &self.queue, &self.exchange, pattern).await?;
+            bind(&channel, &self.queue, &self.exchange.name, pattern).await?;
         }
         Ok(channel)
     }
@@ -162,7 +165,13 @@ impl Topology {
             }
             declared => drop(declared?),
         }
-        bind(channel, &self.dead_queue, &self.dead_exchange, &self.queue).await
+        bind(
+            channel,
+            &self.dead_queue,
+            &self.dead_exchange.name,
+            &self.queue,
+        )
+        .await
     }
 }
 
@@ -174,35 +183,6 @@ pub(super) fn name(name: &str) -> Result<ShortString> {
             "`{name}` is not a valid AMQP name: use 1 to 255 bytes without NUL characters"
         ))
     })
-}
-
-/// A new channel, once the exchange exists. One that is there is used however its owner declared it.
-pub(super) async fn channel_to(
-    link: &Link,
-    exchange: &ShortString,
-    kind: ExchangeKind,
-) -> lapin::Result<Channel> {
-    let declare = |passive| {
-        let (exchange, kind) = (exchange.clone(), kind.clone());
-        let options = ExchangeDeclareOptions {
-            passive,
-            durable: true,
-            ..Default::default()
-        };
-        async move {
-            let channel = link.channel().await?;
-            channel
-                .exchange_declare(exchange, kind, options, FieldTable::default())
-                .await?;
-            Ok(channel)
-        }
-    };
-    match declare(true).await {
-        Err(error) if matches!(reply_code(&error), Some(NOT_FOUND | ACCESS_REFUSED)) => {
-            declare(false).await
-        }
-        found => found,
-    }
 }
 
 /// The arguments of a queue that keeps what expires or is rejected until the next queue has it.

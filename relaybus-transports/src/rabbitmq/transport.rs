@@ -87,10 +87,11 @@ impl RabbitMqOptions {
     pub fn build(self) -> Result<RabbitMqTransport> {
         self.check()?;
         let (options, ended) = (Arc::new(self), CancellationToken::new());
+        let publishing = Arc::new(Publishing::new(options.clone())?);
         Ok(RabbitMqTransport(Arc::new(Inner {
-            topology: Topology::of(&options)?,
+            topology: Topology::of(&options, publishing.exchange.clone())?,
             wire: Wire::new(options.codec.clone()),
-            publishing: Arc::new(Publishing::new(options.clone())?),
+            publishing,
             options,
             started: OnceCell::new(),
             consuming: OnceCell::new(),
@@ -193,7 +194,7 @@ impl Inner {
     async fn send(&self, request: SendRequest<'_>) -> Result<()> {
         let _work = self.begin_work()?;
         let to = Address {
-            exchange: self.publishing.exchange.clone(),
+            exchange: self.publishing.exchange.name.clone(),
             routing_key: short("the destination", request.destination)?,
             mandatory: !self.options.allow_unroutable,
         };

@@ -17,14 +17,14 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
 use lapin::types::ShortString;
-use lapin::{Channel, Confirmation, ExchangeKind};
+use lapin::{Channel, Confirmation};
 use relaybus::clock::{Clock, SystemClock};
 use tokio::sync::{mpsc, oneshot};
 
 use super::channels::Channels;
 use super::connection::{Link, close_channel};
+use super::exchange::Exchange;
 use super::message::Outgoing;
-use super::topology::channel_to;
 use crate::shared::background::within;
 
 /// With so many unconfirmed messages a channel takes no further run.
@@ -59,8 +59,8 @@ pub(super) struct Writer {
     pub(super) link: Arc<Link>,
     pub(super) channels: Arc<Channels>,
     pub(super) address: Address,
-    /// Whether the exchange is the one of events, which a new channel declares: it may have been deleted.
-    pub(super) declares: bool,
+    /// Set for the exchange of events, which a new channel checks: it may have been deleted.
+    pub(super) exchange: Option<Exchange>,
     /// How long a confirm may take before the channel is given up.
     pub(super) patience: Duration,
 }
@@ -95,8 +95,8 @@ impl Writer {
     }
 
     async fn open(&self) -> lapin::Result<Channel> {
-        let channel = if self.declares {
-            channel_to(&self.link, &self.address.exchange, ExchangeKind::Topic).await?
+        let channel = if let Some(exchange) = &self.exchange {
+            exchange.channel(&self.link).await?
         } else {
             self.link.channel().await?
         };

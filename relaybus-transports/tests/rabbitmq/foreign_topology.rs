@@ -2,13 +2,54 @@
 
 use lapin::options::ExchangeDeclareOptions;
 use lapin::{BasicProperties, ExchangeKind};
+use relaybus::transport::Transport;
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 
+use crate::logged_errors::LoggedErrors;
 use crate::rig::*;
 
 #[tokio::test]
-async fn exchanges_of_another_type_are_used_as_they_are() {
+async fn a_first_start_logs_no_error() {
+    let (rig, errors) = (Rig::new(), LoggedErrors::capture());
+    let (transport, heard) = listening(rig.options()).await;
+    send_all(&transport, THERE, &events(1)).await;
+    heard.until(1).await;
+    assert_eq!(errors.about(&rig), [""; 0]);
+}
+
+#[tokio::test]
+async fn an_existing_exchange_is_declared_neither_at_start_nor_after_its_deletion() {
     let rig = Rig::new();
+    let options = rig.options().existing_exchange(&rig.exchange);
+    let error = options
+        .clone()
+        .build()
+        .unwrap()
+        .connect()
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("`fail_on_connect_error(false)`"),
+        "{error}"
+    );
+    let (owner, name) = (rig.plain().await, || rig.exchange.as_str().into());
+    let declare =
+        || owner.exchange_declare(name(), ExchangeKind::Fanout, Default::default(), table([]));
+    declare().await.unwrap();
+    let (transport, heard) = listening(options.redeclare_interval(SOON)).await;
+    owner
+        .exchange_delete(name(), Default::default())
+        .await
+        .unwrap();
+    fails_with(&transport, UNAVAILABLE).await;
+    declare().await.unwrap();
+    deliver(&transport, &events(1)).await;
+    heard.until(1).await;
+}
+
+#[tokio::test]
+async fn exchanges_of_another_type_are_used_as_they_are() {
+    let (rig, errors) = (Rig::new(), LoggedErrors::capture());
     let options = ExchangeDeclareOptions {
         durable: true,
         ..Default::default()
@@ -23,6 +64,7 @@ async fn exchanges_of_another_type_are_used_as_they_are() {
     let (transport, heard) = listening(rig.options()).await;
     send_all(&transport, THERE, &events(3)).await;
     heard.until(3).await;
+    assert_eq!(errors.about(&rig).len(), 2, "each is declared only once");
 }
 
 #[tokio::test]

@@ -7,8 +7,10 @@
 )]
 
 mod connection;
+mod flat_json;
 mod foreign_topology;
 mod harmed;
+mod logged_errors;
 mod ordered_batches;
 mod receiving;
 mod restricted;

@@ -100,6 +100,10 @@ async fn permissions(broker: &RabbitMq) {
         .unwrap();
     send_all(&clerk, THERE, &events(3)).await;
     heard.until(3).await;
+    let sender = rig.options_at(&rig.url.replace("guest:", "clerk:"));
+    for options in [sender.clone(), sender.existing_exchange(&rig.exchange)] {
+        send_all(&connected(options).await, THERE, &events(1)).await;
+    }
 }
 
 async fn without_the_right_to_declare(broker: &RabbitMq) {

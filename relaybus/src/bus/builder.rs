@@ -74,6 +74,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
                 version: None,
                 reports: true,
                 durable_subscriptions: false,
+                keys_from_payloads: None,
                 backlog_interval: None,
                 subscriptions: Vec::new(),
                 left_out: Vec::new(),
@@ -462,6 +463,17 @@ impl<S: EventStore> RelayBusBuilder<S> {
             transport: transport.into(),
             destinations,
         });
+        self
+    }
+
+    /// Sets whether a received event takes the ordering key, the priority and the tenant that its type declares from
+    /// its payload, if the message does not carry them. A value in the message wins. Enable this in every process that
+    /// receives events. See [Ordering](crate::docs::brokers#ordering).
+    ///
+    /// By default, a message without a key is handled in any order, and the bus logs one warning for each event type
+    /// that declares a key. `false` disables that warning.
+    pub fn keys_from_payloads(mut self, enabled: bool) -> Self {
+        self.options.keys_from_payloads = Some(enabled);
         self
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
-use crate::engine::{Appending, Engine, Known, Origin};
+use crate::engine::{Appending, Engine, Known, MAX_WARNED_TYPES, Origin};
 use crate::envelope::{Envelope, check_storable};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
@@ -23,9 +23,6 @@ type Answers = Vec<Result<ReceiveOutcome>>;
 /// The event types that have neither a handler here nor a subscription, each with the handlers that other running
 /// workers of this service have for it. A type without any is ignored, unless another version of it is handled.
 type Elsewhere = HashMap<EventType, Arc<[HandlerId]>>;
-
-/// The most event types that a bus warns about. A broker can send any number of them.
-const MAX_WARNED_TYPES: usize = 1_000;
 
 impl Receive for Engine {
     fn receive_all<'a>(
@@ -175,7 +172,7 @@ impl Engine {
     /// The event to store, or `None` if no version of its type has a handler.
     fn accept(
         &self,
-        event: Envelope,
+        mut event: Envelope,
         now: Timestamp,
         elsewhere: &Elsewhere,
     ) -> Result<Option<NewEvent>> {
@@ -186,6 +183,15 @@ impl Engine {
             if !is_kept {
                 return Ok(None);
             }
+        }
+        let keys = &self.handlers.payload_keys;
+        match self.options.keys_from_payloads {
+            Some(true) => {
+                let is_handled_here = !self.handlers.local_of(&event.event_type).is_empty();
+                keys.fill(&mut event, is_handled_here);
+            }
+            Some(false) => {}
+            None => keys.warn_if_missing(&event),
         }
         let formerly = self.handlers.former_names(&event.event_type);
         let other_names = self.handlers.other_names(&event.event_type).to_vec();

@@ -2,7 +2,7 @@
 
 use super::MemberOf;
 use super::text::Text;
-use crate::event::{EventType, HashedType, RustName, same};
+use crate::event::{EventType, HashedType, PayloadReader, RustName, same};
 use crate::store::TypeRef;
 
 impl HashedType {
@@ -28,7 +28,7 @@ pub struct EventMeta {
     pub formerly: &'static [EventType],
     /// Whether events of this type have a priority or a tenant.
     pub is_scheduled: bool,
-    is_keyless: bool,
+    reader: Option<PayloadReader>,
     rust_name: RustName,
     /// The name of the event's method in the handler trait, such as `on_order_placed`.
     pub method: &'static str,
@@ -55,7 +55,7 @@ impl EventMeta {
             hash,
             formerly,
             is_scheduled,
-            is_keyless,
+            reader,
             rust_name,
         } = HashedType::of::<E>();
         Self {
@@ -64,7 +64,7 @@ impl EventMeta {
             hash,
             formerly,
             is_scheduled,
-            is_keyless,
+            reader,
             rust_name,
             method,
             wire,
@@ -81,7 +81,7 @@ impl EventMeta {
             hash: self.hash,
             formerly: self.formerly,
             is_scheduled: self.is_scheduled,
-            is_keyless: self.is_keyless,
+            reader: self.reader,
             rust_name: self.rust_name,
         }
     }

@@ -158,7 +158,8 @@ impl<'m> Message<'m> {
     ///
     /// The ordering key is the record key. The source is the `app_id` property if it is set, and otherwise the
     /// destination. The time is `occurred_at` if it is given, and otherwise the message timestamp. If the body states a
-    /// source, pass it to [`Envelope::set_source`].
+    /// source, pass it to [`Envelope::set_source`]. An AMQP message has no record key, and no headers are copied, not
+    /// even `traceparent`.
     ///
     /// # Errors
     /// Fails if the id, event type, payload or record key is not valid for an event, or if there is no timestamp.

@@ -40,7 +40,7 @@ pub use plain_json::{PlainJson, fixed, from_field, from_header};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, fault_of};
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::transport::WireType;
@@ -61,7 +61,8 @@ pub enum Binding {
 /// Encodes events as broker messages, and decodes broker messages into events.
 ///
 /// Both methods must be pure functions. In particular, decoding a redelivered message must produce the same event id,
-/// because the inbox deduplicates events by source and id.
+/// because the inbox deduplicates events by source and id. The manual has a
+/// [complete example](crate::docs::brokers#joining-an-existing-system).
 ///
 /// ```
 /// use relaybus::Envelope;
@@ -180,6 +181,20 @@ impl std::error::Error for Refusal {}
 impl From<&str> for Refusal {
     fn from(reason: &str) -> Self {
         Self::new(reason)
+    }
+}
+
+/// Lets a codec use `?` on `serde_json`'s results. The reason omits the offending value, because it is logged.
+impl From<serde_json::Error> for Refusal {
+    fn from(error: serde_json::Error) -> Self {
+        Self::new(format!("unexpected JSON ({})", fault_of(&error)))
+    }
+}
+
+/// Lets a codec use `?` when it creates an event's key or headers.
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        message::reason_of(error)
     }
 }
 

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 
 use super::batching::Batching;
 use super::options::MAX_CONCURRENCY;
+use super::payload_keys::PayloadKeys;
 use crate::envelope::Envelope;
 use crate::error::Result;
 use crate::event::{EventType, TakenType, TakenTypes};
@@ -190,6 +191,7 @@ pub(crate) struct Handlers {
     nobody: Arc<[HandlerId]>,
     /// The other names of types that were renamed.
     other_names: HashMap<EventType, Vec<EventType>>,
+    pub(crate) payload_keys: PayloadKeys,
 }
 
 impl Handlers {
@@ -211,6 +213,7 @@ impl Handlers {
             }
         }
         let other_names = other_names(&specs);
+        let payload_keys = payload_keys(&specs);
         let freeze = |map: HashMap<EventType, Vec<HandlerId>>| {
             map.into_iter()
                 .map(|(event, ids)| (event, ids.into()))
@@ -225,6 +228,7 @@ impl Handlers {
             local_for_event: freeze(local),
             nobody: Arc::from([]),
             other_names,
+            payload_keys,
         }
     }
 
@@ -281,6 +285,14 @@ impl Handlers {
             .flat_map(|spec| spec.types.present().map(move |event| of(spec, event)))
             .collect()
     }
+}
+
+/// A handler's type takes precedence over a route's, because only handlers get received events.
+fn payload_keys(specs: &BTreeMap<HandlerId, HandlerSpec>) -> PayloadKeys {
+    let mut specs: Vec<_> = specs.values().collect();
+    specs.sort_by_key(|spec| spec.kind.is_route());
+    let types = specs.iter().flat_map(|spec| spec.types.iter());
+    PayloadKeys::new(&types.cloned().collect::<Vec<_>>())
 }
 
 /// The other names of every type that was renamed, by each of its names.

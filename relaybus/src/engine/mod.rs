@@ -15,6 +15,7 @@ mod key_wait;
 mod middleware;
 mod options;
 mod other_workers;
+mod payload_keys;
 mod registration;
 mod repeated_warning;
 mod sealing;
@@ -41,6 +42,7 @@ pub use options::{
     DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT,
     DispatcherOptions, RetainPayloads, RetentionOptions, UnroutedEvents,
 };
+pub(crate) use payload_keys::MAX_WARNED_TYPES;
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;

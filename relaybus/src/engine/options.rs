@@ -424,6 +424,8 @@ pub(crate) struct BusOptions {
     pub(crate) version: Option<String>,
     pub(crate) reports: bool,
     pub(crate) durable_subscriptions: bool,
+    /// `None` works like `false`, with a warning.
+    pub(crate) keys_from_payloads: Option<bool>,
     pub(crate) backlog_interval: Option<Duration>,
     /// Ids of linked handlers that this bus is not to have; `*` at the end stands for any rest.
     pub(crate) left_out: Vec<String>,

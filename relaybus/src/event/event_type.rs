@@ -68,6 +68,12 @@ impl EventType {
     }
 }
 
+impl From<EventType> for String {
+    fn from(event_type: EventType) -> Self {
+        event_type.as_str().to_owned()
+    }
+}
+
 fn without_version(name: &str) -> &str {
     let before_number = name.trim_end_matches(|character: char| character.is_ascii_digit());
     let before_v = before_number.strip_suffix(['v', 'V']);

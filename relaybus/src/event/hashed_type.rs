@@ -1,6 +1,6 @@
 //! Event types with their hash, as constants.
 
-use super::{Event, EventType};
+use super::{Event, EventType, PayloadReader};
 
 /// An event type name with a precomputed hash. The `relaybus::module!` macro uses it to match the module's events with
 /// its handlers at compile time.
@@ -18,8 +18,8 @@ pub struct HashedType {
     pub formerly: &'static [EventType],
     /// Whether events of this type have a priority or a tenant.
     pub is_scheduled: bool,
-    /// Whether the type declares no ordering key.
-    pub(crate) is_keyless: bool,
+    /// `None` for a name without a Rust type.
+    pub(crate) reader: Option<PayloadReader>,
     pub(crate) rust_name: RustName,
 }
 
@@ -52,7 +52,7 @@ impl HashedType {
             hash: fnv1a(name),
             formerly: &[],
             is_scheduled: false,
-            is_keyless: false,
+            reader: None,
             rust_name: RustName::NONE,
         }
     }
@@ -63,7 +63,7 @@ impl HashedType {
         Self {
             formerly: E::FORMERLY,
             is_scheduled: E::SCHEDULED,
-            is_keyless: E::KEY.is_none(),
+            reader: Some(PayloadReader::of::<E>()),
             rust_name: RustName(Some(std::any::type_name::<E>)),
             ..Self::named(type_name_of::<E>())
         }

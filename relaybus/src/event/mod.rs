@@ -8,6 +8,7 @@ mod hashed_type;
 mod id;
 mod key;
 mod new_ids;
+mod payload_reader;
 mod scheduling;
 mod taken_types;
 
@@ -20,6 +21,7 @@ pub(crate) use hashed_type::{RustName, same, type_name_of};
 pub use id::EventId;
 pub use key::{KeyValue, OrderingKey, key_of};
 pub(crate) use new_ids::EventIds;
+pub(crate) use payload_reader::PayloadReader;
 pub use scheduling::{PRIORITY_HEADER, Priority, Scheduling, TENANT_HEADER, TENANT_LENGTH};
 pub(crate) use taken_types::{TakenType, TakenTypes};
 
@@ -72,8 +74,8 @@ pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
     const FORMERLY: &'static [EventType] = &[];
 
     /// A description of where the ordering key comes from, such as `order_id` for `#[event(key = order_id)]`. It is
-    /// used only in documentation and catalog snapshots; [`Event::ordering_key`] computes the actual key. If you
-    /// implement `ordering_key` yourself, set this constant to match.
+    /// shown in documentation and catalog snapshots; [`Event::ordering_key`] computes the actual key. If you
+    /// implement `ordering_key` yourself, set this constant too, or the bus's `keys_from_payloads` ignores the key.
     ///
     /// Defaults to none.
     const KEY: Option<&'static str> = None;

@@ -1,7 +1,7 @@
 //! The event types that a handler or route takes: under their present names, and
 //! under earlier ones.
 
-use super::{EventType, HashedType, RustName};
+use super::{EventType, HashedType, PayloadReader, RustName};
 
 /// An event type with its earlier names.
 #[derive(Clone, Debug)]
@@ -12,6 +12,8 @@ pub(crate) struct TakenType {
     pub(crate) is_scheduled: bool,
     /// Whether it declares no ordering key. This is `false` for routes and raw handlers, which keep only its name.
     pub(crate) is_keyless: bool,
+    /// `None` if only its name is known.
+    pub(crate) reader: Option<PayloadReader>,
     pub(crate) rust_name: RustName,
 }
 
@@ -23,6 +25,7 @@ impl TakenType {
             formerly,
             is_scheduled: false,
             is_keyless: false,
+            reader: None,
             rust_name: RustName::NONE,
         }
     }
@@ -31,7 +34,7 @@ impl TakenType {
     pub(crate) fn handled(name: EventType, event: &HashedType) -> Self {
         Self {
             is_scheduled: event.is_scheduled,
-            is_keyless: event.is_keyless,
+            is_keyless: event.reader.is_some_and(|reader| !reader.has_key),
             ..Self::routed(name, event)
         }
     }
@@ -39,6 +42,7 @@ impl TakenType {
     /// The type of a route's event, which has the name `name`.
     pub(crate) fn routed(name: EventType, event: &HashedType) -> Self {
         Self {
+            reader: event.reader,
             rust_name: event.rust_name,
             ..Self::new(name, event.formerly)
         }

@@ -34,6 +34,7 @@ mod observers;
 mod options;
 mod panics;
 mod parked;
+mod payload_keys;
 mod poison_isolation;
 mod priorities;
 mod publishing;

@@ -49,6 +49,7 @@ pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<
         .module::<orders>()
         .transport(wire)
         .receive_from("wire", ["two-services.shipments"])
+        .keys_from_payloads(true)
         .dispatcher(DispatcherOptions::default().poll_interval("100ms"))
 }
 

@@ -71,6 +71,7 @@ pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<
         .module::<shipping>()
         .transport(wire)
         .receive_from("wire", ["two-services.orders"])
+        .keys_from_payloads(true)
         .route(
             Route::catalog(produce::<OrderEvents>().only::<(OrderShipped,)>(), "wire")
                 .destination("two-services.shipments"),

@@ -1,0 +1,130 @@
+//! Gives a received event the key, the priority and the tenant that its type declares and its message lacks.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Mutex;
+
+use crate::envelope::Envelope;
+use crate::error::Result;
+use crate::escaped::Escaped;
+use crate::event::{
+    EventType, OrderingKey, PRIORITY_HEADER, PayloadReader, TENANT_HEADER, TakenType,
+};
+use crate::panics::{guarded_sync, lock};
+use crate::registry::linked;
+
+/// The most event types that a bus warns about. A broker can send any number of them.
+pub(crate) const MAX_WARNED_TYPES: usize = 1_000;
+
+/// The Rust types that this process knows for each current or former name of an event type.
+#[derive(Debug, Default)]
+pub(crate) struct PayloadKeys {
+    readers: Readers,
+    warned: Mutex<HashSet<EventType>>,
+}
+
+type Readers = HashMap<EventType, Vec<PayloadReader>>;
+
+impl PayloadKeys {
+    /// A name that none of the bus's own types has is looked up in the handlers that are linked into the program,
+    /// because a process can receive events for handlers that another process runs.
+    pub(super) fn new(own: &[TakenType]) -> Self {
+        let mut entries: Vec<_> = linked().collect();
+        // The registry has no order, and all processes must choose the same key.
+        entries.sort_by_key(|entry| entry.id);
+        let others: Vec<_> = entries
+            .iter()
+            .flat_map(|entry| entry.events)
+            .filter_map(|event| Some(TakenType::handled(EventType::new(event.name).ok()?, event)))
+            .collect();
+        let mut readers = readers_of(&others);
+        readers.extend(readers_of(own));
+        Self {
+            readers,
+            warned: Mutex::default(),
+        }
+    }
+
+    /// Takes what the event lacks from its payload. An event for which that fails is still stored.
+    pub(crate) fn fill(&self, event: &mut Envelope, is_handled_here: bool) {
+        let Some(readers) = self.readers.get(&event.event_type) else {
+            if event.key.is_none() && !is_handled_here && self.is_first_warning(event) {
+                tracing::warn!(event_type = %Escaped(&event.event_type), "a received event is stored without an ordering key, because this process does not have its Rust type: if the type declares a key, deploy its handler to every process that receives it");
+            }
+            return;
+        };
+        for reader in readers {
+            // The error is not logged, because it can quote the payload.
+            if guarded_sync(|| fill_from(reader, event)).is_err() && self.is_first_warning(event) {
+                tracing::warn!(event_type = %Escaped(&event.event_type), event_id = %Escaped(&event.id), "a received event is stored without its declared key, priority or tenant: check that reading them does not panic, and that the key has 1 to 65536 bytes and no NUL character");
+            }
+        }
+    }
+
+    /// Warns if the event lacks what its type declares. This runs none of the application's code.
+    pub(crate) fn warn_if_missing(&self, event: &Envelope) {
+        let mut readers = self.readers.get(&event.event_type).into_iter().flatten();
+        let is_missing = readers.any(|reader| {
+            (reader.has_key && event.key.is_none())
+                || (reader.is_scheduled
+                    && lacks(event, PRIORITY_HEADER)
+                    && lacks(event, TENANT_HEADER))
+        });
+        if is_missing && self.is_first_warning(event) {
+            tracing::warn!(event_type = %Escaped(&event.event_type), "a received message lacks the key, priority or tenant that its event type declares, so such events can be handled out of order: call `.keys_from_payloads(true)` on the bus's builder, or pass `false` if that is intended");
+        }
+    }
+
+    fn is_first_warning(&self, event: &Envelope) -> bool {
+        let mut warned = lock(&self.warned);
+        warned.len() < MAX_WARNED_TYPES && warned.insert(event.event_type.clone())
+    }
+}
+
+/// For each name, the types that have it now come before those that had it formerly.
+fn readers_of(types: &[TakenType]) -> Readers {
+    let current = types.iter().map(|taken| (&taken.name, taken.reader));
+    let former = types
+        .iter()
+        .flat_map(|taken| taken.formerly.iter().map(|name| (name, taken.reader)));
+    let mut readers = Readers::new();
+    for (name, reader) in current.chain(former) {
+        let Some(reader) = reader else { continue };
+        let known = readers.entry(name.clone()).or_default();
+        if !known
+            .iter()
+            .any(|other| std::ptr::fn_addr_eq(other.read, reader.read))
+        {
+            known.push(reader);
+        }
+    }
+    readers
+}
+
+fn fill_from(reader: &PayloadReader, event: &mut Envelope) -> Result {
+    let needs_key = reader.has_key && event.key.is_none();
+    let needs_headers =
+        reader.is_scheduled && (lacks(event, PRIORITY_HEADER) || lacks(event, TENANT_HEADER));
+    if !needs_key && !needs_headers {
+        return Ok(());
+    }
+    // The handler's attempt reports a payload that does not parse.
+    let Some(declared) = (reader.read)(event.payload.as_str()) else {
+        return Ok(());
+    };
+    let mut result = Ok(());
+    if let Some(scheduling) = declared.scheduling {
+        // The message's own headers win.
+        result = scheduling
+            .write_to(&event.headers)
+            .and_then(|headers| headers.with(event.headers.iter()))
+            .map(|headers| event.headers = headers);
+    }
+    if needs_key && let Some(key) = declared.key? {
+        event.key = Some(OrderingKey::new(key.as_str())?);
+    }
+    result
+}
+
+fn lacks(event: &Envelope, header: &str) -> bool {
+    event.headers.get(header).is_none()
+}
