@@ -10,7 +10,7 @@ macro_rules! delegate {
     ($($method:ident),+) => { $(delegate!($method []);)+ };
     ([$($wrap:ident)?] $method:ident($($name:ident: $type:ty),* $(; $unused:ty)?) -> $output:ty) => {
         async fn $method(&self $(, $name: $type)* $(, _: $unused)?) -> Result<$output> {
-            let result = self.inner.$method($($name),*).await;
+            let result = crate::precompile::outlined!(self.inner.$method($($name),*)).await;
             $(let result = self.$wrap(result);)?
             result
         }

@@ -24,6 +24,8 @@ pub mod mongodb;
 mod optional_steps;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
+mod precompile;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod queue_sql;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]

@@ -54,7 +54,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
@@ -76,6 +76,7 @@ pub use options::{
 use crate::background::{detach, timeout};
 use crate::delegate::delegate;
 use crate::optional_steps::{Goal, require_indexes};
+use crate::precompile::{boxed, outlined, precompile};
 use inner::Inner;
 
 /// The connection pool size of a MongoDB client that the store creates, unless the URL sets `maxPoolSize`. It is large
@@ -133,7 +134,7 @@ impl MongoStore {
     /// # Cancel safety
     /// If the future is dropped, the next `setup` continues.
     pub async fn complete_setup(&self) -> Result<()> {
-        self.inner.setup(Goal::Complete).boxed().await
+        boxed(self.inner.setup(Goal::Complete)).await
     }
 
     /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these collections. The
@@ -191,15 +192,22 @@ impl MongoOptions {
     /// # Cancel safety
     /// Dropping the future leaves no connections open.
     pub async fn connect(self, url: impl AsRef<str>) -> Result<MongoStore> {
-        let of_url = |error| connection::url::error_of(url.as_ref(), error);
-        let mut options = ClientOptions::parse(url.as_ref()).await.map_err(of_url)?;
-        options
-            .max_pool_size
-            .get_or_insert(CONNECTIONS.max(options.min_pool_size.unwrap_or(0)));
-        let store = self.with_client(Client::with_options(options).map_err(of_url)?)?;
-        Ok(MongoStore {
-            owns_client: true,
-            ..store
+        self.connect_to(url.as_ref()).await
+    }
+
+    /// Boxed outside an `async fn`, so that this crate compiles it.
+    fn connect_to(self, url: &str) -> BoxFuture<'_, Result<MongoStore>> {
+        Box::pin(async move {
+            let of_url = |error| connection::url::error_of(url, error);
+            let mut options = ClientOptions::parse(url).await.map_err(of_url)?;
+            options
+                .max_pool_size
+                .get_or_insert(CONNECTIONS.max(options.min_pool_size.unwrap_or(0)));
+            let store = self.with_client(Client::with_options(options).map_err(of_url)?)?;
+            Ok(MongoStore {
+                owns_client: true,
+                ..store
+            })
         })
     }
 }
@@ -212,6 +220,8 @@ impl fmt::Debug for MongoStore {
             .finish_non_exhaustive()
     }
 }
+
+precompile!(MongoStore);
 
 impl EventStore for MongoStore {
     type Family = MongoDb;
@@ -276,13 +286,13 @@ impl EventStore for MongoStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.inner.setup(Goal::Usable).boxed().await
+        boxed(self.inner.setup(Goal::Usable)).await
     }
 
     async fn verify(&self) -> Result<()> {
-        self.inner.verify().await?;
-        self.inner.check_shard_keys().await?;
-        self.inner.require_upgraded().await
+        outlined!(self.inner.verify()).await?;
+        outlined!(self.inner.check_shard_keys()).await?;
+        outlined!(self.inner.require_upgraded()).await
     }
 
     async fn append<'c>(
@@ -290,11 +300,11 @@ impl EventStore for MongoStore {
         session: &'c mut ClientSession,
         batch: &AppendBatch,
     ) -> Result<Appended> {
-        self.inner.append(session, batch).boxed().await
+        boxed(self.inner.append(session, batch)).await
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        self.inner.append_alone(batch).boxed().await
+        boxed(self.inner.append_alone(batch)).await
     }
 
     async fn put_timer<'c>(
@@ -302,7 +312,7 @@ impl EventStore for MongoStore {
         session: &'c mut ClientSession,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        self.inner.put_timer(session, timer).boxed().await
+        boxed(self.inner.put_timer(session, timer)).await
     }
 
     async fn take_timers<'c>(
@@ -311,15 +321,15 @@ impl EventStore for MongoStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        self.inner.take_timers(session, names, now).boxed().await
+        boxed(self.inner.take_timers(session, names, now)).await
     }
 
     async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        self.inner.list_timers(query).boxed().await
+        boxed(self.inner.list_timers(query)).await
     }
 
     async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        let turn = self.inner.turn(session, request).boxed().await;
+        let turn = boxed(self.inner.turn(session, request)).await;
         self.inner.track_session_loss(session, turn)
     }
 
@@ -329,9 +339,7 @@ impl EventStore for MongoStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        self.inner
-            .complete_in(transaction, &completed.lease, now)
-            .await
+        outlined!(self.inner.complete_in(transaction, &completed.lease, now)).await
     }
 
     async fn complete_all_in(
@@ -341,11 +349,11 @@ impl EventStore for MongoStore {
         now: Timestamp,
     ) -> Result<bool> {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
-        self.inner.complete_all_in(transaction, &leases, now).await
+        outlined!(self.inner.complete_all_in(transaction, &leases, now)).await
     }
 
     async fn close_session(&self, session: MongoSession, _now: Timestamp) -> Result<()> {
-        self.inner.close_session(session).await
+        outlined!(self.inner.close_session(session)).await
     }
 
     async fn __server_time_in<'c>(&'c self, _: &'c mut ClientSession) -> Result<Option<Timestamp>> {
@@ -354,18 +362,23 @@ impl EventStore for MongoStore {
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {
-        self.inner.server.hello().await.map(Some)
+        outlined!(self.inner.server.hello()).await.map(Some)
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
         let inner = &self.inner;
         let server = inner.options.change_streams.then_some(&inner.server);
-        Ok(Some(self.inner.wakeups.watch(server, wake).await))
+        Ok(Some(
+            outlined!(self.inner.wakeups.watch(server, wake)).await,
+        ))
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         let recorded = self.inner.session_revisions();
-        crate::revision::warn_about_older_sessions(self, recorded, feature).await
+        outlined!(crate::revision::warn_about_older_sessions(
+            self, recorded, feature
+        ))
+        .await
     }
 
     async fn close(&self) -> Result<()> {

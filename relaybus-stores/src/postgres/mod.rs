@@ -96,6 +96,7 @@ pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 
 use crate::delegate::delegate;
 use crate::optional_steps::Goal;
+use crate::precompile::{boxed, outlined, precompile};
 use connection::commit;
 use inner::Inner;
 use options::Source;
@@ -169,7 +170,7 @@ impl PostgresStore {
     /// # Cancel safety
     /// The upgrade continues in the background if the future is dropped.
     pub async fn complete_setup(&self) -> Result<()> {
-        self.with_address(self.inner.setup(Goal::Complete).await)
+        self.with_address(outlined!(self.inner.setup(Goal::Complete)).await)
     }
 
     /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database
@@ -232,6 +233,8 @@ impl PostgresStoreBuilder {
     }
 }
 
+precompile!(PostgresStore);
+
 impl EventStore for PostgresStore {
     type Family = PostgreSql;
     type Transaction = PgTransaction;
@@ -287,11 +290,11 @@ impl EventStore for PostgresStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.with_address(self.inner.setup(Goal::Usable).await)
+        self.with_address(outlined!(self.inner.setup(Goal::Usable)).await)
     }
 
     async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
-        self.inner.append(handle, batch).await
+        outlined!(self.inner.append(handle, batch)).await
     }
 
     async fn subscriptions_in<'c>(
@@ -299,15 +302,15 @@ impl EventStore for PostgresStore {
         handle: PgHandle<'c>,
         batch: &'c AppendBatch,
     ) -> Result<Option<Versioned>> {
-        self.inner.subscriptions_in(handle, batch).await
+        outlined!(self.inner.subscriptions_in(handle, batch)).await
     }
 
     async fn __server_time_in<'c>(&'c self, handle: PgHandle<'c>) -> Result<Option<Timestamp>> {
-        self.inner.server_time_in(handle).await.map(Some)
+        outlined!(self.inner.server_time_in(handle)).await.map(Some)
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        self.with_address(self.inner.append_alone(batch).await)
+        self.with_address(outlined!(self.inner.append_alone(batch)).await)
     }
 
     async fn put_timer<'c>(
@@ -315,7 +318,7 @@ impl EventStore for PostgresStore {
         handle: PgHandle<'c>,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        self.inner.put_timer(handle, timer).await
+        outlined!(self.inner.put_timer(handle, timer)).await
     }
 
     async fn take_timers<'c>(
@@ -324,19 +327,18 @@ impl EventStore for PostgresStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        self.inner.take_timers(handle, names, now).await
+        outlined!(self.inner.take_timers(handle, names, now)).await
     }
 
     async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        self.with_address(self.inner.list_timers(query).await)
+        self.with_address(outlined!(self.inner.list_timers(query)).await)
     }
 
     async fn turn(&self, session: &mut PostgresSession, request: &TurnRequest<'_>) -> Result<Turn> {
         if self.inner.is_supplied_pool_closed() {
-            return self
-                .with_address(Box::pin(self.inner.turn_while_closing(session, request)).await);
+            return self.with_address(boxed(self.inner.turn_while_closing(session, request)).await);
         }
-        let turn = self.inner.turn(session, request).await;
+        let turn = outlined!(self.inner.turn(session, request)).await;
         self.with_address(self.inner.unless_lost(session, turn))
     }
 
@@ -346,7 +348,7 @@ impl EventStore for PostgresStore {
         settlements: &[Settlement],
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
-        let settled = self.inner.settle(session, settlements, now).await;
+        let settled = outlined!(self.inner.settle(session, settlements, now)).await;
         self.with_address(self.inner.unless_lost(session, settled))
     }
 
@@ -362,9 +364,7 @@ impl EventStore for PostgresStore {
         if !commit::may_complete(transaction, &completed.lease).await? {
             return Ok(Settled::Lost);
         }
-        self.inner
-            .complete_in(transaction.handle(), completed, now)
-            .await
+        outlined!(self.inner.complete_in(transaction.handle(), completed, now)).await
     }
 
     async fn complete_and_commit(
@@ -372,30 +372,44 @@ impl EventStore for PostgresStore {
         transaction: PgTransaction,
         request: &CommitRequest<'_>,
     ) -> Result<Option<PgTransaction>, CompletionError> {
-        settle::complete::complete_and_commit(self, &self.inner, transaction, request).await
+        outlined!(settle::complete::complete_and_commit(
+            self,
+            &self.inner,
+            transaction,
+            request
+        ))
+        .await
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {
-        self.with_address(self.inner.server_time().await).map(Some)
+        self.with_address(outlined!(self.inner.server_time()).await)
+            .map(Some)
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        Ok(Some(wakeups::watch(&self.inner.wakeups, wake).await))
+        Ok(Some(
+            outlined!(wakeups::watch(&self.inner.wakeups, wake)).await,
+        ))
     }
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        self.with_address(self.inner.require_additions(feature).await)?;
-        if crate::revision::all_sessions_are_current(self, || self.inner.session_revisions())
-            .await?
+        self.with_address(outlined!(self.inner.require_additions(feature)).await)?;
+        if outlined!(crate::revision::all_sessions_are_current(self, || self
+            .inner
+            .session_revisions()))
+        .await?
         {
             return Ok(());
         }
         let recorded = self.inner.session_revisions();
-        crate::revision::warn_about_older_sessions(self, recorded, feature).await
+        outlined!(crate::revision::warn_about_older_sessions(
+            self, recorded, feature
+        ))
+        .await
     }
 
     async fn close(&self) -> Result<()> {
-        self.inner.close().await;
+        outlined!(self.inner.close()).await;
         Ok(())
     }
 

@@ -88,6 +88,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::BoxFuture;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, Database,
@@ -117,6 +118,7 @@ use sql::Sql;
 use wakeups::foreign_commits::ForeignCommits;
 
 use crate::delegate::delegate;
+use crate::precompile::{boxed, outlined, precompile};
 use crate::statements::Templates;
 
 /// The SQLite store. See the [module documentation](self) for its guarantees and limits.
@@ -324,9 +326,16 @@ impl SqliteStoreBuilder {
     /// # Cancel safety
     /// Dropping the future does not leak any resources.
     pub async fn build(self) -> Result<SqliteStore> {
-        SqliteStore::connect(self).await
+        self.connect().await
+    }
+
+    /// Boxed outside an `async fn`, so that this crate compiles it.
+    fn connect(self) -> BoxFuture<'static, Result<SqliteStore>> {
+        Box::pin(SqliteStore::connect(self))
     }
 }
+
+precompile!(SqliteStore);
 
 impl EventStore for SqliteStore {
     type Family = Sqlite;
@@ -384,12 +393,12 @@ impl EventStore for SqliteStore {
                 "`setup` is still waiting for the file's write lock, or upgrading large tables: look for a long write transaction"
             );
         };
-        crate::background::warn_while_slow(Box::pin(self.inner.setup()), warn).await
+        crate::background::warn_while_slow(boxed(self.inner.setup()), warn).await
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<SqliteTransaction> {
         self.inner.recheck_file()?;
-        self.inner.begin(options).await
+        outlined!(self.inner.begin(options)).await
     }
 
     async fn append<'c>(
@@ -398,8 +407,8 @@ impl EventStore for SqliteStore {
         batch: &AppendBatch,
     ) -> Result<Appended> {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
-        self.inner.require_open(handle, batch).await?;
-        let appended = self.inner.append_in(handle, batch).await?;
+        outlined!(self.inner.require_open(handle, batch)).await?;
+        let appended = outlined!(self.inner.append_in(handle, batch)).await?;
         self.inner.own_commits.wrote(batch, &appended);
         Ok(appended)
     }
@@ -413,7 +422,7 @@ impl EventStore for SqliteStore {
         if !append::needs_savepoint(batch) {
             let events = i64::try_from(batch.events.len()).unwrap_or(i64::MAX);
             let commit = self.inner.own_commits.storing(events);
-            if let Some(appended) = self.inner.append_at_once(batch).await? {
+            if let Some(appended) = outlined!(self.inner.append_at_once(batch)).await? {
                 commit.stored(&appended);
                 if wakeups::foreign_commits::is_due(batch, &appended) {
                     self.inner.watchers.wake();
@@ -421,8 +430,8 @@ impl EventStore for SqliteStore {
                 return Ok(appended);
             }
         }
-        let mut transaction = self.inner.begin(&TransactionOptions::default()).await?;
-        let appended = self.inner.append_in(&mut transaction, batch).await?;
+        let mut transaction = outlined!(self.inner.begin(&TransactionOptions::default())).await?;
+        let appended = outlined!(self.inner.append_in(&mut transaction, batch)).await?;
         self.inner.own_commits.wrote(batch, &appended);
         transaction.commit().await?;
         Ok(appended)
@@ -433,7 +442,7 @@ impl EventStore for SqliteStore {
         handle: &'c mut SqliteConnection,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        self.inner.put_timer(handle, timer).await
+        outlined!(self.inner.put_timer(handle, timer)).await
     }
 
     async fn take_timers<'c>(
@@ -442,20 +451,20 @@ impl EventStore for SqliteStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        self.inner.take_timers(handle, names, now).await
+        outlined!(self.inner.take_timers(handle, names, now)).await
     }
 
     async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        self.inner.list_timers(query).await
+        outlined!(self.inner.list_timers(query)).await
     }
 
     async fn open_session(&self, request: &SessionRequest) -> Result<SqliteSession> {
         self.inner.recheck_file()?;
-        self.inner.open_session(request).await
+        outlined!(self.inner.open_session(request)).await
     }
 
     async fn turn(&self, session: &mut SqliteSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        self.inner.turn(session, request).await
+        outlined!(self.inner.turn(session, request)).await
     }
 
     async fn complete_in(
@@ -464,7 +473,7 @@ impl EventStore for SqliteStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        self.inner.complete_in(transaction, completed, now).await
+        outlined!(self.inner.complete_in(transaction, completed, now)).await
     }
 
     async fn complete_all_in(
@@ -473,9 +482,7 @@ impl EventStore for SqliteStore {
         completed: &[Completed],
         now: Timestamp,
     ) -> Result<bool> {
-        self.inner
-            .complete_all_in(transaction, completed, now)
-            .await
+        outlined!(self.inner.complete_all_in(transaction, completed, now)).await
     }
 
     async fn complete_and_commit(
@@ -511,7 +518,10 @@ impl EventStore for SqliteStore {
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         let recorded = self.inner.session_revisions();
-        crate::revision::warn_about_older_sessions(self, recorded, feature).await
+        outlined!(crate::revision::warn_about_older_sessions(
+            self, recorded, feature
+        ))
+        .await
     }
 
     async fn close(&self) -> Result<()> {

@@ -34,6 +34,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// catalog routes, or with the names that event types have in broker messages, use these codes instead:
     /// `RELAYBUS_ROUTE_DUPLICATE_EVENT`, `RELAYBUS_CATALOG_UNKNOWN_EVENT`, `RELAYBUS_WIRE_TYPE_COLLISION` and
     /// `RELAYBUS_WIRE_TYPES_UNSUPPORTED`.
+    // Even an optimized build then reuses the instance in the store's crate: see `precompile` in relaybus-stores.
+    #[inline(never)]
     pub fn build(mut self) -> Result<RelayBus<S>> {
         let (transports, same_names) = named(std::mem::take(&mut self.transports));
         let faults = self.faults_of_options(&transports, same_names);

@@ -234,16 +234,7 @@ impl<S: EventStore> RelayBus<S> {
     #[doc(alias("readiness", "readyz"))]
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        let engine = &self.engine;
-        self.lifecycle.is_working()
-            && !self.lifecycle.dispatchers.bus_sessions.lacks_a_session()
-            && !engine.store_answers.is_silent()
-            && !engine.store_answers.rejects_dispatch()
-            && !engine.transactions.is_rejected()
-            && engine
-                .transports
-                .values()
-                .all(|transport| transport.is_ready())
+        self.lifecycle.is_ready()
     }
 
     /// Checks the bus, its transports and its store, and returns a detailed report. It returns within one second even
@@ -254,6 +245,26 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// Cancel safe: this method only reads.
     pub fn health(&self) -> BoxFuture<'_, Health> {
+        self.lifecycle.health()
+    }
+}
+
+// These are not generic, so that this crate compiles them.
+impl Lifecycle {
+    fn is_ready(&self) -> bool {
+        let engine = &self.engine;
+        self.is_working()
+            && !self.dispatchers.bus_sessions.lacks_a_session()
+            && !engine.store_answers.is_silent()
+            && !engine.store_answers.rejects_dispatch()
+            && !engine.transactions.is_rejected()
+            && engine
+                .transports
+                .values()
+                .all(|transport| transport.is_ready())
+    }
+
+    fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async {
             let engine = &self.engine;
             let (answer, counted) = join(engine.ask_the_store(), engine.count_soon()).await;
@@ -276,14 +287,14 @@ impl<S: EventStore> RelayBus<S> {
                 } else {
                     HealthStatus::Down
                 },
-                running: self.lifecycle.is_running(),
+                running: self.is_running(),
                 ready,
                 handlers: engine.handlers.by_id.len(),
                 statistics,
                 lag_milliseconds: lag.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
-                overdue: self.lifecycle.overdue_handlers(),
+                overdue: self.overdue_handlers(),
                 problems: engine.problems(),
-                dispatcher_error: self.lifecycle.dispatcher_fault(),
+                dispatcher_error: self.dispatcher_fault(),
                 error,
             }
         })

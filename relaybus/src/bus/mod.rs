@@ -5,6 +5,7 @@
 //! handlers that cannot name it.
 
 mod background;
+mod boxed;
 mod build;
 mod builder;
 mod closure;
@@ -52,18 +53,17 @@ use futures_util::future::BoxFuture;
 
 use crate::admin::Admin;
 use crate::catalog::{Catalog, CatalogView};
-use crate::dispatch::{Until, run_manually};
+use crate::dispatch::Until;
 use crate::engine::Engine;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
-use crate::escaped::Escaped;
 use crate::event::Event;
 use crate::publish::{Draft, EventBatch, Publish, PublishAll, cancel_timer};
 use crate::store::{
     AnyStore, DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, EventStore, HandleOf,
     Purged, Requeued, Statistics,
 };
-use crate::transport::{Inbox, ReceiveOutcome, Received};
+use crate::transport::ReceiveOutcome;
 use lifecycle::Lifecycle;
 
 /// A transactional outbox and event bus, backed by a store. It publishes events in your database transactions and
@@ -223,8 +223,7 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// If the future is dropped, the event may still be stored. Receiving it again reports it as a duplicate.
     pub fn receive(&self, event: Envelope<RawPayload>) -> BoxFuture<'_, Result<ReceiveOutcome>> {
-        let inbox = Inbox::new(self.engine.clone(), "");
-        Box::pin(async move { inbox.receive(Received::new(event, "")).await })
+        boxed::receive(&self.engine, event)
     }
 
     /// Starts the bus. It checks the declared catalogs and modules, sets up the store, connects and subscribes to the
@@ -239,7 +238,7 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// Dropping the future leaves the bus idle.
     pub fn start(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.lifecycle.start())
+        boxed::start(&self.lifecycle)
     }
 
     /// Shuts the bus down gracefully, within the shutdown timeout. The bus stops claiming deliveries, waits for running
@@ -256,7 +255,7 @@ impl<S: EventStore> RelayBus<S> {
     /// The shutdown continues if the future is dropped.
     #[doc(alias("shutdown", "graceful shutdown"))]
     pub fn stop(&self) -> BoxFuture<'_, Result<StopResult>> {
-        Box::pin(self.lifecycle.stop(None))
+        boxed::stop(&self.lifecycle, None)
     }
 
     /// Like [`RelayBus::stop`], but uses `timeout` instead of the configured shutdown timeout.
@@ -267,7 +266,7 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// The shutdown continues if the future is dropped.
     pub fn stop_within(&self, timeout: Duration) -> BoxFuture<'_, Result<StopResult>> {
-        Box::pin(self.lifecycle.stop(Some(timeout)))
+        boxed::stop(&self.lifecycle, Some(timeout))
     }
 
     /// Makes the dispatcher check for due deliveries now instead of at its next poll. To reduce latency, call this
@@ -290,7 +289,7 @@ impl<S: EventStore> RelayBus<S> {
     /// Dropping the future cancels the running handlers. Their deliveries then become due again, and the cancelled
     /// attempts do not count toward the attempt limit.
     pub fn run_once(&self) -> BoxFuture<'_, Result<usize>> {
-        Box::pin(self.run_manually(Until::OneRound))
+        boxed::run(&self.lifecycle, Until::OneRound)
     }
 
     /// Runs batches of deliveries until none are due, and returns the number of attempts that finished.
@@ -302,32 +301,7 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// Dropping the future has the same effect as for [`RelayBus::run_once`].
     pub fn drain(&self) -> BoxFuture<'_, Result<usize>> {
-        Box::pin(self.run_manually(Until::NothingDue))
-    }
-
-    async fn run_manually(&self, until: Until) -> Result<usize> {
-        let lifecycle = &self.lifecycle;
-        match lifecycle.prepare_manual_run().await {
-            // Tables that cannot hold subscriptions yet can still be drained.
-            Err(error) if error.code() == "RELAYBUS_CONFIGURATION" => {
-                tracing::warn!(error = %Escaped(&error), "could not subscribe the handlers, so they get only this bus's events");
-            }
-            prepared => prepared?,
-        }
-        #[cfg(feature = "cron")]
-        let checked: Result = lifecycle.check_schedules().await;
-        let fired: Result = lifecycle.fire_timers().await;
-        let attempts: usize = run_manually(
-            &self.engine,
-            lifecycle.states(),
-            &lifecycle.dispatchers,
-            until,
-        )
-        .await?;
-        // A failing schedule or timer must not hold up the deliveries, so its error is returned last.
-        #[cfg(feature = "cron")]
-        checked?;
-        fired.map(|()| attempts)
+        boxed::run(&self.lifecycle, Until::NothingDue)
     }
 
     /// Returns the administration API. It lists the problems that need an operator, explains their causes, and provides
@@ -428,6 +402,6 @@ impl<S: EventStore> RelayBus<S> {
     /// # Cancel safety
     /// If the future is dropped, the remaining expired data is deleted by the next cleanup.
     pub fn purge_expired(&self) -> BoxFuture<'_, Result<Purged>> {
-        Box::pin(self.engine.purge_expired())
+        boxed::purge_expired(&self.engine)
     }
 }

@@ -4,13 +4,14 @@
 // tidy: long because about a third of it is the public documentation of the transaction methods
 
 use std::future::Future;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use super::RelayBus;
 use crate::engine::{self, Engine, Isolated};
 use crate::error::{Error, Result, Steering, causes};
 use crate::store::{
-    CommitError, EventStore, IsolationLevel, StoreTransaction, TransactionOptions, inside,
+    CommitError, Database, EventStore, IsolationLevel, StoreTransaction, TransactionOptions, inside,
 };
 
 /// An async closure that takes a transaction. This trait names the closure's future, so that a bound can require it to
@@ -197,7 +198,14 @@ pub(super) enum Unfinished<E> {
     InDoubt(E),
 }
 
-impl<E> Unfinished<E> {
+impl<E: From<Error>> Unfinished<E> {
+    fn of_commit(error: CommitError) -> Self {
+        match error {
+            CommitError::RolledBack(error) => Self::RolledBack(error.into()),
+            CommitError::InDoubt(error) => Self::InDoubt(error.into()),
+        }
+    }
+
     pub(super) fn into_error(self) -> E {
         match self {
             Self::RolledBack(error) | Self::InDoubt(error) => error,
@@ -222,6 +230,8 @@ pub(super) fn caused_by_conflict(
 
 /// One run: opens a transaction, gives `work` what `lend` takes out of it, commits or rolls back. `contended_keys`
 /// carries the keys of conflicts from one run to the next.
+///
+/// This is compiled once per closure, so the steps that do not need its type are separate functions.
 pub(super) async fn attempt<S, H, T, E, F>(
     engine: &Arc<Engine>,
     store: &S,
@@ -232,43 +242,90 @@ pub(super) async fn attempt<S, H, T, E, F>(
 ) -> Result<T, Unfinished<E>>
 where
     S: EventStore,
-    E: From<Error>,
-    F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send>,
+    H: Send + 'static,
+    T: Send,
+    E: From<Error> + Send,
+    F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Send,
 {
     let mut transaction = match open(engine, store, level, contended_keys).await {
         Ok(transaction) => transaction,
         Err(error) => return Err(Unfinished::RolledBack(error.into())),
     };
-    let mark = level.map(|level| Isolated::mark(level, &mut transaction, store.handles()));
-    let around = transaction.database().or(store.database()).cloned();
-    let answer = match lend(&mut transaction) {
+    let marks = Marks::of(store, level, &mut transaction);
+    // The initial value is never returned: either `work` replaces it, or `ran` is an error.
+    let mut answer = Err(Error::TransactionEnded { source: None });
+    let ran = match lend(&mut transaction) {
         Ok(handle) => {
-            let work = inside(around.as_ref(), engine::within(mark.clone(), work(handle)));
-            engine.within_transaction_timeout(work).await
+            let answer = &mut answer;
+            let work = pin!(async move { *answer = Ok(work(handle).await) });
+            marks.run(engine, work).await
         }
         Err(error) => Err(error),
     };
-    let error = match answer {
+    let error = match ran.and(answer) {
         Ok(Ok(value)) => {
             return match transaction.commit().await {
                 Ok(()) => {
-                    engine.committed();
-                    mark.inspect(|mark| mark.committed());
+                    marks.committed(engine);
                     Ok(value)
                 }
-                Err(CommitError::RolledBack(error)) => Err(Unfinished::RolledBack(error.into())),
-                Err(CommitError::InDoubt(error)) => Err(Unfinished::InDoubt(error.into())),
+                Err(error) => Err(Unfinished::of_commit(error)),
             };
         }
         Ok(Err(error)) => error,
         Err(overrun) => overrun.into(),
     };
-    contended_keys.extend(transaction.contended_keys());
-    contended_keys.sort_unstable();
-    contended_keys.dedup();
+    merge_keys(contended_keys, transaction.contended_keys());
     // A failed rollback leaves nothing behind either: the store drops the connection.
     drop(transaction.rollback().await);
     Err(Unfinished::RolledBack(error))
+}
+
+/// The task-local values by which code finds the transaction that it runs in.
+struct Marks {
+    isolated: Option<Arc<Isolated>>,
+    database: Option<Database>,
+}
+
+impl Marks {
+    /// The transaction must not move until its work has ended.
+    fn of<S: EventStore>(
+        store: &S,
+        level: Option<IsolationLevel>,
+        transaction: &mut S::Transaction,
+    ) -> Self {
+        Self {
+            isolated: level.map(|level| Isolated::mark(level, transaction, store.handles())),
+            database: StoreTransaction::database(transaction)
+                .or(store.database())
+                .cloned(),
+        }
+    }
+
+    /// Runs `work` with these marks, within the transaction timeout.
+    async fn run(
+        &self,
+        engine: &Engine,
+        work: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
+    ) -> Result {
+        let work = engine::within(self.isolated.clone(), work);
+        engine
+            .within_transaction_timeout(inside(self.database.as_ref(), work))
+            .await
+    }
+
+    fn committed(&self, engine: &Arc<Engine>) {
+        engine.committed();
+        if let Some(isolated) = &self.isolated {
+            isolated.committed();
+        }
+    }
+}
+
+fn merge_keys(keys: &mut Vec<u64>, more: Vec<u64>) {
+    keys.extend(more);
+    keys.sort_unstable();
+    keys.dedup();
 }
 
 fn itself<T>(transaction: &mut T) -> Result<&mut T> {

@@ -80,11 +80,16 @@ impl Content {
 /// This is only a warning, because the event's consumers may decode it with other types.
 fn warn_if_undecodable<E: Event>(payload: &str) {
     if let Ok(Some(error)) = guarded_sync(|| Ok(serde_json::from_str::<E>(payload).err())) {
-        tracing::warn!(
-            event_type = %Escaped(&E::TYPE),
-            cause = %Escaped(&fault_of(&error)),
-            "a published event cannot be decoded as its own type, so it will become a dead letter: \
-             check its serde attributes against the documentation of `relaybus::Event`"
-        );
+        warn_undecodable(&E::TYPE, &error);
     }
+}
+
+/// A separate function, so that it is not compiled again for each event type.
+fn warn_undecodable(event_type: &EventType, error: &serde_json::Error) {
+    tracing::warn!(
+        event_type = %Escaped(event_type),
+        cause = %Escaped(&fault_of(error)),
+        "a published event cannot be decoded as its own type, so it will become a dead letter: \
+         check its serde attributes against the documentation of `relaybus::Event`"
+    );
 }

@@ -36,6 +36,8 @@ pub struct AnyStore(Arc<dyn DynStore>, Share);
 
 impl AnyStore {
     /// Wraps `store` and erases its type.
+    // Even an optimized build then reuses the instance in the store's crate: see `precompile` in relaybus-stores.
+    #[inline(never)]
     pub fn new<S: EventStore>(store: Arc<S>) -> Self {
         Self(Arc::new(Erased(store)), Share::default())
     }

@@ -39,6 +39,7 @@ use crate::mongodb::error::{
     DriverError, MAX_TIME_EXPIRED, code, is_conflict, is_transient, store_error, timed_out,
 };
 use crate::mongodb::wakeups::Wakeups;
+use crate::precompile::outlined;
 
 /// How long a caller waits for a rollback, which then continues in the background. The transaction never commits either
 /// way.
@@ -485,14 +486,18 @@ impl StoreTransaction for MongoTransaction {
     async fn commit(mut self) -> Result<(), CommitError> {
         let ending = self.end().ok_or_else(|| in_doubt(None))?;
         drop(self);
-        run_to_completion(ending.commit())
+        outlined!(run_to_completion(ending.commit()))
             .await
             .unwrap_or_else(|| Err(in_doubt(None)))
     }
 
     async fn rollback(mut self) -> Result<()> {
         if let Some(ending) = self.end() {
-            timeout(ROLLBACK_TIMEOUT, run_to_completion(ending.roll_back())).await;
+            outlined!(timeout(
+                ROLLBACK_TIMEOUT,
+                run_to_completion(ending.roll_back())
+            ))
+            .await;
         }
         Ok(())
     }

@@ -149,3 +149,5 @@ impl PgClientPool for Pool {
             .map(str::to_owned)
     }
 }
+
+crate::precompile::precompile!(crate::postgres::clients::ClientStore<Pool>);

@@ -141,3 +141,5 @@ impl PgClientPool for Pool<AsyncPgConnection> {
         sqlstate(error.downcast_ref()?)
     }
 }
+
+crate::precompile::precompile!(crate::postgres::clients::ClientStore<Pool<AsyncPgConnection>>);

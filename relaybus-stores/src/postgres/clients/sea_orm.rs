@@ -166,3 +166,5 @@ impl PgClientPool for DatabaseConnection {
         sqlstate(error)
     }
 }
+
+crate::precompile::precompile!(crate::postgres::clients::ClientStore<DatabaseConnection>);

@@ -171,3 +171,5 @@ impl PgClientPool for PgPool {
         }
     }
 }
+
+crate::precompile::precompile!(crate::postgres::clients::ClientStore<PgPool>);

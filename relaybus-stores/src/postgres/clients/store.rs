@@ -21,6 +21,7 @@ use crate::postgres::encoding::decode::each_row;
 use crate::postgres::schema::name::CURRENT_SCHEMA;
 use crate::postgres::settle::complete::complete_and_commit;
 use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
+use crate::precompile::outlined;
 
 /// A [`PostgresStore`] that opens its transactions on another client's pool. Create it with
 /// [`PostgresStore::transactions_on`].
@@ -156,9 +157,16 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
 
     async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
         let inner = &self.store.inner;
-        self.store.with_address(inner.detect_pooler().await)?;
-        let share = self.shares.transaction(options).await?;
-        ClientTransaction::begin(inner, self.pool.clone(), options, share).await
+        self.store
+            .with_address(outlined!(inner.detect_pooler()).await)?;
+        let share = outlined!(self.shares.transaction(options)).await?;
+        outlined!(ClientTransaction::begin(
+            inner,
+            self.pool.clone(),
+            options,
+            share
+        ))
+        .await
     }
 
     async fn complete_in(

@@ -28,6 +28,7 @@ use crate::postgres::connection::shares::PoolPermit;
 use crate::postgres::connection::transaction::{isolation_text, runtime_ended, settings_text};
 use crate::postgres::error::ends_connection;
 use crate::postgres::inner::Inner;
+use crate::precompile::outlined;
 
 /// A transaction of a [`ClientStore`](super::ClientStore). It dereferences to the client's own type, so you can run
 /// your queries in it. Dropping it rolls it back.
@@ -150,11 +151,11 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
         // Always check at the commit that the transaction is open. Some clients run statements through a shared
         // reference, so the application may have ended it without the store noticing.
         self.state.flags.is_verified = false;
-        commit_after(self, None, false).await.map(drop)
+        outlined!(commit_after(self, None, false)).await.map(drop)
     }
 
     async fn rollback(self) -> Result<()> {
-        P::roll_back(self.open.into_inner()).await;
+        outlined!(P::roll_back(self.open.into_inner())).await;
         Ok(())
     }
 

@@ -37,6 +37,7 @@ use crate::postgres::background::run_to_completion;
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::options::CHECK_CLIENT;
+use crate::precompile::outlined;
 
 /// Sets a marker at the start of a transaction, with which later statements check that the application has not ended
 /// that transaction. The setting is transaction-local, so it disappears however the transaction ends. No rollback to a
@@ -263,7 +264,7 @@ impl Commits for PgTransaction {
 
 impl StoreTransaction for PgTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
-        commit_after(self, None, false).await.map(drop)
+        outlined!(commit_after(self, None, false)).await.map(drop)
     }
 
     async fn rollback(self) -> Result<()> {
@@ -275,7 +276,7 @@ impl StoreTransaction for PgTransaction {
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
             );
         }
-        run_to_completion(self.pooled.release().end()).await;
+        outlined!(run_to_completion(self.pooled.release().end())).await;
         Ok(())
     }
 

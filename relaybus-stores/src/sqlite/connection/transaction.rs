@@ -31,6 +31,7 @@ use super::fair_lock::{Role, WritePermit};
 use super::hooks::CommitGuard;
 use super::pool::is_open_on;
 use super::transaction_pool::{StoreConnection, TransactionPool};
+use crate::precompile::outlined;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::{
     ends_transaction, in_doubt, is_unmatched, reject_nested_write, store_error,
@@ -252,12 +253,12 @@ impl SqliteTransaction {
 impl StoreTransaction for SqliteTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
         let call: Call = Call::new(&self.transactions.checked_commit, Binds::default());
-        self.commit_with(call).await
+        outlined!(self.commit_with(call)).await
     }
 
     async fn rollback(self) -> Result<()> {
         drop(self.commit_guard);
-        roll_back(self.transaction).await;
+        outlined!(roll_back(self.transaction)).await;
         Ok(())
     }
 

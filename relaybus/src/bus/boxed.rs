@@ -1,0 +1,68 @@
+//! Boxes the futures of the bus's methods that do not depend on the store's type.
+//!
+//! An `async fn` is compiled in the crate that polls or boxes its future. The methods of `RelayBus<S>` are generic, so
+//! if they boxed these futures themselves, every application would compile the dispatcher.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use super::lifecycle::Lifecycle;
+use super::stop::StopResult;
+use crate::dispatch::{Until, run_manually};
+use crate::engine::Engine;
+use crate::envelope::Envelope;
+use crate::error::Result;
+use crate::escaped::Escaped;
+use crate::store::Purged;
+use crate::transport::{Inbox, ReceiveOutcome, Received};
+
+pub(super) fn start(lifecycle: &Arc<Lifecycle>) -> BoxFuture<'_, Result> {
+    Box::pin(lifecycle.start())
+}
+
+pub(super) fn stop(
+    lifecycle: &Arc<Lifecycle>,
+    timeout: Option<Duration>,
+) -> BoxFuture<'_, Result<StopResult>> {
+    Box::pin(lifecycle.stop(timeout))
+}
+
+pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Result<usize>> {
+    Box::pin(async move {
+        match lifecycle.prepare_manual_run().await {
+            // Tables that cannot hold subscriptions yet can still be drained.
+            Err(error) if error.code() == "RELAYBUS_CONFIGURATION" => {
+                tracing::warn!(error = %Escaped(&error), "could not subscribe the handlers, so they get only this bus's events");
+            }
+            prepared => prepared?,
+        }
+        #[cfg(feature = "cron")]
+        let checked: Result = lifecycle.check_schedules().await;
+        let fired: Result = lifecycle.fire_timers().await;
+        let attempts: usize = run_manually(
+            &lifecycle.engine,
+            lifecycle.states(),
+            &lifecycle.dispatchers,
+            until,
+        )
+        .await?;
+        // A failing schedule or timer must not hold up the deliveries, so its error is returned last.
+        #[cfg(feature = "cron")]
+        checked?;
+        fired.map(|()| attempts)
+    })
+}
+
+pub(super) fn receive(
+    engine: &Arc<Engine>,
+    event: Envelope,
+) -> BoxFuture<'_, Result<ReceiveOutcome>> {
+    let inbox = Inbox::new(engine.clone(), "");
+    Box::pin(async move { inbox.receive(Received::new(event, "")).await })
+}
+
+pub(super) fn purge_expired(engine: &Engine) -> BoxFuture<'_, Result<Purged>> {
+    Box::pin(engine.purge_expired())
+}
