@@ -88,7 +88,7 @@ fn parse(arguments: TokenStream, item: TokenStream, diag: &mut Diagnostics) -> O
     }
     for extra in arguments.positional.iter().skip(1) {
         diag.over(extra, "`#[consumers(..)]` takes only one catalog: implement the other catalog's handler trait in a separate \
-             block");
+             block, with `companion = Name`");
     }
     let first = arguments.positional.first()?.clone();
     let catalog = syn::parse2::<Type>(first.clone()).ok();

@@ -59,7 +59,8 @@ use crate::error::BoxError;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "not an event",
-    note = "to make the type an event, add `#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)] #[event(\"order.placed.v1\")]`"
+    note = "a `#[catalog]` enum `C` cannot be an event: publish its value with `bus.for_catalog::<C>().publish_all(tx, [event])`",
+    note = "to make your own type an event, derive `relaybus::Event`, `serde::Serialize` and `serde::Deserialize`, and add `#[event(\"order.placed.v1\")]`; wrap another crate's type in such an event"
 )]
 pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The event type's name, which is stored and sent with each event. It has 1 to 255 characters from
