@@ -493,6 +493,9 @@ impl<S: EventStore> RelayBusBuilder<S> {
 impl<S: EventStore> RelayBusBuilder<S> {
     /// Enables or disables the built-in metrics. When they are enabled, a bus that runs handlers writes its metrics to
     /// the store every ten seconds, where [`Admin`](crate::admin::Admin) reads them. Defaults to true.
+    ///
+    /// Workers also read each other's reports. **Without them, healthy events can become dead letters**: a broken worker
+    /// does not pass its retries on, and an old worker does not leave a payload that it cannot decode to a newer one.
     #[doc(alias = "metrics")]
     pub fn reports(mut self, reports: bool) -> Self {
         self.options.reports = reports;

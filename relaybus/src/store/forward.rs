@@ -1,7 +1,10 @@
-//! A table of all store operations, and the macros that generate delegating code from it.
+//! A table of store operations, and the macros that generate delegating code from it.
 //!
 //! Two kinds of code delegate: the type-erased store (`any`), and wrapper stores, which are common in tests. When
-//! [`EventStore`](super::EventStore) gains an operation, add it to the table; the delegating code needs no change.
+//! [`EventStore`](super::EventStore) gains an operation, add it to the table and give it a line in `__unless_own`.
+//!
+//! Some operations are not in the table, such as the timers' writes, which a wrapper with its own `Family` cannot pass on.
+//! `__forward_store` and `any` each forward those separately.
 
 /// Generates the methods that a wrapper store delegates to its inner store.
 ///

@@ -33,9 +33,11 @@ pub(crate) struct Breaks {
 
 #[derive(Debug)]
 struct Account {
+    /// How long the worker must pause so that other connections can write.
     owed: Duration,
+    /// Whether a transaction has lasted [`LONG_HOLD`] since a break was last due.
     was_long: bool,
-    /// How many breaks (pauses that leave the write lock to the application's own connections) have ended so far.
+    /// How many breaks have ended so far.
     taken: u64,
     /// Whether another connection wrote to the database during the last break. More writers may then be waiting, so the
     /// worker owes 500 ms of break for each second that it holds the write lock, instead of 200 ms.
@@ -62,16 +64,14 @@ impl Breaks {
     }
 
     /// Records that a writer of this process wants the write lock, which ends a period in which the lock was free.
-    /// Other connections could write during that period, so half of its length is deducted from `owed`, the time for
-    /// which the worker must pause for them.
+    /// Other connections could write during that period, so half of its length is deducted from `owed`.
     pub(crate) fn wanted(&self) {
         let mut account = self.account();
         let since: Instant = std::mem::replace(&mut account.free_since, instant());
         account.owed = account.owed.saturating_sub(elapsed_since(since) / 2);
     }
 
-    /// Records that the write lock is free again after a worker held it for `held`. A share of that time is added to
-    /// `owed`, the time for which the worker must pause so that the application's own connections can write.
+    /// Records that the write lock is free again after a worker held it for `held`, and adds a share of that to `owed`.
     pub(crate) fn released(&self, held: Duration) {
         let mut account = self.account();
         let share: Duration = held / if account.was_used { 2 } else { 5 };
@@ -80,9 +80,7 @@ impl Breaks {
         account.free_since = instant();
     }
 
-    /// Pauses the worker so that connections which no store has opened, such as the application's pool, can get the
-    /// write lock. It sleeps only if such connections exist and the accumulated pause time, `owed`, has reached
-    /// [`MIN_BREAK`].
+    /// Takes a break if `owed` has reached [`MIN_BREAK`] and the file has a connection that no store has opened.
     pub(crate) async fn take(&self) {
         let owed: Duration = self.account().owed;
         if owed >= MIN_BREAK {

@@ -167,9 +167,13 @@ impl Inner {
 impl SqliteTransaction {
     /// Returns the transaction's connection, for use with sqlx: `query.execute(tx.connection()).await`.
     ///
-    /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection. If you change
-    /// the connection's settings, the store closes the connection after the transaction instead of reusing it. Do not
+    /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection. Do not
     /// replace its commit hook, rollback hook or progress handler, which protect the transaction.
+    ///
+    /// The store reuses the connection unless you leave a temporary table or an attached database on it, or change
+    /// `busy_timeout`, `case_sensitive_like`, `foreign_keys`, `ignore_check_constraints`, `locking_mode`, `query_only`,
+    /// `recursive_triggers`, `synchronous` or `writable_schema`. Any other pragma also applies to later transactions, so
+    /// reset it yourself.
     pub fn connection(&mut self) -> &mut SqliteConnection {
         &mut self.transaction
     }
