@@ -120,6 +120,9 @@ async fn run(options: &Options) -> Result<bool> {
         helper.stop().await?;
     }
     report.print(options.json)?;
+    if !options.json && report.problems.is_empty() {
+        report.explain_failures(&options.store, &tables);
+    }
     #[cfg(feature = "metrics")]
     metrics::stay().await?;
     bus.stop().await?;

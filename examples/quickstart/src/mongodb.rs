@@ -34,6 +34,10 @@ pub async fn open(url: &str) -> Result<(MongoStore, Collections)> {
 pub struct Collections(Database);
 
 impl Collections {
+    pub fn database_name(&self) -> &str {
+        self.0.name()
+    }
+
     /// Transactions that create a collection by their first write would conflict with each other.
     pub async fn create(&self) -> Result {
         let there = self.0.list_collection_names().await?;

@@ -5,12 +5,13 @@ use std::fmt::{self, Display};
 use std::io::{IsTerminal, Write, stdout};
 use std::time::{Duration, Instant};
 
+use relaybus::admin::words::shell_word;
 use relaybus::store::DeliveryRecord;
 use relaybus::{BoxError, observe::ErrorInfo};
 use serde::Serialize;
 
 use crate::check::handler_of;
-use crate::tables::Rows;
+use crate::tables::{Rows, Tables};
 
 /// Prints a line. Nobody reading it is no reason to stop.
 pub fn say(line: impl Display) {
@@ -162,6 +163,40 @@ impl Report {
         };
         let written = writeln!(stdout(), "{text}").and_then(|()| stdout().flush());
         written.map_err(|error| format!("the report cannot be written: {error}").into())
+    }
+
+    /// Prints why a successful run has retries and dead letters, and how to see the dead letters.
+    pub fn explain_failures(&self, url: &str, tables: &Tables) {
+        if self.retries > 0 || self.dead_letters > 0 {
+            say("\nThe retries and dead letters are deliberate:");
+            say("`announce` fails some first attempts, and `archive` rejects large payloads.");
+        }
+        if self.dead_letters > 0 {
+            say(format_args!(
+                "To see the dead letters, {}",
+                instructions(url, tables)
+            ));
+        }
+    }
+}
+
+/// How to list the dead letters. A server's URL is never shown, because it can contain a password.
+fn instructions(url: &str, tables: &Tables) -> String {
+    const RUN: &str = "run:\n  cargo run -p relaybus-cli -- dead";
+    match tables {
+        Tables::Memory(_) => {
+            "run the quickstart without `--store memory:`, which keeps nothing.".to_owned()
+        }
+        Tables::Sqlite if cfg!(windows) => format!("{RUN} --store \"{url}\""),
+        Tables::Sqlite => format!("{RUN} --store {}", shell_word(url)),
+        #[cfg(feature = "postgres")]
+        Tables::Postgres => format!("set RELAYBUS_STORE to the store's URL and {RUN}"),
+        // The URL need not name the database.
+        #[cfg(feature = "mongodb")]
+        Tables::Mongodb(collections) => format!(
+            "set RELAYBUS_STORE to the store's URL and {RUN} --schema {}",
+            shell_word(collections.database_name())
+        ),
     }
 }
 

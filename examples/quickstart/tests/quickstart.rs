@@ -72,6 +72,13 @@ impl Folder {
         report
     }
 
+    /// Returns the output of a successful run without `--json`.
+    fn text(&self, arguments: &[&str]) -> String {
+        let output = self.quickstart(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     /// Counts the rows of a table in the default SQLite file. Returns 0 while the file cannot be
     /// read: before the program has set it up, or while it recovers from a kill.
     fn rows(&self, table: &str) -> u64 {
@@ -147,9 +154,7 @@ fn the_default_run_and_another_one_after_it() {
 #[test]
 fn the_table_and_plain_lines_for_people() {
     let folder = Folder::new("table");
-    let output = folder.quickstart(&["--store", "memory:"]).output().unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{text}");
+    let text = folder.text(&["--store", "memory:"]);
     for part in [
         "91 of 91 webhooks imported",
         "events",
@@ -158,10 +163,29 @@ fn the_table_and_plain_lines_for_people() {
         "archive",
         "p99",
         "checked: every event",
+        "without `--store memory:`",
     ] {
         assert!(text.contains(part), "no `{part}` in {text}");
     }
     assert!(!text.contains('\x1b'), "{text}");
+}
+
+#[test]
+fn a_run_explains_its_dead_letters_and_prints_the_command_that_lists_them() {
+    let folder = Folder::new("explained");
+    let text = folder.text(&["--store", "sqlite://my events.db"]);
+    assert!(text.contains("dead letters are deliberate"), "{text}");
+    let quote = if cfg!(windows) { '"' } else { '\'' };
+    let command =
+        format!("cargo run -p relaybus-cli -- dead --store {quote}sqlite://my events.db{quote}\n");
+    assert!(text.ends_with(&command), "{text}");
+
+    // The dead letters outlive the run. Without them the check fails, which is not deliberate.
+    change(&folder.0.join("my events.db"), "DELETE FROM relaybus_dead");
+    let mut again = folder.quickstart(&["--store", "sqlite://my events.db"]);
+    let text = String::from_utf8(again.output().unwrap().stdout).unwrap();
+    assert!(text.contains("CHECK FAILED"), "{text}");
+    assert!(!text.contains("deliberate"), "{text}");
 }
 
 #[test]

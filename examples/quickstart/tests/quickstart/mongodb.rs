@@ -15,6 +15,9 @@ async fn the_default_run_and_a_check_that_reads_these_collections() {
     let (folder, server) = (Folder::new("mongodb-default"), server());
     let url = server.url().replace("/?", "/named?");
     assert_figures(&folder.good(&["--store", &url]), 1);
+    let text = folder.text(&["--store", &url]);
+    assert!(text.ends_with("-- dead --schema named\n"), "{text}");
+    assert!(!text.contains("://"), "a URL can have a password: {text}");
 
     let client = ::mongodb::Client::with_uri_str(&url).await.unwrap();
     let log = client.database("named").collection::<Document>("order_log");

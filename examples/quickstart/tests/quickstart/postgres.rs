@@ -69,6 +69,10 @@ fn the_default_run_and_another_one_after_it() {
         "nothing is left in the folder"
     );
 
+    let text = folder.text(&["--store", &database.url]);
+    assert!(text.ends_with("relaybus-cli -- dead\n"), "{text}");
+    assert!(!text.contains("://"), "a URL can have a password: {text}");
+
     // The check reads these tables, and not others.
     assert!(
         run(
