@@ -1,8 +1,7 @@
 //! The shop as it runs: a process with a database and its partners, killed in the middle, started
 //! again, told to stop.
 //!
-//! The server is that of `RELAYBUS_TEST_POSTGRES_URL`: `cargo xtask services up` starts
-//! one and says where.
+//! The server is that of `RELAYBUS_TEST_POSTGRES_URL`, or else that of `cargo xtask services up`.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
@@ -227,8 +226,8 @@ struct Database {
 
 impl Database {
     async fn create() -> Self {
-        let server = std::env::var("RELAYBUS_TEST_POSTGRES_URL")
-            .expect("RELAYBUS_TEST_POSTGRES_URL names no server");
+        let server = server_url()
+            .expect("set RELAYBUS_TEST_POSTGRES_URL, or run `cargo xtask services up postgres`");
         let name = format!("shop_{}", std::process::id());
         let url = format!("{}/{name}", server.rsplit_once('/').unwrap().0);
         let database = Self { server, name, url };
@@ -267,4 +266,14 @@ async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
         // sleep: other processes tell nobody when they are done.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+fn server_url() -> Option<String> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    variable("RELAYBUS_TEST_POSTGRES_URL").or_else(|| {
+        // `cargo xtask services up` writes this file. A copy of the example needs only the variable.
+        let user = variable("USER").or_else(|| variable("LOGNAME"));
+        let folder = format!("relaybus-services-{}", user.as_deref().unwrap_or("tests"));
+        std::fs::read_to_string(std::env::temp_dir().join(folder).join("postgres.address")).ok()
+    })
 }

@@ -57,8 +57,7 @@ fn every_order_reaches_the_other_service_and_the_answer_comes_back() {
 #[cfg(feature = "kafka")]
 #[test]
 fn two_processes_talk_through_kafka() {
-    let brokers =
-        std::env::var("RELAYBUS_TEST_KAFKA_BROKERS").expect("see `cargo xtask services up kafka`");
+    let brokers = relaybus_servers::kafka::SERVICE.shared().unwrap();
     assert_eq!(
         run(&["--broker", &format!("kafka://{brokers}"), "12"]).unwrap(),
         TWELVE_ORDERS
@@ -68,8 +67,7 @@ fn two_processes_talk_through_kafka() {
 #[cfg(feature = "rabbitmq")]
 #[test]
 fn two_processes_talk_through_rabbitmq() {
-    let url =
-        std::env::var("RELAYBUS_TEST_AMQP_URL").expect("see `cargo xtask services up rabbitmq`");
+    let url = relaybus_servers::rabbitmq::SERVICE.shared().unwrap();
     assert_eq!(run(&["12", "--broker", &url]).unwrap(), TWELVE_ORDERS);
     let said = run(&["--broker", "amqp://127.0.0.1:1"]).unwrap_err();
     assert!(

@@ -206,26 +206,24 @@ pub(crate) fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
 
 #[test]
 fn the_evening_is_mended_on_postgres() {
-    let server = postgres::SERVICE.given_or_started().unwrap();
+    let server = postgres::SERVICE.shared().unwrap();
     let open = || {
-        let (name, variables) = own_part(server.address());
+        let (name, variables) = own_part(&server);
         let evening = Evening::on(variables, async |_| {
-            let builder = PostgresStore::builder(server.address());
+            let builder = PostgresStore::builder(&server);
             builder.schema(&name).build().unwrap()
         });
         (evening, name)
     };
     drill(&open().0);
     let (evening, schema) = open();
-    killed_requeue(&evening, || {
-        Blocker::postgres(&evening, server.address(), &schema)
-    });
+    killed_requeue(&evening, || Blocker::postgres(&evening, &server, &schema));
 }
 
 #[test]
 fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
-    let server = postgres::SERVICE.given_or_started().unwrap();
-    let (schema, variables) = own_part(server.address());
+    let server = postgres::SERVICE.shared().unwrap();
+    let (schema, variables) = own_part(&server);
     let evening = Evening::on_sqlite();
     let exports: Vec<String> = variables
         .iter()
@@ -256,20 +254,18 @@ fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
 
 #[test]
 fn the_evening_is_mended_on_mongodb() {
-    let server = mongodb::SERVICE.given_or_started().unwrap();
+    let server = mongodb::SERVICE.shared().unwrap();
     let open = || {
-        let (name, variables) = own_part(server.address());
+        let (name, variables) = own_part(&server);
         let evening = Evening::on(variables, async |_| {
             let options = MongoOptions::new().database(&name);
-            options.connect(server.address()).await.unwrap()
+            options.connect(&server).await.unwrap()
         });
         (evening, name)
     };
     drill(&open().0);
     let (evening, database) = open();
-    killed_requeue(&evening, || {
-        Blocker::mongodb(&evening, server.address(), &database)
-    });
+    killed_requeue(&evening, || Blocker::mongodb(&evening, &server, &database));
 }
 
 #[test]

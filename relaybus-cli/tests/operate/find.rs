@@ -49,20 +49,20 @@ fn sqlite_is_searched_newest_first() {
 
 #[test]
 fn mongodb_is_searched_newest_first() {
-    let server = mongodb::SERVICE.given_or_started().unwrap();
-    let (name, variables) = own_part(server.address());
+    let server = mongodb::SERVICE.shared().unwrap();
+    let (name, variables) = own_part(&server);
     is_searched_newest_first(&Evening::on(variables, async |_| {
         let options = MongoOptions::new().database(&name);
-        options.connect(server.address()).await.unwrap()
+        options.connect(&server).await.unwrap()
     }));
 }
 
 #[test]
 fn a_search_on_postgres_makes_no_claim_about_time() {
-    let server = postgres::SERVICE.given_or_started().unwrap();
-    let (name, variables) = own_part(server.address());
+    let server = postgres::SERVICE.shared().unwrap();
+    let (name, variables) = own_part(&server);
     let evening = Evening::on(variables, async |_| {
-        let builder = PostgresStore::builder(server.address());
+        let builder = PostgresStore::builder(&server);
         builder.schema(&name).build().unwrap()
     });
     let (text, json) = search(&evening);

@@ -42,7 +42,7 @@ fn every_metric_arrives() {
 
 #[test]
 fn one_trace_runs_from_the_request_to_the_last_handler() {
-    let broker = rabbitmq::SERVICE.given_or_started().unwrap();
+    let broker = rabbitmq::SERVICE.shared().unwrap();
     let collector = Collector::start().unwrap();
     let exporter = SpanExporter::builder()
         .with_http()
@@ -54,10 +54,7 @@ fn one_trace_runs_from_the_request_to_the_last_handler() {
     let filter: Targets = "info,relaybus::attempt=off,lapin=off".parse().unwrap();
     let subscriber = tracing_subscriber::registry().with(layer.with_filter(filter));
     tracing::subscriber::set_global_default(subscriber).unwrap();
-    place_an_order(
-        &Telemetry::global().tracer_provider(&tracers),
-        broker.address(),
-    );
+    place_an_order(&Telemetry::global().tracer_provider(&tracers), &broker);
     tracers.force_flush().unwrap();
 
     let spans = received(&collector, ["resourceSpans", "scopeSpans", "spans"]);

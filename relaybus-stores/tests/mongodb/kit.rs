@@ -10,8 +10,7 @@ use mongodb::{Client, Collection, Database};
 use relaybus::store::operate::{Change, Step};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
 use relaybus::{Error, Result};
-use relaybus_servers::mongodb::{SERVICE, VERSION_VARIABLE};
-use relaybus_servers::variable;
+use relaybus_servers::mongodb::SERVICE;
 use relaybus_servers::wait::Wait;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 pub use relaybus_testing::store_suite::kit::{
@@ -29,13 +28,7 @@ pub fn url() -> &'static str {
         if let Some(cluster) = crate::sharded::for_the_contract() {
             return cluster.url().leak();
         }
-        // The server of `cargo xtask services up` may have another version than the requested one.
-        let requested = variable(SERVICE.variable).or_else(|| variable(VERSION_VARIABLE));
-        if let (None, Ok(Some(running))) = (requested, SERVICE.status()) {
-            return running.leak();
-        }
-        // A server that is started here ends with this process.
-        Box::leak(Box::new(SERVICE.given_or_started().unwrap())).address()
+        SERVICE.shared().unwrap().leak()
     });
     &URL
 }

@@ -1,8 +1,7 @@
 //! Tests of the MongoDB store: the contract that every store passes, and what only this one can do
 //! wrong.
 //!
-//! They use the replica set that `RELAYBUS_TEST_MONGODB_URL` names, each in a database of its own,
-//! or start one.
+//! Each test has a database of its own on the shared replica set.
 #![allow(
     clippy::disallowed_methods,
     missing_docs,

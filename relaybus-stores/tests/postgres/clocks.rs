@@ -360,6 +360,10 @@ async fn a_fake_clock_is_reported_once_and_its_advice_works() {
     }
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", NAME]).env(CHILD, "1");
+    child.env(
+        relaybus_servers::postgres::SERVICE.variable,
+        crate::kit::url(),
+    );
     let output = child.env_remove("RUST_TEST_NOCAPTURE").output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let printed = String::from_utf8_lossy(&output.stderr);

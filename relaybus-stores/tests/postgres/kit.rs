@@ -23,12 +23,9 @@ use sqlx::{AssertSqlSafe, ConnectOptions};
 #[allow(unused_imports, reason = "the counters use only some of these")]
 pub use relaybus_testing::store_suite::kit::{LEASE, after_the_lease, at, handler, ids};
 
-/// The address of the server: the variable, or what `cargo xtask services up` started.
+/// The address of the shared server.
 pub fn url() -> String {
-    let service = relaybus_servers::postgres::SERVICE;
-    relaybus_servers::variable(service.variable)
-        .or_else(|| service.status().unwrap())
-        .expect("no PostgreSQL: run `cargo xtask services up`, or set RELAYBUS_TEST_POSTGRES_URL")
+    relaybus_servers::postgres::SERVICE.shared().unwrap()
 }
 
 pub fn options() -> PgConnectOptions {

@@ -1,8 +1,7 @@
 //! Tests of the PostgreSQL store: the contract that every store passes, and what only this
 //! one can do wrong.
 //!
-//! They need a server: `RELAYBUS_TEST_POSTGRES_URL` names it, or `cargo xtask services up` starts
-//! one that they find.
+//! Each test has a schema of its own on the shared server.
 #![cfg(feature = "postgres")]
 #![allow(
     clippy::disallowed_methods,

@@ -7,11 +7,14 @@ use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Executor};
 
 use crate::crashes;
-use crate::kit::{Schema, Worker, at, builder, connect, ids, named};
+use crate::kit::{Schema, Worker, at, connect, ids, named, url};
 
 /// Processes of one machine have one clock.
-fn open(schema: &str) -> PostgresStore {
-    builder(schema)
+fn open(place: &str) -> PostgresStore {
+    let (schema, url) = place.split_once(' ').unwrap();
+    PostgresStore::builder(url)
+        .schema(schema)
+        .max_connections(4)
         .takeover_margin(Duration::from_millis(200))
         .build()
         .unwrap()
@@ -27,7 +30,8 @@ async fn a_worker() {
 
 async fn opened() -> (Schema, String, PostgresStore) {
     let schema = Schema::new();
-    let (place, store) = (schema.name.clone(), open(&schema.name));
+    let place = format!("{} {}", schema.name, url());
+    let store = open(&place);
     (schema, place, store)
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use crate::kit::{self, LEASE, Schema, SchemaFactory, Worker, at, completions, fresh, ids, named};
 use crate::log::Warnings;
-use relaybus_servers::pgbouncer::{self, Pooler};
+use relaybus_servers::pgbouncer::Pooler;
 
 /// What an operator sets who knows what clients send.
 pub const IGNORING: &str = "ignore_startup_parameters = extra_float_digits,options";
@@ -24,8 +24,7 @@ const NOT_KEPT: &str = "does not support prepared statements";
 
 pub fn start(settings: &str) -> Pooler {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
-    let program =
-        pgbouncer::program().expect("no PgBouncer: install `pgbouncer`, or run `cargo xtask test`");
+    let program = relaybus_servers::postgres::install_pooler().unwrap();
     let name = format!(
         "relaybus-pgbouncer-{}-{}",
         std::process::id(),

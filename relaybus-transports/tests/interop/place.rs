@@ -10,14 +10,13 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use relaybus::Envelope;
 use relaybus::codec::Codec;
 use relaybus::transport::{Inbox, Transport};
-use relaybus_servers::{kafka, rabbitmq, variable};
+use relaybus_servers::{Service, kafka, rabbitmq};
 use relaybus_testing::transport_suite::kit::{Listener, send_all, within};
 use relaybus_transports::kafka::{KafkaTransport, OnInvalid};
 use relaybus_transports::rabbitmq::RabbitMqTransport;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 const MOMENT: Duration = Duration::from_millis(50);
-const UNSET: &str = "set the variables that `cargo xtask services up` prints";
 
 pub(crate) struct Place {
     pub(crate) address: String,
@@ -30,7 +29,7 @@ impl Place {
     }
 
     pub(crate) async fn kafka() -> Self {
-        let place = Self::at(kafka::SERVICE.variable);
+        let place = Self::at(kafka::SERVICE);
         let admin: AdminClient<_> = rdkafka::ClientConfig::new()
             .set("bootstrap.servers", &place.address)
             .create()
@@ -52,7 +51,7 @@ impl Place {
 
     /// A routing key, with a queue that peers read.
     pub(crate) async fn rabbitmq() -> Self {
-        let place = Self::at(rabbitmq::SERVICE.variable);
+        let place = Self::at(rabbitmq::SERVICE);
         let connection = Connection::connect(&place.address, ConnectionProperties::default())
             .await
             .unwrap();
@@ -95,9 +94,9 @@ impl Place {
         place
     }
 
-    fn at(name: &str) -> Self {
+    fn at(service: Service) -> Self {
         Self {
-            address: variable(name).expect(UNSET),
+            address: service.shared().unwrap(),
             name: format!("interop-{:x}", fastrand::u64(..)),
         }
     }

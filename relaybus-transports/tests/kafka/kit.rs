@@ -31,12 +31,7 @@ pub(crate) struct Cluster(pub(crate) String);
 
 impl Cluster {
     pub(crate) fn shared() -> Self {
-        let brokers = relaybus_servers::variable(relaybus_servers::kafka::SERVICE.variable);
-        Self(
-            brokers.expect(
-                "set RELAYBUS_TEST_KAFKA_BROKERS as `cargo xtask services up kafka` prints it",
-            ),
-        )
+        Self(relaybus_servers::kafka::SERVICE.shared().unwrap())
     }
 
     pub(crate) fn options(&self) -> KafkaOptions {

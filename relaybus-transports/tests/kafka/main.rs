@@ -1,4 +1,4 @@
-//! The Kafka transport on real brokers: the one of `RELAYBUS_TEST_KAFKA_BROKERS`, and one of their own
+//! The Kafka transport on real brokers: the shared one, and one of their own
 //! for tests that harm it.
 #![allow(
     clippy::disallowed_methods,

@@ -1,4 +1,4 @@
-//! The RabbitMQ transport on real brokers: the one of `RELAYBUS_TEST_AMQP_URL`, and own ones to harm.
+//! The RabbitMQ transport on real brokers: the shared one, and own ones to harm.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

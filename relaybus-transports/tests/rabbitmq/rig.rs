@@ -13,7 +13,7 @@ use relaybus::codec::Message;
 use relaybus::transport::{Inbox, Transport};
 use relaybus::{Envelope, Error};
 use relaybus_servers::wait::Wait;
-use relaybus_servers::{Proxy, rabbitmq, variable};
+use relaybus_servers::{Proxy, rabbitmq};
 use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, event, send};
 use relaybus_transports::rabbitmq::{RabbitMqOptions, RabbitMqTransport};
@@ -39,10 +39,7 @@ pub(crate) struct Rig {
 
 impl Rig {
     pub(crate) fn new() -> Self {
-        let url = variable(rabbitmq::SERVICE.variable);
-        Self::at(
-            &url.expect("set RELAYBUS_TEST_AMQP_URL: `cargo xtask services up rabbitmq` prints it"),
-        )
+        Self::at(&rabbitmq::SERVICE.shared().unwrap())
     }
 
     pub(crate) fn at(url: &str) -> Self {

@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use relaybus::BoxError;
-use relaybus_servers::{Started, postgres};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
 /// An empty database. It stays on the server for inspection unless [`Self::remove`] is called.
@@ -13,23 +12,15 @@ pub struct PostgresDatabase {
 }
 
 impl PostgresDatabase {
-    /// Returns the server that the environment names, or starts one.
-    ///
-    /// # Errors
-    /// When the server does not start.
-    pub fn server() -> std::io::Result<Started> {
-        postgres::SERVICE.given_or_started()
-    }
-
     /// Creates a database with a unique name.
     ///
     /// # Errors
     /// When the server rejects the statement.
-    pub async fn create(server: &Started) -> Result<Self, BoxError> {
+    pub async fn create(server: &str) -> Result<Self, BoxError> {
         static CREATED: AtomicUsize = AtomicUsize::new(0);
         let number = CREATED.fetch_add(1, Ordering::Relaxed);
         let database = Self {
-            server: server.address().to_owned(),
+            server: server.to_owned(),
             name: format!("releases_{}_{number}", std::process::id()),
         };
         database

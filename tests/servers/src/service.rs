@@ -11,8 +11,10 @@ use std::fs::{self, File};
 use std::io::{Error, Result};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use crate::machine::{lock, variable};
+use crate::mongodb;
 use crate::process::{apart, eventually};
 
 /// A kind of server.
@@ -93,7 +95,37 @@ impl Running {
 }
 
 impl Service {
-    /// The server that the environment names, or else a new one.
+    /// The address of the server for a test: the one that the variable names, else the one of
+    /// `cargo xtask services up`, else a new one that ends with this process.
+    ///
+    /// All calls in a process return the same address. Pass it on to a child process, which might
+    /// otherwise start another server.
+    ///
+    /// # Errors
+    /// When a new server does not start.
+    pub fn shared(&self) -> Result<String> {
+        static FOUND: Mutex<Vec<(&str, Started)>> = Mutex::new(Vec::new());
+        let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, server)) = found.iter().find(|(name, _)| *name == self.name) {
+            return Ok(server.address.clone());
+        }
+        // The server of `services up` may have another version than the requested one.
+        let wants_version =
+            self.name == mongodb::SERVICE.name && variable(mongodb::VERSION_VARIABLE).is_some();
+        let server = if variable(self.variable).is_none()
+            && !wants_version
+            && let Some(address) = self.status()?
+        {
+            Started::new(address, ())
+        } else {
+            self.given_or_started()?
+        };
+        let address = server.address.clone();
+        found.push((self.name, server));
+        Ok(address)
+    }
+
+    /// The server that the environment names, or else a new one. Tests use [`Self::shared`].
     ///
     /// # Errors
     /// When it does not start.
@@ -170,6 +202,7 @@ impl Service {
     }
 
     /// The folder has the user's name, so that several people on one machine do not meet.
+    /// The test of `examples/shop`, which does not depend on this crate, reads `postgres.address` too.
     fn file(&self, name: &str) -> Result<PathBuf> {
         let user = variable("USER").or_else(|| variable("LOGNAME"));
         let folder = std::env::temp_dir().join(format!(
@@ -178,5 +211,47 @@ impl Service {
         ));
         fs::create_dir_all(&folder)?;
         Ok(folder.join(format!("{}.{name}", self.name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{File, Service, Started, fs, variable};
+    use crate::machine::free_port;
+
+    /// Each start has another address.
+    fn service(name: &str, variable: &'static str) -> Service {
+        Service {
+            name: format!("{name}-{}", std::process::id()).leak(),
+            variable,
+            start: || Ok(Started::new(format!("new:{}", free_port()?), ())),
+        }
+    }
+
+    fn look_up(service: Service, holder_is_alive: bool) -> String {
+        let files = ["alive", "address"].map(|name| service.file(name).unwrap());
+        let alive = File::create(&files[0]).unwrap();
+        if holder_is_alive {
+            alive.lock().unwrap();
+        }
+        fs::write(&files[1], "up").unwrap();
+        let address = service.shared().unwrap();
+        for file in files {
+            fs::remove_file(file).unwrap();
+        }
+        address
+    }
+
+    #[test]
+    fn the_lookup_prefers_the_variable_then_services_up_then_starts_one_server() {
+        const UNSET: &str = "RELAYBUS_TEST_UNSET";
+        assert_eq!(
+            Some(look_up(service("given", "PATH"), true)),
+            variable("PATH")
+        );
+        assert_eq!(look_up(service("up", UNSET), true), "up");
+        let started = look_up(service("down", UNSET), false);
+        assert!(started.starts_with("new:"), "{started}");
+        assert_eq!(service("down", UNSET).shared().unwrap(), started);
     }
 }

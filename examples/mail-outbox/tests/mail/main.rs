@@ -1,7 +1,7 @@
 //! Tests the mail outbox against real databases, processes and SMTP servers.
 //!
 //! Most tests run on SQLite and MongoDB at the same time, and the name of the failing thread says which store failed.
-//! `RELAYBUS_TEST_MONGODB_URL` names the replica set; without it, the tests start their own.
+//! `RELAYBUS_TEST_MONGODB_URL` names the replica set; without it, the tests find or start one.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

@@ -12,9 +12,7 @@ use outbox_lab::lab::Lab;
 use outbox_lab::report::Report;
 use relaybus_servers::postgres::SERVICE;
 
-/// The URL of the test server. A server that is started here ends with this process.
-static POSTGRES_URL: LazyLock<&str> =
-    LazyLock::new(|| Box::leak(Box::new(SERVICE.given_or_started().unwrap())).address());
+static POSTGRES_URL: LazyLock<String> = LazyLock::new(|| SERVICE.shared().unwrap());
 
 /// Runs `test` on both databases, and fails if a result differs. It asserts only after it has removed the lab's data.
 async fn on_both_databases(test: impl AsyncFn(&mut Lab) -> Result<Report>) -> Vec<Report> {

@@ -1,4 +1,4 @@
-//! The same on a PostgreSQL server: that of `RELAYBUS_TEST_POSTGRES_URL`, in databases
+//! The same on the shared PostgreSQL server, in databases
 //! of the tests' own.
 
 use super::*;
@@ -39,7 +39,7 @@ impl Drop for Database {
 }
 
 fn server() -> String {
-    std::env::var("RELAYBUS_TEST_POSTGRES_URL").unwrap()
+    relaybus_servers::postgres::SERVICE.shared().unwrap()
 }
 
 fn run(url: &str, statement: String) -> u64 {

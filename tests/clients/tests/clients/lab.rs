@@ -9,7 +9,7 @@ use relaybus::store::EventStore as _;
 use relaybus_client_tests::handlers::{Act, EFFECTS, Script, Task};
 use relaybus_client_tests::{Client, HookCalls};
 use relaybus_servers::pgbouncer::{self, Pooler};
-use relaybus_servers::{Folder, Proxy, postgres, variable};
+use relaybus_servers::{Folder, Proxy, postgres};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
 use sqlx_0_9::postgres::PgConnectOptions;
@@ -58,9 +58,7 @@ pub(crate) struct Lab<C: Client> {
 }
 
 pub(crate) fn server_url() -> String {
-    let name: &str = postgres::SERVICE.variable;
-    variable(name)
-        .unwrap_or_else(|| panic!("`{name}` is not set: run `cargo xtask services up postgres`"))
+    postgres::SERVICE.shared().unwrap()
 }
 
 async fn on_server(url: &str, sql: String) {

@@ -18,7 +18,7 @@ const RELEASE: &str = "0.3.0";
 /// The advice of the manual.
 #[tokio::test]
 async fn a_setup_after_the_migrator_builds_every_index() {
-    let server = PostgresDatabase::server().unwrap();
+    let server = relaybus_servers::postgres::SERVICE.shared().unwrap();
     let database = restore(&server, RELEASE).await;
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(
@@ -40,7 +40,7 @@ async fn a_setup_after_the_migrator_builds_every_index() {
 
 #[tokio::test]
 async fn an_index_that_a_migration_left_invalid_is_reported_and_repaired() {
-    let server = PostgresDatabase::server().unwrap();
+    let server = relaybus_servers::postgres::SERVICE.shared().unwrap();
     let database = restore(&server, RELEASE).await;
     let (folder, builder) = (
         tempfile::tempdir().unwrap(),

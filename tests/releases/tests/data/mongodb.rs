@@ -37,9 +37,9 @@ async fn data_of_0_6_0() {
 }
 
 async fn check(release: &str) {
-    let server = SERVICE.given_or_started().unwrap();
-    let upgraded = empty(server.address(), release, "upgraded").await;
-    let fresh = empty(server.address(), release, "fresh").await;
+    let server = SERVICE.shared().unwrap();
+    let upgraded = empty(&server, release, "upgraded").await;
+    let fresh = empty(&server, release, "fresh").await;
     for line in read(release, "mongodb.jsonl").lines() {
         let command: Document = serde_json::from_str(line).unwrap();
         let response = upgraded.db().run_command(command).await.unwrap();
@@ -50,13 +50,13 @@ async fn check(release: &str) {
     fresh.setup().await.unwrap();
     let mut second: Option<MongoStore> = None;
     if features::are_in(release) {
-        second = Some(set_up_second(server.address(), upgraded.db(), false).await);
-        set_up_second(server.address(), fresh.db(), false).await;
+        second = Some(set_up_second(&server, upgraded.db(), false).await);
+        set_up_second(&server, fresh.db(), false).await;
     }
     let mut with_timers = None;
     if timers::are_in(release) {
-        with_timers = Some(set_up_second(server.address(), upgraded.db(), true).await);
-        set_up_second(server.address(), fresh.db(), true).await;
+        with_timers = Some(set_up_second(&server, upgraded.db(), true).await);
+        set_up_second(&server, fresh.db(), true).await;
     }
     assert_same_schema(&schema(upgraded.db()).await, &schema(fresh.db()).await);
     assert_has_documents_of(upgraded.db(), fresh.db()).await;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use relaybus_releases::PostgresDatabase;
-use relaybus_servers::Started;
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
@@ -56,7 +55,7 @@ async fn data_of_0_6_0() {
 }
 
 async fn check(release: &str) {
-    let server = PostgresDatabase::server().unwrap();
+    let server = relaybus_servers::postgres::SERVICE.shared().unwrap();
     let upgraded = restore(&server, release).await;
     let fresh = PostgresDatabase::create(&server).await.unwrap();
     let store = set_up(&upgraded).await;
@@ -82,7 +81,7 @@ async fn check(release: &str) {
     fresh.remove().await.unwrap();
 }
 
-pub(crate) async fn restore(server: &Started, release: &str) -> PostgresDatabase {
+pub(crate) async fn restore(server: &str, release: &str) -> PostgresDatabase {
     let database = PostgresDatabase::create(server).await.unwrap();
     let mut connection = PgConnection::connect(&database.url()).await.unwrap();
     let dump = sqlx::raw_sql(AssertSqlSafe(read(release, "postgres.sql")));

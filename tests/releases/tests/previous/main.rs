@@ -82,7 +82,7 @@ async fn upgrade_and_rollback_on_sqlite() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgrade_and_rollback_on_postgres() {
-    let server = PostgresDatabase::server().unwrap();
+    let server = relaybus_servers::postgres::SERVICE.shared().unwrap();
     LazyLock::force(&PROGRAM);
     let database = PostgresDatabase::create(&server).await.unwrap();
     let builder = PostgresStore::builder(database.url()).takeover_margin(TAKEOVER_MARGIN);

@@ -52,7 +52,7 @@ impl Database {
                 let mut observer = PgConnection::connect(server.address()).await.unwrap();
                 let extension: &str = "CREATE EXTENSION pg_stat_statements";
                 observer.execute(extension).await.unwrap();
-                let database = PostgresDatabase::create(&server).await.unwrap();
+                let database = PostgresDatabase::create(server.address()).await.unwrap();
                 Self::Postgres(database, observer, server)
             }
             _ => {
@@ -74,7 +74,10 @@ impl Database {
     pub(crate) async fn sibling(&self, number: usize) -> String {
         match self {
             Self::Sqlite(_) => format!("{}{number}", self.url()),
-            Self::Postgres(.., server) => PostgresDatabase::create(server).await.unwrap().url(),
+            Self::Postgres(.., server) => PostgresDatabase::create(server.address())
+                .await
+                .unwrap()
+                .url(),
             Self::Mongodb(_, server) => server.url().replace("/?", &format!("/service{number}?")),
         }
     }

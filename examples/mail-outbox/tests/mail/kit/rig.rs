@@ -1,7 +1,6 @@
 //! One test's database, with the ways to use it: in this process, through the CLI, and through worker processes.
 
 use std::process::{Command, Output};
-use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
@@ -87,14 +86,12 @@ pub(crate) fn work_options(smtp: &str, flags: &str) -> WorkOptions {
 impl Rig {
     /// Returns a database that has not been set up.
     pub(crate) async fn empty(is_mongodb: bool) -> Self {
-        // A server that is started here ends with this process.
-        static SERVER: LazyLock<&str> =
-            LazyLock::new(|| Box::leak(Box::new(SERVICE.given_or_started().unwrap())).address());
         let folder: Folder = Folder::new("mail").unwrap();
         let mut store: String = format!("sqlite://{}/mail.db", folder.path().display());
         let mut mongodb: Option<Database> = None;
         if is_mongodb {
-            let (hosts, query) = SERVER.split_once('?').unwrap_or((*SERVER, ""));
+            let server = SERVICE.shared().unwrap();
+            let (hosts, query) = server.split_once('?').unwrap_or((&server, ""));
             let name = folder.path().file_name().unwrap().display();
             store = format!("{}/{name}?{query}", hosts.trim_end_matches('/'));
             mongodb = Client::with_uri_str(&store)
