@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use relaybus::{
     BoxError, DispatcherOptions, Envelope, Event, Handler, HandlerContext, RelayBus,
     store::EventStore,
 };
+use relaybus_servers::ChildProcess;
 use relaybus_stores::SqliteStore;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
@@ -131,7 +132,7 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
 #[derive(Debug)]
 pub struct Worker {
     name: String,
-    child: Child,
+    child: ChildProcess,
 }
 
 impl Worker {
@@ -156,13 +157,6 @@ impl Worker {
     /// Goes on.
     pub fn go_on(&self) {
         self.signal(Signal::CONT);
-    }
-}
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -212,14 +206,10 @@ impl Stage {
             Place::Postgres(url) => ("postgres", url.clone()),
         };
         let mut command = Command::new(&self.program);
-        command
-            .args([store, &address])
-            .arg(&self.journal)
-            .arg(name)
-            .stdin(Stdio::piped());
+        command.args([store, &address]).arg(&self.journal).arg(name);
         let worker = Worker {
             name: name.to_owned(),
-            child: command.spawn()?,
+            child: ChildProcess::spawn(&mut command)?,
         };
         self.until(|lines| lines.contains(&format!("{name} works")))
             .await?;

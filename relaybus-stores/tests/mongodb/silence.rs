@@ -340,11 +340,7 @@ async fn after_a_kill_the_open_transaction_is_aborted_for_a_user_with_read_write
     command
         .args(["--exact", "silence::a_worker"])
         .env(CHILD, format!("shop {url}"));
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
+    let mut child = relaybus_servers::ChildProcess::spawn(command.stdout(Stdio::null())).unwrap();
     until("its transaction holds the tally", async || {
         count(&store, "holding").await == 1
     })

@@ -6,7 +6,7 @@
 
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use relaybus::store::{DeliveryQuery, DeliveryStatus, EventStore};
@@ -14,6 +14,7 @@ use relaybus::{
     DispatcherOptions, Envelope, Event, Handler, HandlerContext, RelayBus, RetryPolicy,
     bus::RelayBusBuilder,
 };
+use relaybus_servers::ChildProcess;
 use serde::{Deserialize, Serialize};
 
 const PLACE: &str = "RELAYBUS_TEST_CRASH_PLACE";
@@ -70,7 +71,7 @@ pub(crate) fn place() -> Option<String> {
 pub(crate) async fn work<S: EventStore>(store: S) {
     // Nothing outlives a test that was killed.
     std::thread::spawn(|| {
-        std::thread::sleep(PATIENCE);
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(3);
     });
     let attempts = std::env::var(ATTEMPTS).unwrap().parse().unwrap();
@@ -90,15 +91,6 @@ pub(crate) struct Outcome {
     pub(crate) dead: Vec<(String, u32)>,
     /// How often the innocent ones were started, all together.
     pub(crate) innocent_starts: usize,
-}
-
-struct Worker(Child);
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
 }
 
 /// Runs `culprits` events that end their process beside [`INNOCENT`] others, with a new worker
@@ -129,7 +121,7 @@ pub(crate) async fn run<S: EventStore>(
             .id;
         ids.insert(id, name);
     }
-    let start = || Worker(worker(place, test, attempts, &journal));
+    let start = || worker(place, test, attempts, &journal);
     let (mut worker, began) = (start(), Instant::now());
     loop {
         let counts = bus.statistics().await.unwrap();
@@ -140,7 +132,7 @@ pub(crate) async fn run<S: EventStore>(
             began.elapsed() < PATIENCE,
             "not settled in time: {counts:?}"
         );
-        if worker.0.try_wait().unwrap().is_some() {
+        if worker.has_exited() {
             worker = start();
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -167,7 +159,7 @@ pub(crate) async fn run<S: EventStore>(
     }
 }
 
-fn worker(place: &str, test: &str, attempts: u32, journal: &Path) -> Child {
+fn worker(place: &str, test: &str, attempts: u32, journal: &Path) -> ChildProcess {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
         .args(["--exact", test, "--nocapture"])
@@ -176,9 +168,8 @@ fn worker(place: &str, test: &str, attempts: u32, journal: &Path) -> Child {
     command
         .env(PLACE, place)
         .env(ATTEMPTS, attempts.to_string())
-        .env(JOURNAL, journal)
-        .spawn()
-        .unwrap()
+        .env(JOURNAL, journal);
+    ChildProcess::spawn(&mut command).unwrap()
 }
 
 /// Checks all that is promised of a store.

@@ -1,13 +1,14 @@
 //! Real servers for tests and benchmarks: each is installed, started in a folder, harmed and stopped.
 //!
 //! Whatever is started here ends with its value, and with this process in whatever way that ends.
-//! Every call blocks, except the async functions in [`wait`].
+//! Every call blocks, except the async functions.
 #![allow(
     clippy::disallowed_methods,
     reason = "real processes, threads and time; nothing of it runs under virtual time"
 )]
 
 mod certificates;
+mod child;
 pub mod cluster;
 mod collector;
 pub mod halves;
@@ -26,6 +27,7 @@ pub mod tools;
 pub mod wait;
 
 pub use certificates::Certificates;
+pub use child::ChildProcess;
 pub use collector::Collector;
 pub use kafka::Kafka;
 pub use machine::{Folder, free_port, is_root, listens, run, variable};

@@ -2,60 +2,36 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::Command;
 use std::time::Instant;
 
 use relaybus::clock::Timestamp;
 use relaybus::store::EventStore;
 use relaybus::{EventBatch, RelayBus};
+use relaybus_servers::ChildProcess;
 use relaybus_testing::published;
 use relaybus_tests::deployment::{Opened, numbers, opened};
 use relaybus_tests::limited::owners;
 
 use crate::place::{Place, by_key, until};
 
-/// It is killed when this is dropped.
-struct Process(Child);
-
-impl Process {
-    fn spawn(place: &Place, role: &str, number: u32) -> Self {
-        let mut command = Command::new(std::env::var("CARGO_BIN_EXE_deployment-member").unwrap());
-        command
-            .args([&place.address, &place.name])
-            .arg(journal(place))
-            .args([role, &number.to_string()]);
-        Self(command.stdin(Stdio::piped()).spawn().unwrap())
-    }
-
-    async fn worker(place: &Place, version: &str) -> Self {
-        let mut worker = Self::spawn(place, version, 0);
-        until("the worker has started", async || {
-            assert_eq!(worker.0.try_wait().unwrap(), None);
-            numbers(&journal(place), "started").contains(&worker.0.id())
-        })
-        .await;
-        worker
-    }
-
-    async fn ended(&mut self) -> ExitStatus {
-        until("the process has ended", async || {
-            self.0.try_wait().unwrap().is_some()
-        })
-        .await;
-        self.0.wait().unwrap()
-    }
-
-    async fn stop(mut self) {
-        drop(self.0.stdin.take());
-        assert!(self.ended().await.success());
-    }
+fn spawn(place: &Place, role: &str, number: u32) -> ChildProcess {
+    let mut command = Command::new(std::env::var("CARGO_BIN_EXE_deployment-member").unwrap());
+    command
+        .args([&place.address, &place.name])
+        .arg(journal(place))
+        .args([role, &number.to_string()]);
+    ChildProcess::spawn(&mut command).unwrap()
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+async fn start_worker(place: &Place, version: &str) -> ChildProcess {
+    let mut worker = spawn(place, version, 0);
+    until("the worker has started", async || {
+        assert_eq!(worker.try_wait().unwrap(), None);
+        numbers(&journal(place), "started").contains(&worker.id())
+    })
+    .await;
+    worker
 }
 
 fn journal(place: &Place) -> PathBuf {
@@ -69,7 +45,7 @@ async fn traffic(place: &Place, events: usize) {
 }
 
 /// Stops the API, waits until the workers have nothing left, and returns the number of events.
-async fn finish(place: &Place, api: Process, bus: &RelayBus) -> u32 {
+async fn finish(place: &Place, api: ChildProcess, bus: &RelayBus) -> u32 {
     api.stop().await;
     until("the workers have nothing left", async || {
         let left = bus.statistics().await.unwrap();
@@ -88,16 +64,16 @@ async fn observer(place: &Place) -> RelayBus {
 pub(crate) async fn a_rolling_deployment_with_a_kill_loses_nothing(place: &Place) {
     let bus = observer(place).await;
     let (killed, stopped) = (
-        Process::worker(place, "v1").await,
-        Process::worker(place, "v1").await,
+        start_worker(place, "v1").await,
+        start_worker(place, "v1").await,
     );
-    let api = Process::spawn(place, "api", 0);
+    let api = spawn(place, "api", 0);
     traffic(place, 30).await;
-    let first = Process::worker(place, "v2").await;
+    let first = start_worker(place, "v2").await;
     std::fs::write(journal(place).with_extension("closing"), "").unwrap();
     traffic(place, 40).await;
     drop(killed);
-    let second = Process::worker(place, "v2").await;
+    let second = start_worker(place, "v2").await;
     traffic(place, 40).await;
     stopped.stop().await;
     traffic(place, 20).await;
@@ -121,17 +97,18 @@ pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(pla
         let events: EventBatch = (first..past.min(first + 1_000)).map(opened).collect();
         bus.publish_all_detached(events).await.unwrap();
     }
-    let api = Process::spawn(place, "api", past);
+    let api = spawn(place, "api", past);
     traffic(place, 1).await;
     // Two steps precede the scan, which takes one step for 500 events.
     for thirds in [1, 2] {
-        let mut doomed = Process::spawn(place, "v2", 2 + thirds * past.div_ceil(500) / 3);
-        assert_eq!(doomed.ended().await.signal(), Some(9));
+        let mut doomed = spawn(place, "v2", 2 + thirds * past.div_ceil(500) / 3);
+        until("the worker has killed itself", async || doomed.has_exited()).await;
+        assert_eq!(doomed.wait().unwrap().signal(), Some(9));
         let backfill = bus.admin().actions(None, 1).await.unwrap().remove(0);
         assert!(!backfill.is_finished && backfill.count > 0, "{backfill:?}");
         assert_eq!(numbers(&journal(place), "audit"), [0; 0]);
     }
-    let worker = Process::worker(place, "v2").await;
+    let worker = start_worker(place, "v2").await;
     until("the backfill has finished", async || {
         bus.admin().pauses().await.unwrap().is_empty()
     })
@@ -145,9 +122,9 @@ pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(pla
 pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(place: &Place) {
     const EVENTS: u32 = 120;
     let (bus, journal): (RelayBus, PathBuf) = (observer(place).await, journal(place));
-    let mut workers: Vec<Process> = Vec::new();
+    let mut workers: Vec<ChildProcess> = Vec::new();
     for _ in 0..3 {
-        workers.push(Process::worker(place, "limited").await);
+        workers.push(start_worker(place, "limited").await);
     }
     for first in [0, 40, 80] {
         let (before, mut since): (usize, Instant) =
@@ -168,7 +145,7 @@ pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(place: &Place) 
         })
         .await;
         let owner: u32 = owners(&journal).last().unwrap().0;
-        let owner: usize = workers.iter().position(|one| one.0.id() == owner).unwrap();
+        let owner: usize = workers.iter().position(|one| one.id() == owner).unwrap();
         match first {
             0 => drop(workers.remove(owner)),
             40 => workers.remove(owner).stop().await,
@@ -203,13 +180,13 @@ pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(p
         })
         .await;
     };
-    let mut processes: Vec<Process> = Vec::new();
+    let mut processes: Vec<ChildProcess> = Vec::new();
     for _ in 0..4 {
-        processes.push(Process::worker(place, "cron").await);
+        processes.push(start_worker(place, "cron").await);
     }
     for process in &mut processes {
         next_tick().await;
-        *process = Process::worker(place, "cron").await;
+        *process = start_worker(place, "cron").await;
     }
     processes.clear();
     let killed_at: Timestamp = now().await;
@@ -217,7 +194,7 @@ pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(p
         now().await.since(killed_at).as_secs() >= 3
     })
     .await;
-    processes.extend((0..4).map(|_| Process::spawn(place, "cron", 0)));
+    processes.extend((0..4).map(|_| spawn(place, "cron", 0)));
     next_tick().await;
     processes.clear();
 

@@ -1,36 +1,19 @@
 //! Kills a worker process while a handler's transaction and one of the application are open.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use relaybus::EventBatch;
 use relaybus_client_tests::Client;
 use relaybus_client_tests::handlers::{Act, Patient};
+use relaybus_servers::ChildProcess;
 
 use crate::handlers::OUT_OF_ORDER;
 use crate::lab::{Lab, task};
 
-/// A process that gets `SIGKILL` on drop.
-struct Worker(Child);
-
-impl Worker {
-    fn start(arguments: &[&str]) -> Self {
-        let mut command = Command::new(std::env::var("CARGO_BIN_EXE_client-worker").unwrap());
-        Self(
-            command
-                .args(arguments)
-                .stdout(Stdio::piped())
-                .spawn()
-                .unwrap(),
-        )
-    }
-}
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
+fn worker(arguments: &[&str]) -> ChildProcess {
+    let mut command = Command::new(std::env::var("CARGO_BIN_EXE_client-worker").unwrap());
+    ChildProcess::spawn(command.args(arguments).stdout(Stdio::piped())).unwrap()
 }
 
 pub(crate) async fn kill_a_worker<C: Client>(lab: Lab<C>, client: &str) {
@@ -42,9 +25,9 @@ pub(crate) async fn kill_a_worker<C: Client>(lab: Lab<C>, client: &str) {
         .publish_detached(patient(0, Act::Hang))
         .await
         .unwrap();
-    let mut first: Worker = Worker::start(&[client, &lab.url, "hang"]);
+    let mut first = worker(&[client, &lab.url, "hang"]);
     let mut line = String::new();
-    BufReader::new(first.0.stdout.take().unwrap())
+    BufReader::new(first.stdout.take().unwrap())
         .read_line(&mut line)
         .unwrap();
     assert_eq!(line, "published\n");
@@ -59,7 +42,7 @@ pub(crate) async fn kill_a_worker<C: Client>(lab: Lab<C>, client: &str) {
         .await;
     drop(first);
 
-    let second: Worker = Worker::start(&[client, &lab.url]);
+    let second = worker(&[client, &lab.url]);
     lab.drain().await;
     drop(second);
     assert_eq!(lab.ask(OUT_OF_ORDER).await, "0");

@@ -3,10 +3,12 @@
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, LazyLock, Mutex};
 
-use crate::{PREVIOUS, compile, until};
+use relaybus_servers::ChildProcess;
+
+use crate::{PREVIOUS, compile};
 
 /// The tests share one build.
 pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| build("program.rs").unwrap());
@@ -29,7 +31,7 @@ pub(crate) fn build(file: &str) -> Option<PathBuf> {
 
 /// The process is killed when this value is dropped.
 pub(crate) struct Process {
-    child: Child,
+    child: ChildProcess,
     printed: Arc<Mutex<HashMap<String, u64>>>,
 }
 
@@ -39,12 +41,9 @@ impl Process {
     }
 
     pub(crate) fn of(program: &Path, arguments: &[&str]) -> Self {
-        let mut child = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = Command::new(program);
+        let mut child =
+            ChildProcess::spawn(command.args(arguments).stdout(Stdio::piped())).unwrap();
         let printed: Arc<Mutex<HashMap<String, u64>>> = Arc::default();
         let (counts, output) = (Arc::clone(&printed), child.stdout.take().unwrap());
         std::thread::spawn(move || {
@@ -67,19 +66,7 @@ impl Process {
     }
 
     /// Requests a graceful shutdown and checks that it succeeds.
-    pub(crate) async fn stop(mut self) {
-        drop(self.child.stdin.take());
-        until("the process exits", async || {
-            self.child.try_wait().unwrap().is_some()
-        })
-        .await;
-        assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
+    pub(crate) async fn stop(self) {
+        self.child.stop().await;
     }
 }

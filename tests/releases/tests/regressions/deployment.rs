@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use relaybus_servers::ChildProcess;
 use relaybus_servers::wait::Wait;
 use tempfile::TempDir;
 
@@ -17,10 +18,10 @@ pub(crate) struct Deployment {
     program: PathBuf,
     /// The store, and the service's options.
     pub(crate) arguments: Vec<String>,
+    /// The publisher is the first.
+    processes: Vec<ChildProcess>,
     /// The working directory of the processes.
     pub(crate) folder: TempDir,
-    /// The publisher is the first.
-    processes: Vec<Child>,
     /// The times at which each line was printed.
     printed: Arc<Mutex<HashMap<String, Vec<Instant>>>>,
 }
@@ -37,14 +38,12 @@ impl Deployment {
     }
 
     pub(crate) fn spawn(&mut self, role: &str) {
-        let mut child: Child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        command
             .arg(role)
             .args(&self.arguments)
-            .current_dir(&self.folder)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+            .current_dir(&self.folder);
+        let mut child = ChildProcess::spawn(command.stdout(Stdio::piped())).unwrap();
         let (printed, output) = (Arc::clone(&self.printed), child.stdout.take().unwrap());
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
@@ -78,11 +77,11 @@ impl Deployment {
 
     pub(crate) fn has_exited(&mut self) -> bool {
         let mut processes = self.processes.iter_mut();
-        processes.all(|child| child.try_wait().unwrap().is_some())
+        processes.all(ChildProcess::has_exited)
     }
 
     pub(crate) fn process_ids(&self) -> Vec<u32> {
-        self.processes.iter().map(Child::id).collect()
+        self.processes.iter().map(|child| child.id()).collect()
     }
 
     /// Returns when the event is committed.
@@ -116,15 +115,6 @@ impl Deployment {
         let what: String = format!("{:?} prints `{line}`", self.program);
         until(&what, async || self.count(line) > 0).await;
         self.printed.lock().unwrap()[line][0]
-    }
-}
-
-impl Drop for Deployment {
-    fn drop(&mut self) {
-        for child in &mut self.processes {
-            drop(child.kill());
-            drop(child.wait());
-        }
     }
 }
 
