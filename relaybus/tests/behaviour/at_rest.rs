@@ -1,4 +1,4 @@
-//! Sealed and erased payloads. The tests with real stores are in `tests/tests/subscriptions`.
+//! Sealed and erased payloads. The tests with real stores are in `tests/tests/features`.
 
 use relaybus::bus::{RetainPayloads, RetentionOptions};
 use relaybus::event::{EventId, EventType, Headers, RawPayload};

@@ -1,4 +1,4 @@
-//! How timeouts, panics, middleware and observers apply to batches. `tests/tests/subscriptions/batches.rs` has the
+//! How timeouts, panics, middleware and observers apply to batches. `tests/tests/features/batches.rs` has the
 //! cases that run on every store.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Priorities, tenants and rate limits under virtual time. The tests with real stores are in `tests/tests/subscriptions`.
+//! Priorities, tenants and rate limits under virtual time. The tests with real stores are in `tests/tests/features`.
 
 use relaybus::clock::{Clock, VirtualClock};
 use relaybus::event::Priority;

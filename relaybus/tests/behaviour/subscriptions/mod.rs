@@ -1,4 +1,4 @@
-//! Durable subscriptions on the in-memory store, under virtual time. `tests/tests/subscriptions` runs the main
+//! Durable subscriptions on the in-memory store, under virtual time. `tests/tests/features` runs the main
 //! scenarios on every store.
 
 mod actions;

@@ -1,4 +1,4 @@
-//! Processes that disagree about an event's version. `tests/tests/subscriptions/changes` runs whole deployments.
+//! Processes that disagree about an event's version. `tests/tests/features/changes` runs whole deployments.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Scenarios with several buses in one process, each with its own connections and caches.
+//! Durable subscriptions with several buses in one process, each with its own connections and caches.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};

@@ -17,9 +17,9 @@ mod place;
 mod poison;
 mod processes;
 mod recurring;
-mod scenarios;
 mod scheduling;
 mod simulated;
+mod subscriptions;
 mod timers;
 
 /// One test for each scenario on the store that `Place::$store` creates.
@@ -40,10 +40,10 @@ macro_rules! tests {
 macro_rules! on {
     ($store:ident: $($more:tt)*) => {
         tests! { $store:
-            scenarios::every_event_arrives_from_any_publisher
-            scenarios::start_waits_for_an_open_transaction
-            scenarios::drain_handles_what_another_bus_published
-            scenarios::a_backfill_and_an_unsubscribe_cover_many_pages
+            subscriptions::every_event_arrives_from_any_publisher
+            subscriptions::start_waits_for_an_open_transaction
+            subscriptions::drain_handles_what_another_bus_published
+            subscriptions::a_backfill_and_an_unsubscribe_cover_many_pages
             scheduling::priorities_go_first_and_tenants_take_turns
             scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
             scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
@@ -89,7 +89,7 @@ on! { memory: timers::timers_outlast_thirty_days_of_purging_and_erasing }
 on_durable! { sqlite: timers::timers_outlast_thirty_days_of_purging_and_erasing }
 #[cfg(feature = "postgres")]
 on_durable! { postgres:
-    scenarios::an_old_snapshot_sees_a_new_subscription
+    subscriptions::an_old_snapshot_sees_a_new_subscription
     timers::a_firing_gives_way_to_a_payment_that_holds_its_key
     timers::a_timer_fires_although_its_key_is_always_busy
 }
