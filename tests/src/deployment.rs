@@ -11,11 +11,11 @@ use std::time::Duration;
 use relaybus::recurring::{CatchUp, Recurring, cron};
 use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
 use relaybus::{AnyTransaction, Backfill, BoxError, Envelope, Event, Handler, RelayBus, Result};
-use relaybus_stores::SqliteStore;
 use rustix::process::{Signal, getpid, kill_process};
 use serde::{Deserialize, Serialize};
 
 use crate::crash::{Journal, lines};
+use crate::database::{StoreOptions, open};
 
 /// The number of ordering keys. An event's key is its number modulo this.
 pub const KEYS: u32 = 10;
@@ -54,42 +54,6 @@ pub fn closed(number: u32) -> Closed {
 #[must_use]
 pub fn number_of(event: &Envelope) -> u32 {
     serde_json::from_str::<Opened>(event.payload.as_str()).map_or(u32::MAX, |event| event.number)
-}
-
-/// Opens a store with connections of its own. `name` is the schema or the database, and `address` a URL or a path.
-///
-/// # Errors
-/// The store's error.
-pub async fn open(address: &str, name: &str) -> Result<AnyStore> {
-    open_with(address, name, false).await
-}
-
-/// Like [`open`], with or without scheduling.
-///
-/// # Errors
-/// The store's error.
-pub async fn open_with(address: &str, name: &str, scheduling: bool) -> Result<AnyStore> {
-    #[cfg(feature = "postgres")]
-    if address.starts_with("postgres") {
-        let builder = relaybus_stores::PostgresStore::builder(address)
-            .schema(name)
-            .scheduling(scheduling);
-        return Ok(AnyStore::new(Arc::new(builder.max_connections(3).build()?)));
-    }
-    #[cfg(feature = "mongodb")]
-    if address.starts_with("mongodb") {
-        let options = relaybus_stores::mongodb::MongoOptions::new()
-            .database(name)
-            .scheduling(scheduling);
-        return Ok(AnyStore::new(Arc::new(options.connect(address).await?)));
-    }
-    let path = Path::new(address).join(name);
-    Ok(AnyStore::new(Arc::new(
-        SqliteStore::builder(path)
-            .scheduling(scheduling)
-            .build()
-            .await?,
-    )))
 }
 
 /// Starts a bus. On MongoDB, a registration also waits for the transactions of other tests, and may time out.
@@ -135,7 +99,7 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
         .enable_all()
         .build()?
         .block_on(async {
-            let store = open(address, name).await?;
+            let store = open(address, name, StoreOptions::SMALL_POOL).await?;
             let input = tokio::task::spawn_blocking(|| {
                 std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink())
             });

@@ -2,6 +2,7 @@
 //!
 //! - `crash` runs workers and publishers as processes on one SQLite file, kills them at random, and
 //!   checks the same.
+//! - [`database`] gives a test an empty database on any store.
 //! - `deployment` is a service with an API process and two versions of a worker.
 //! - `exchange` lets two services talk through a broker that is harmed.
 //! - `pages` has the examples of the texts for readers.
@@ -20,6 +21,7 @@
 
 #[cfg(unix)]
 pub mod crash;
+pub mod database;
 #[cfg(unix)]
 pub mod deployment;
 #[cfg(all(unix, feature = "brokers"))]

@@ -10,17 +10,14 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use relaybus::store::lane_of;
-use relaybus::{
-    BoxError, DispatcherOptions, Envelope, Event, Handler, HandlerContext, RelayBus,
-    store::EventStore,
-};
+use relaybus::store::{AnyStore, lane_of};
+use relaybus::{BoxError, DispatcherOptions, Envelope, Event, Handler, HandlerContext, RelayBus};
 use relaybus_servers::ChildProcess;
-use relaybus_stores::SqliteStore;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use crate::crash::Journal;
+use crate::database::{StoreOptions, TestDatabase, open};
 
 /// What a worker takes long for, the first time.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
@@ -41,18 +38,8 @@ const LEASE: Duration = Duration::from_secs(600);
 /// Slots of a worker.
 const SLOTS: usize = 10;
 
-/// Where the store is: what every process is given.
-#[derive(Clone, Debug)]
-pub enum Place {
-    /// A file.
-    Sqlite(PathBuf),
-    /// A server.
-    #[cfg(feature = "postgres")]
-    Postgres(String),
-}
-
-fn bus<S: EventStore>(
-    store: S,
+fn bus(
+    store: AnyStore,
     dispatches: bool,
     journal: &Path,
     process: &str,
@@ -76,48 +63,25 @@ fn bus<S: EventStore>(
         .source("takeover")
         .dispatcher(options)
         .handler(Handler::new("jobs", handler));
-    Ok(bus.build()?.any())
+    Ok(bus.build()?)
 }
 
-async fn open(
-    place: &Place,
-    dispatches: bool,
-    journal: &Path,
-    process: &str,
-) -> Result<RelayBus, BoxError> {
-    match place {
-        Place::Sqlite(path) => bus(SqliteStore::open(path).await?, dispatches, journal, process),
-        #[cfg(feature = "postgres")]
-        Place::Postgres(url) => bus(
-            relaybus_stores::PostgresStore::builder(url).build()?,
-            dispatches,
-            journal,
-            process,
-        ),
-    }
-}
-
-/// The program of a worker: `sqlite|postgres <address> <journal> <name>`. It ends when its standard
+/// The program of a worker: `<address> <schema> <journal> <name>`. It ends when its standard
 /// input does, so that nothing outlives the test.
 ///
 /// # Errors
 /// What its work ended with.
 pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
-    let [store, address, journal, name] = arguments else {
-        return Err("usage: takeover-worker sqlite|postgres <address> <journal> <name>".into());
-    };
-    let place = match store.as_str() {
-        "sqlite" => Place::Sqlite(address.into()),
-        #[cfg(feature = "postgres")]
-        "postgres" => Place::Postgres(address.clone()),
-        other => return Err(format!("`{other}` is not a store of this program").into()),
+    let [address, schema, journal, name] = arguments else {
+        return Err("usage: takeover-worker <address> <schema> <journal> <name>".into());
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let bus = open(&place, true, journal.as_ref(), name).await?;
+        let store = open(address, schema, StoreOptions::default()).await?;
+        let bus = bus(store, true, journal.as_ref(), name)?;
         bus.start().await?;
         Journal::open(journal.as_ref())?.write(&format_args!("{name} works"));
         let _ = tokio::task::spawn_blocking(|| {
@@ -164,9 +128,10 @@ impl Worker {
 #[derive(Debug)]
 pub struct Stage {
     program: PathBuf,
-    place: Place,
     journal: PathBuf,
     bus: RelayBus,
+    /// The database that all workers share.
+    pub database: TestDatabase,
 }
 
 /// How long deliveries waited.
@@ -183,15 +148,16 @@ impl Stage {
     ///
     /// # Errors
     /// When it cannot be reached.
-    pub async fn new(program: PathBuf, place: Place, folder: &Path) -> Result<Self, BoxError> {
-        let journal = folder.join("journal");
-        let bus = open(&place, false, &journal, "publisher").await?;
+    pub async fn new(program: PathBuf, database: TestDatabase) -> Result<Self, BoxError> {
+        let journal = database.folder().join("journal");
+        let store = database.open_with(StoreOptions::default()).await;
+        let bus = bus(store, false, &journal, "publisher")?;
         bus.start().await?;
         Ok(Self {
             program,
-            place,
             journal,
             bus,
+            database,
         })
     }
 
@@ -200,13 +166,11 @@ impl Stage {
     /// # Errors
     /// When it cannot be started.
     pub async fn worker(&self, name: &str) -> Result<Worker, BoxError> {
-        let (store, address) = match &self.place {
-            Place::Sqlite(path) => ("sqlite", path.to_string_lossy().into_owned()),
-            #[cfg(feature = "postgres")]
-            Place::Postgres(url) => ("postgres", url.clone()),
-        };
         let mut command = Command::new(&self.program);
-        command.args([store, &address]).arg(&self.journal).arg(name);
+        command
+            .args([self.database.address(), self.database.name()])
+            .arg(&self.journal)
+            .arg(name);
         let worker = Worker {
             name: name.to_owned(),
             child: ChildProcess::spawn(&mut command)?,
@@ -369,10 +333,10 @@ impl Server {
         Ok(server)
     }
 
-    /// Its address.
+    /// An empty schema on this server.
     #[must_use]
-    pub fn place(&self) -> Place {
-        Place::Postgres(self.cluster.url())
+    pub fn database(&self) -> TestDatabase {
+        TestDatabase::postgres_schema_on(&self.cluster.url())
     }
 
     /// Does this to it, and tells how long it was away.

@@ -3,8 +3,7 @@
 use relaybus::admin::words::{is_deceptive, shell_word};
 use relaybus::admin::{Action, DeadLetters, DeliveryId, HandlerId, PauseTarget, Plan};
 use relaybus::event::{EventId, EventType, OrderingKey};
-use relaybus_servers::{mongodb, postgres};
-use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
+use relaybus_tests::database::{StoreOptions, TestDatabase};
 use serde_json::Value;
 
 use crate::blocker::Blocker;
@@ -190,40 +189,34 @@ fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
     assert_eq!(evening.dead(), 1);
 }
 
-pub(crate) fn own_part(address: &str) -> (String, Vec<(&'static str, String)>) {
-    let name = format!(
-        "evening_{}",
-        std::time::UNIX_EPOCH.elapsed().unwrap().as_micros()
-    );
-    (
-        name.clone(),
-        vec![
-            ("DATABASE_URL", address.to_owned()),
-            ("RELAYBUS_SCHEMA", name),
-        ],
-    )
+/// The incident drill on a server.
+pub(crate) fn evening_in(database: &TestDatabase) -> Evening {
+    Evening::on(variables_of(database), async |_| {
+        database.open_with(StoreOptions::default()).await
+    })
+}
+
+fn variables_of(database: &TestDatabase) -> Vec<(&'static str, String)> {
+    vec![
+        ("DATABASE_URL", database.address().to_owned()),
+        ("RELAYBUS_SCHEMA", database.name().to_owned()),
+    ]
 }
 
 #[test]
 fn the_evening_is_mended_on_postgres() {
-    let server = postgres::SERVICE.shared().unwrap();
-    let open = || {
-        let (name, variables) = own_part(&server);
-        let evening = Evening::on(variables, async |_| {
-            let builder = PostgresStore::builder(&server);
-            builder.schema(&name).build().unwrap()
-        });
-        (evening, name)
-    };
-    drill(&open().0);
-    let (evening, schema) = open();
-    killed_requeue(&evening, || Blocker::postgres(&evening, &server, &schema));
+    drill(&evening_in(&TestDatabase::postgres()));
+    let database = TestDatabase::postgres();
+    let evening = evening_in(&database);
+    killed_requeue(&evening, || {
+        Blocker::postgres(&evening, database.address(), database.name())
+    });
 }
 
 #[test]
 fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
-    let server = postgres::SERVICE.shared().unwrap();
-    let (schema, variables) = own_part(&server);
+    let database = TestDatabase::postgres();
+    let (schema, variables) = (database.name(), variables_of(&database));
     let evening = Evening::on_sqlite();
     let exports: Vec<String> = variables
         .iter()
@@ -254,18 +247,12 @@ fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
 
 #[test]
 fn the_evening_is_mended_on_mongodb() {
-    let server = mongodb::SERVICE.shared().unwrap();
-    let open = || {
-        let (name, variables) = own_part(&server);
-        let evening = Evening::on(variables, async |_| {
-            let options = MongoOptions::new().database(&name);
-            options.connect(&server).await.unwrap()
-        });
-        (evening, name)
-    };
-    drill(&open().0);
-    let (evening, database) = open();
-    killed_requeue(&evening, || Blocker::mongodb(&evening, &server, &database));
+    drill(&evening_in(&TestDatabase::mongodb()));
+    let database = TestDatabase::mongodb();
+    let evening = evening_in(&database);
+    killed_requeue(&evening, || {
+        Blocker::mongodb(&evening, database.address(), database.name())
+    });
 }
 
 #[test]

@@ -1,13 +1,12 @@
 //! A search among events with custom ids goes from newest to oldest, or makes no claim about time.
 
 use relaybus::Event;
-use relaybus_servers::{mongodb, postgres};
-use relaybus_stores::{PostgresStore, mongodb::MongoOptions};
+use relaybus_tests::database::TestDatabase;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::browser::browse;
-use crate::commands::own_part;
+use crate::commands::evening_in;
 use crate::incident_drill::Evening;
 
 #[derive(Event, Serialize, Deserialize)]
@@ -49,22 +48,13 @@ fn sqlite_is_searched_newest_first() {
 
 #[test]
 fn mongodb_is_searched_newest_first() {
-    let server = mongodb::SERVICE.shared().unwrap();
-    let (name, variables) = own_part(&server);
-    is_searched_newest_first(&Evening::on(variables, async |_| {
-        let options = MongoOptions::new().database(&name);
-        options.connect(&server).await.unwrap()
-    }));
+    is_searched_newest_first(&evening_in(&TestDatabase::mongodb()));
 }
 
 #[test]
 fn a_search_on_postgres_makes_no_claim_about_time() {
-    let server = postgres::SERVICE.shared().unwrap();
-    let (name, variables) = own_part(&server);
-    let evening = Evening::on(variables, async |_| {
-        let builder = PostgresStore::builder(&server);
-        builder.schema(&name).build().unwrap()
-    });
+    let database = TestDatabase::postgres();
+    let evening = evening_in(&database);
     let (text, json) = search(&evening);
     assert!(
         !text.contains("back to") && text.contains("Newer and older events may match too"),

@@ -11,7 +11,8 @@ use mongodb::Client;
 use mongodb::bson::doc;
 use relaybus::{Envelope, EventBatch, Handler, RelayBus, Route};
 use relaybus_servers::mongodb::{SHARDS, Sharded};
-use relaybus_tests::deployment::{KEYS, Opened, number_of, open, opened, start};
+use relaybus_tests::database::{StoreOptions, open};
+use relaybus_tests::deployment::{KEYS, Opened, number_of, opened, start};
 use relaybus_tests::exchange::{Broker, OnKafka};
 
 /// The topics that the broker starts with.
@@ -42,7 +43,8 @@ async fn each_bus_reads_and_writes_only_its_own_shard() {
             }
             async {}
         });
-        let bus = RelayBus::builder(open(&cluster.url(), shard).await.unwrap())
+        let store = open(&cluster.url(), shard, StoreOptions::default()).await;
+        let bus = RelayBus::builder(store.unwrap())
             .source(name)
             .transport(OnKafka::transport(&kafka.address(), name).unwrap())
             .route(Route::to("kafka", other).event::<Opened>())

@@ -6,9 +6,8 @@ use relaybus::bus::{RetainPayloads, RetentionOptions};
 use relaybus::seal::Sealer;
 use relaybus::store::{AnyStore, ERASED_PAYLOAD, EventQuery, EventStore};
 use relaybus::{BoxError, Envelope, Error, Event, Handler, RelayBus};
+use relaybus_tests::database::TestDatabase;
 use serde::{Deserialize, Serialize};
-
-use crate::place::Place;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("reset.v1")]
@@ -34,12 +33,12 @@ impl Sealer for Mirror {
 }
 
 async fn bus(
-    place: &Place,
+    database: &TestDatabase,
     seen: &Arc<Mutex<Vec<String>>>,
     source: &str,
     keep: RetainPayloads,
 ) -> RelayBus<AnyStore> {
-    let (store, seen) = (place.open().await, seen.clone());
+    let (store, seen) = (database.open().await, seen.clone());
     store.setup().await.unwrap();
     let send = Handler::new("send", move |event: Envelope<Reset>, _| {
         let fails = event.payload.link.ends_with("fails");
@@ -62,7 +61,7 @@ async fn bus(
         .unwrap()
 }
 
-pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
+pub(crate) async fn payloads_are_sealed_and_then_erased(database: &TestDatabase) {
     let seen: Arc<Mutex<Vec<String>>> = Arc::default();
     let publish = async |bus: &RelayBus<AnyStore>, id: &str, link: &str| {
         let reset = Reset {
@@ -71,10 +70,10 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
         bus.publish_detached(reset).id(id).await.unwrap()
     };
     let (first, second) = (
-        bus(place, &seen, "one", RetainPayloads::Dead).await,
-        bus(place, &seen, "two", RetainPayloads::None).await,
+        bus(database, &seen, "one", RetainPayloads::Dead).await,
+        bus(database, &seen, "two", RetainPayloads::None).await,
     );
-    let reader = place.open().await;
+    let reader = database.open().await;
     let stored = async || -> Vec<String> {
         let events = reader.list_events(&EventQuery::all()).await.unwrap().events;
         events
@@ -94,7 +93,7 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(place: &Place) {
     );
 
     first.start().await.unwrap();
-    crate::place::until("every event is handled", async || {
+    crate::checks::until("every event is handled", async || {
         seen.lock().unwrap().len() == 3
     })
     .await;

@@ -9,9 +9,8 @@ use relaybus::{
     AnyTransaction, DispatcherOptions, Envelope, Error, Event, EventBatch, RelayBus, Result,
     RetryPolicy, State, consumer, handlers,
 };
+use relaybus_tests::database::TestDatabase;
 use serde::{Deserialize, Serialize};
-
-use crate::place::Place;
 
 const KEYS: u32 = 7;
 const EVENTS: u32 = 140;
@@ -94,13 +93,13 @@ async fn effects(effect: Effect, seen: State<Seen>) {
 }
 
 async fn bus(
-    place: &Place,
+    database: &TestDatabase,
     handlers: HandlerList<AnyFamily>,
     options: DispatcherOptions,
 ) -> (RelayBus<AnyStore>, Arc<Seen>) {
     let seen = Arc::<Seen>::default();
     let hour = Duration::from_secs(3_600);
-    let bus = RelayBus::builder(place.open().await)
+    let bus = RelayBus::builder(database.open().await)
         .handlers(handlers)
         .retry(RetryPolicy {
             initial_delay: hour,
@@ -156,9 +155,9 @@ async fn only_the_poison_is_charged(bus: RelayBus<AnyStore>, seen: Arc<Seen>) {
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_shared_transaction_charges_only_the_failed_event(place: &Place) {
+pub(crate) async fn a_shared_transaction_charges_only_the_failed_event(database: &TestDatabase) {
     let (bus, seen) = bus(
-        place,
+        database,
         handlers![shared, effects],
         DispatcherOptions::default(),
     )
@@ -166,9 +165,9 @@ pub(crate) async fn a_shared_transaction_charges_only_the_failed_event(place: &P
     only_the_poison_is_charged(bus, seen).await;
 }
 
-pub(crate) async fn a_transactional_batch_is_split_around_a_poison_event(place: &Place) {
+pub(crate) async fn a_transactional_batch_is_split_around_a_poison_event(database: &TestDatabase) {
     let (bus, seen) = bus(
-        place,
+        database,
         handlers![bulk, effects],
         DispatcherOptions::default(),
     )
@@ -176,14 +175,16 @@ pub(crate) async fn a_transactional_batch_is_split_around_a_poison_event(place: 
     only_the_poison_is_charged(bus, seen).await;
 }
 
-pub(crate) async fn a_plain_batch_is_split_around_a_poison_event(place: &Place) {
-    let (bus, seen) = bus(place, handlers![api], DispatcherOptions::default()).await;
+pub(crate) async fn a_plain_batch_is_split_around_a_poison_event(database: &TestDatabase) {
+    let (bus, seen) = bus(database, handlers![api], DispatcherOptions::default()).await;
     only_the_poison_is_charged(bus, seen).await;
 }
 
-pub(crate) async fn batches_fill_beside_other_handlers_and_within_the_byte_limit(place: &Place) {
+pub(crate) async fn batches_fill_beside_other_handlers_and_within_the_byte_limit(
+    database: &TestDatabase,
+) {
     let options = DispatcherOptions::default().bytes_in_flight(1_000_000);
-    let (bus, seen) = bus(place, handlers![api, effects], options).await;
+    let (bus, seen) = bus(database, handlers![api, effects], options).await;
     for (keys, padding, largest) in [(0, 0, 50..=50), (1, 0, 50..=50), (0, 100_000, 2..=10)] {
         publish(&bus, keys, padding).await;
         assert_eq!(bus.drain().await.unwrap(), EVENTS as usize);
@@ -197,8 +198,8 @@ pub(crate) async fn batches_fill_beside_other_handlers_and_within_the_byte_limit
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_postponed_batch_is_not_split(place: &Place) {
-    let (bus, seen) = bus(place, handlers![api], DispatcherOptions::default()).await;
+pub(crate) async fn a_postponed_batch_is_not_split(database: &TestDatabase) {
+    let (bus, seen) = bus(database, handlers![api], DispatcherOptions::default()).await;
     *seen.failure.lock().unwrap() = Some(|| Error::postponed(Duration::from_secs(3_600)));
     publish(&bus, 0, 0).await;
     bus.drain().await.unwrap();

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use relaybus::{Event, EventBatch, Handler, RelayBus};
+use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{KEYS, Opened, opened, start};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::place::{Place, until};
+use crate::checks::until;
 
 /// The handler of all workers. Its calls wait until the test lets them end.
 struct Gate {
@@ -34,7 +35,7 @@ impl Gate {
 
     async fn worker(
         self: &Arc<Self>,
-        place: &Place,
+        database: &TestDatabase,
         worker: u32,
         limit: Option<usize>,
     ) -> RelayBus {
@@ -43,7 +44,7 @@ impl Gate {
             Arc::clone(&gate).call(worker)
         });
         let handler: Handler = limit.into_iter().fold(handler, Handler::global_concurrency);
-        RelayBus::builder(place.open().await)
+        RelayBus::builder(database.open().await)
             .handler(handler)
             .build()
             .unwrap()
@@ -81,11 +82,11 @@ impl Gate {
     }
 }
 
-pub(crate) async fn six_workers_that_start_together_elect_one_owner(place: &Place) {
+pub(crate) async fn six_workers_that_start_together_elect_one_owner(database: &TestDatabase) {
     let gate: Arc<Gate> = Gate::new();
     let mut buses: Vec<RelayBus> = Vec::new();
     for worker in 0..6 {
-        buses.push(gate.worker(place, worker, Some(3)).await);
+        buses.push(gate.worker(database, worker, Some(3)).await);
     }
     let starts: JoinSet<()> = buses
         .iter()
@@ -101,14 +102,14 @@ pub(crate) async fn six_workers_that_start_together_elect_one_owner(place: &Plac
     }
 }
 
-pub(crate) async fn a_rolling_deployment_adds_changes_and_removes_a_limit(place: &Place) {
+pub(crate) async fn a_rolling_deployment_adds_changes_and_removes_a_limit(database: &TestDatabase) {
     let gate: Arc<Gate> = Gate::new();
-    let (mut old, mut in_force): (RelayBus, usize) = (gate.worker(place, 0, None).await, 10);
+    let (mut old, mut in_force): (RelayBus, usize) = (gate.worker(database, 0, None).await, 10);
     start(&old).await.unwrap();
     // A worker opens its session after `start` has returned. Until then, the next worker could become the owner.
     assert_eq!(gate.round(&old, in_force).await, [0]);
     for (worker, limit) in [(1, Some(3)), (2, Some(5)), (3, None)] {
-        let new: RelayBus = gate.worker(place, worker, limit).await;
+        let new: RelayBus = gate.worker(database, worker, limit).await;
         start(&new).await.unwrap();
         if limit.is_some() {
             assert_eq!(gate.round(&new, in_force).await, [worker - 1]);

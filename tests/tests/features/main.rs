@@ -12,8 +12,8 @@
 mod at_rest;
 mod batches;
 mod changes;
+mod checks;
 mod limits;
-mod place;
 mod poison;
 mod processes;
 mod recurring;
@@ -22,15 +22,14 @@ mod simulated;
 mod subscriptions;
 mod timers;
 
-/// One test for each scenario on the store that `Place::$store` creates.
+/// One test for each scenario on the store that `TestDatabase::$store` creates.
 macro_rules! tests {
     ($store:ident: $($module:ident::$scenario:ident)*) => {
         mod $store {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $scenario() {
-                let place = crate::place::Place::$store();
-                crate::$module::$scenario(&place).await;
-                place.remove().await;
+                let database = relaybus_tests::database::TestDatabase::$store();
+                crate::$module::$scenario(&database).await;
             })*
         }
     };

@@ -10,9 +10,10 @@ use relaybus::{
     DispatcherOptions, Error, Event, EventBatch, RelayBus, Result, State, consumer, handlers,
 };
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
+use relaybus_tests::database::TestDatabase;
 use serde::{Deserialize, Serialize};
 
-use crate::place::{Place, until};
+use crate::checks::until;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("poison.job.v1", key = key)]
@@ -59,17 +60,22 @@ async fn jobs(events: &[Job], seen: State<Seen>) -> Result {
     Ok(())
 }
 
-async fn bus(place: &Place, seen: &Arc<Seen>, plan: FaultPlan) -> RelayBus<FaultyStore<AnyStore>> {
+async fn bus(
+    database: &TestDatabase,
+    seen: &Arc<Seen>,
+    plan: FaultPlan,
+) -> RelayBus<FaultyStore<AnyStore>> {
     let options: DispatcherOptions = DispatcherOptions::default()
         .lease("3s")
         .poll_interval("50ms");
-    let builder = RelayBus::builder(FaultyStore::new(place.open().await, plan)).dispatcher(options);
+    let builder =
+        RelayBus::builder(FaultyStore::new(database.open().await, plan)).dispatcher(options);
     let builder = builder.handlers(handlers![jobs]).observer(seen.clone());
     builder.provide_shared(seen.clone()).build().unwrap()
 }
 
-async fn publish(place: &Place, events: impl Iterator<Item = (usize, bool)>) {
-    let bus = bus(place, &Arc::default(), FaultPlan::new()).await;
+async fn publish(database: &TestDatabase, events: impl Iterator<Item = (usize, bool)>) {
+    let bus = bus(database, &Arc::default(), FaultPlan::new()).await;
     relaybus::store::EventStore::setup(bus.store())
         .await
         .unwrap();
@@ -84,7 +90,7 @@ async fn publish(place: &Place, events: impl Iterator<Item = (usize, bool)>) {
 
 /// Runs a worker until it crashes or nothing is left, and returns the keys of the dead letters unless it crashed. With
 /// `dies_in_settle`, it crashes while it sends its first settlement.
-fn work(place: &Place, seen: &Arc<Seen>, dies_in_settle: bool) -> Option<Vec<String>> {
+fn work(database: &TestDatabase, seen: &Arc<Seen>, dies_in_settle: bool) -> Option<Vec<String>> {
     let worker = async {
         let plan: FaultPlan = FaultPlan::new();
         let plan: FaultPlan = if dies_in_settle {
@@ -92,7 +98,7 @@ fn work(place: &Place, seen: &Arc<Seen>, dies_in_settle: bool) -> Option<Vec<Str
         } else {
             plan
         };
-        let bus = bus(place, seen, plan).await;
+        let bus = bus(database, seen, plan).await;
         bus.start().await.unwrap();
         let began: Instant = Instant::now();
         loop {
@@ -127,12 +133,14 @@ fn work(place: &Place, seen: &Arc<Seen>, dies_in_settle: bool) -> Option<Vec<Str
     std::thread::scope(|threads| threads.spawn(run).join().unwrap())
 }
 
-pub(crate) async fn a_poison_message_in_a_batch_dies_alone_after_three_crashes(place: &Place) {
+pub(crate) async fn a_poison_message_in_a_batch_dies_alone_after_three_crashes(
+    database: &TestDatabase,
+) {
     let busy = (0..13).map(|position| (0, position == 12));
-    publish(place, busy.chain((1..37).map(|key| (key, false)))).await;
+    publish(database, busy.chain((1..37).map(|key| (key, false)))).await;
     let (seen, mut crashes): (Arc<Seen>, usize) = (Arc::default(), 0);
     let dead: Vec<String> = loop {
-        match work(place, &seen, false) {
+        match work(database, &seen, false) {
             Some(dead) => break dead,
             None => crashes += 1,
         }
@@ -144,27 +152,27 @@ pub(crate) async fn a_poison_message_in_a_batch_dies_alone_after_three_crashes(p
     assert_eq!((dead, crashes), (vec!["0".to_owned()], 3));
     // Finding each of the 37 suspects with a wide claim would take more than 700. Wide claims resume after each lease of
     // isolation, so on a database the count depends on the database's speed.
-    if place.is_memory() {
+    if database.is_memory() {
         let claimed: usize = seen.claimed.load(SeqCst);
         assert!(claimed < 400, "{claimed} deliveries were claimed");
     }
 }
 
-pub(crate) async fn a_crash_spares_suspects_that_were_not_isolated(place: &Place) {
-    publish(place, [(0, true), (1, false)].into_iter()).await;
+pub(crate) async fn a_crash_spares_suspects_that_were_not_isolated(database: &TestDatabase) {
+    publish(database, [(0, true), (1, false)].into_iter()).await;
     let seen: Arc<Seen> = Arc::default();
-    assert_eq!(work(place, &seen, false), None);
+    assert_eq!(work(database, &seen, false), None);
     seen.is_cured.store(true, SeqCst);
-    assert_eq!(work(place, &seen, true), None);
-    assert_eq!(work(place, &seen, false), Some(Vec::new()));
+    assert_eq!(work(database, &seen, true), None);
+    assert_eq!(work(database, &seen, false), Some(Vec::new()));
     assert_eq!(*seen.calls.lock().unwrap(), [2, 1, 1]);
 }
 
-pub(crate) async fn a_rate_limit_does_not_unbatch_a_busy_key(place: &Place) {
-    publish(place, (0..200).map(|_| (0, false))).await;
+pub(crate) async fn a_rate_limit_does_not_unbatch_a_busy_key(database: &TestDatabase) {
+    publish(database, (0..200).map(|_| (0, false))).await;
     let seen: Arc<Seen> = Arc::default();
     seen.is_rate_limited.store(true, SeqCst);
-    assert_eq!(work(place, &seen, false), Some(Vec::new()));
+    assert_eq!(work(database, &seen, false), Some(Vec::new()));
     let calls: Vec<usize> = seen.calls.lock().unwrap().clone();
     assert!(calls.len() <= 8, "{calls:?}");
 }
@@ -178,9 +186,9 @@ async fn slow_jobs(events: &[Job], seen: State<Seen>) {
 }
 
 /// Stops a worker in its first full batch, so that it releases the rest of its run.
-async fn stop_in_a_run(place: &Place) {
+async fn stop_in_a_run(database: &TestDatabase) {
     let seen = Arc::<Seen>::default();
-    let builder = RelayBus::builder(place.open().await).handlers(handlers![slow_jobs]);
+    let builder = RelayBus::builder(database.open().await).handlers(handlers![slow_jobs]);
     let bus = builder.provide_shared(seen.clone()).build().unwrap();
     bus.start().await.unwrap();
     until("a batch is full", async || {
@@ -190,20 +198,20 @@ async fn stop_in_a_run(place: &Place) {
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_shutdown_does_not_unbatch_a_busy_key(place: &Place) {
-    publish(place, (0..400).map(|_| (0, false))).await;
-    stop_in_a_run(place).await;
+pub(crate) async fn a_shutdown_does_not_unbatch_a_busy_key(database: &TestDatabase) {
+    publish(database, (0..400).map(|_| (0, false))).await;
+    stop_in_a_run(database).await;
     let seen = Arc::default();
-    assert_eq!(work(place, &seen, false), Some(Vec::new()));
+    assert_eq!(work(database, &seen, false), Some(Vec::new()));
     let calls = seen.calls.lock().unwrap().clone();
     assert!(calls.len() <= 12, "{calls:?}");
 }
 
-pub(crate) async fn a_poison_message_in_a_released_run_dies_alone(place: &Place) {
-    publish(place, (0..20).map(|position| (0, position == 12))).await;
+pub(crate) async fn a_poison_message_in_a_released_run_dies_alone(database: &TestDatabase) {
+    publish(database, (0..20).map(|position| (0, position == 12))).await;
     let seen = Arc::<Seen>::default();
     seen.is_rate_limited.store(true, SeqCst);
-    let dead = (0..4).find_map(|_| work(place, &seen, false));
+    let dead = (0..4).find_map(|_| work(database, &seen, false));
     assert_eq!(dead, Some(vec!["0".to_owned()]));
 }
 
@@ -212,10 +220,12 @@ async fn limited_jobs(events: &[Job], seen: State<Seen>) {
     seen.calls.lock().unwrap().push(events.len());
 }
 
-pub(crate) async fn batches_under_a_global_rate_fill_from_consecutive_events(place: &Place) {
-    publish(place, (0..1_000).map(|position| (position / 20, false))).await;
+pub(crate) async fn batches_under_a_global_rate_fill_from_consecutive_events(
+    database: &TestDatabase,
+) {
+    publish(database, (0..1_000).map(|position| (position / 20, false))).await;
     let seen = Arc::<Seen>::default();
-    let builder = RelayBus::builder(place.open().await).handlers(handlers![limited_jobs]);
+    let builder = RelayBus::builder(database.open().await).handlers(handlers![limited_jobs]);
     let bus = builder.provide_shared(seen.clone()).build().unwrap();
     bus.start().await.unwrap();
     let calls = || seen.calls.lock().unwrap().clone();

@@ -10,77 +10,78 @@ use relaybus::store::EventStore;
 use relaybus::{EventBatch, RelayBus};
 use relaybus_servers::ChildProcess;
 use relaybus_testing::published;
+use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{Opened, numbers, opened};
 use relaybus_tests::limited::owners;
 
-use crate::place::{Place, by_key, until};
+use crate::checks::{by_key, until};
 
-fn spawn(place: &Place, role: &str, number: u32) -> ChildProcess {
+fn spawn(database: &TestDatabase, role: &str, number: u32) -> ChildProcess {
     let mut command = Command::new(std::env::var("CARGO_BIN_EXE_deployment-member").unwrap());
     command
-        .args([&place.address, &place.name])
-        .arg(journal(place))
+        .args([database.address(), database.name()])
+        .arg(journal(database))
         .args([role, &number.to_string()]);
     ChildProcess::spawn(&mut command).unwrap()
 }
 
-async fn start_worker(place: &Place, version: &str) -> ChildProcess {
-    let mut worker = spawn(place, version, 0);
+async fn start_worker(database: &TestDatabase, version: &str) -> ChildProcess {
+    let mut worker = spawn(database, version, 0);
     until("the worker has started", async || {
         assert_eq!(worker.try_wait().unwrap(), None);
-        numbers(&journal(place), "started").contains(&worker.id())
+        numbers(&journal(database), "started").contains(&worker.id())
     })
     .await;
     worker
 }
 
-fn journal(place: &Place) -> PathBuf {
-    place.folder.path().join("journal")
+fn journal(database: &TestDatabase) -> PathBuf {
+    database.folder().join("journal")
 }
 
-async fn traffic(place: &Place, events: usize) {
-    let published = || numbers(&journal(place), "published").len();
+async fn traffic(database: &TestDatabase, events: usize) {
+    let published = || numbers(&journal(database), "published").len();
     let wanted = published() + events;
     until("the API has published", async || published() >= wanted).await;
 }
 
 /// Stops the API, waits until the workers have nothing left, and returns the number of events.
-async fn finish(place: &Place, api: ChildProcess, bus: &RelayBus) -> u32 {
+async fn finish(database: &TestDatabase, api: ChildProcess, bus: &RelayBus) -> u32 {
     api.stop().await;
     until("the workers have nothing left", async || {
         let left = bus.statistics().await.unwrap();
         left.pending + left.processing == 0 && bus.admin().pauses().await.unwrap().is_empty()
     })
     .await;
-    numbers(&journal(place), "published").last().unwrap() + 1
+    numbers(&journal(database), "published").last().unwrap() + 1
 }
 
-async fn observer(place: &Place) -> RelayBus {
-    let store = place.open().await;
+async fn observer(database: &TestDatabase) -> RelayBus {
+    let store = database.open().await;
     store.setup().await.unwrap();
     RelayBus::builder(store).build().unwrap()
 }
 
-pub(crate) async fn a_rolling_deployment_with_a_kill_loses_nothing(place: &Place) {
-    let bus = observer(place).await;
+pub(crate) async fn a_rolling_deployment_with_a_kill_loses_nothing(database: &TestDatabase) {
+    let bus = observer(database).await;
     let (killed, stopped) = (
-        start_worker(place, "v1").await,
-        start_worker(place, "v1").await,
+        start_worker(database, "v1").await,
+        start_worker(database, "v1").await,
     );
-    let api = spawn(place, "api", 0);
-    traffic(place, 30).await;
-    let first = start_worker(place, "v2").await;
-    std::fs::write(journal(place).with_extension("closing"), "").unwrap();
-    traffic(place, 40).await;
+    let api = spawn(database, "api", 0);
+    traffic(database, 30).await;
+    let first = start_worker(database, "v2").await;
+    std::fs::write(journal(database).with_extension("closing"), "").unwrap();
+    traffic(database, 40).await;
     drop(killed);
-    let second = start_worker(place, "v2").await;
-    traffic(place, 40).await;
+    let second = start_worker(database, "v2").await;
+    traffic(database, 40).await;
     stopped.stop().await;
-    traffic(place, 20).await;
+    traffic(database, 20).await;
 
-    let events = finish(place, api, &bus).await;
+    let events = finish(database, api, &bus).await;
     for handler in ["ledger", "audit"] {
-        let mut handled = by_key(numbers(&journal(place), handler));
+        let mut handled = by_key(numbers(&journal(database), handler));
         // The killed worker may have run an event whose completion it did not record.
         handled.iter_mut().for_each(Vec::dedup);
         assert_eq!(handled, by_key(0..events), "{handler}");
@@ -89,42 +90,47 @@ pub(crate) async fn a_rolling_deployment_with_a_kill_loses_nothing(place: &Place
     second.stop().await;
 }
 
-pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(place: &Place) {
+pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(
+    database: &TestDatabase,
+) {
     let past: u32 =
         std::env::var("RELAYBUS_BACKFILL_EVENTS").map_or(1_100, |text| text.parse().unwrap());
-    let bus = observer(place).await;
+    let bus = observer(database).await;
     for first in (0..past).step_by(1_000) {
         let events: EventBatch = (first..past.min(first + 1_000)).map(opened).collect();
         bus.publish_all_detached(events).await.unwrap();
     }
-    let api = spawn(place, "api", past);
-    traffic(place, 1).await;
+    let api = spawn(database, "api", past);
+    traffic(database, 1).await;
     // Two steps precede the scan, which takes one step for 500 events.
     for thirds in [1, 2] {
-        let mut doomed = spawn(place, "v2", 2 + thirds * past.div_ceil(500) / 3);
+        let mut doomed = spawn(database, "v2", 2 + thirds * past.div_ceil(500) / 3);
         until("the worker has killed itself", async || doomed.has_exited()).await;
         assert_eq!(doomed.wait().unwrap().signal(), Some(9));
         let backfill = bus.admin().actions(None, 1).await.unwrap().remove(0);
         assert!(!backfill.is_finished && backfill.count > 0, "{backfill:?}");
-        assert_eq!(numbers(&journal(place), "audit"), [0; 0]);
+        assert_eq!(numbers(&journal(database), "audit"), [0; 0]);
     }
-    let worker = start_worker(place, "v2").await;
+    let worker = start_worker(database, "v2").await;
     until("the backfill has finished", async || {
         bus.admin().pauses().await.unwrap().is_empty()
     })
     .await;
 
-    let events = finish(place, api, &bus).await;
-    assert_eq!(by_key(numbers(&journal(place), "audit")), by_key(0..events));
+    let events = finish(database, api, &bus).await;
+    assert_eq!(
+        by_key(numbers(&journal(database), "audit")),
+        by_key(0..events)
+    );
     worker.stop().await;
 }
 
-pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(place: &Place) {
+pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(database: &TestDatabase) {
     const EVENTS: u32 = 120;
-    let (bus, journal): (RelayBus, PathBuf) = (observer(place).await, journal(place));
+    let (bus, journal): (RelayBus, PathBuf) = (observer(database).await, journal(database));
     let mut workers: Vec<ChildProcess> = Vec::new();
     for _ in 0..3 {
-        workers.push(start_worker(place, "limited").await);
+        workers.push(start_worker(database, "limited").await);
     }
     for first in [0, 40, 80] {
         let (before, mut since): (usize, Instant) =
@@ -167,8 +173,10 @@ pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(place: &Place) 
     );
 }
 
-pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(place: &Place) {
-    let bus: RelayBus = RelayBus::builder(place.open().await).build().unwrap();
+pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(
+    database: &TestDatabase,
+) {
+    let bus: RelayBus = RelayBus::builder(database.open().await).build().unwrap();
     let now = async || -> Timestamp { bus.admin().now().await.unwrap() };
     let next_tick = async || {
         let since: Timestamp = now().await;
@@ -182,11 +190,11 @@ pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(p
     };
     let mut processes: Vec<ChildProcess> = Vec::new();
     for _ in 0..4 {
-        processes.push(start_worker(place, "cron").await);
+        processes.push(start_worker(database, "cron").await);
     }
     for process in &mut processes {
         next_tick().await;
-        *process = start_worker(place, "cron").await;
+        *process = start_worker(database, "cron").await;
     }
     processes.clear();
     let killed_at: Timestamp = now().await;
@@ -194,7 +202,7 @@ pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(p
         now().await.since(killed_at).as_secs() >= 3
     })
     .await;
-    processes.extend((0..4).map(|_| spawn(place, "cron", 0)));
+    processes.extend((0..4).map(|_| spawn(database, "cron", 0)));
     next_tick().await;
     processes.clear();
 

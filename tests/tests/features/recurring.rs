@@ -8,9 +8,10 @@ use relaybus::recurring::{CatchUp, Cron, Recurring};
 use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
 use relaybus::{AnyTransaction, Event, Handler, RelayBus, Result};
 use relaybus_testing::published;
+use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{Opened, closed, opened};
 
-use crate::place::{Place, until};
+use crate::checks::until;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -36,8 +37,8 @@ fn schedule(expression: &str) -> Recurring {
 }
 
 /// Sets the store up and returns its time.
-async fn prepare(place: &Place) -> Timestamp {
-    let store: AnyStore = place.open().await;
+async fn prepare(database: &TestDatabase) -> Timestamp {
+    let store: AnyStore = database.open().await;
     store.setup().await.unwrap();
     RelayBus::builder(store)
         .build()
@@ -48,13 +49,13 @@ async fn prepare(place: &Place) -> Timestamp {
         .unwrap()
 }
 
-async fn at_time(place: &Place, time: Timestamp) -> RelayBusBuilder<AtTime> {
-    RelayBus::builder(AtTime(place.open().await, time))
+async fn at_time(database: &TestDatabase, time: Timestamp) -> RelayBusBuilder<AtTime> {
+    RelayBus::builder(AtTime(database.open().await, time))
 }
 
 /// Leaves the record of a bus that has checked `schedule` at `time`.
-async fn check_at(place: &Place, time: Timestamp, schedule: Recurring) {
-    let bus: RelayBus<AtTime> = at_time(place, time)
+async fn check_at(database: &TestDatabase, time: Timestamp, schedule: Recurring) {
+    let bus: RelayBus<AtTime> = at_time(database, time)
         .await
         .recurring(schedule)
         .build()
@@ -62,38 +63,41 @@ async fn check_at(place: &Place, time: Timestamp, schedule: Recurring) {
     bus.drain().await.unwrap();
 }
 
-async fn deploy(place: &Place, schedule: Recurring, handler: &str) -> RelayBus {
-    RelayBus::builder(place.open().await)
+async fn deploy(database: &TestDatabase, schedule: Recurring, handler: &str) -> RelayBus {
+    RelayBus::builder(database.open().await)
         .recurring(schedule)
         .handler(Handler::raw(handler, [Opened::TYPE], async |_, _| {}))
         .build()
         .unwrap()
 }
 
-pub(crate) async fn a_tick_in_an_outage_runs_once(place: &Place) {
-    let now: Timestamp = prepare(place).await;
+pub(crate) async fn a_tick_in_an_outage_runs_once(database: &TestDatabase) {
+    let now: Timestamp = prepare(database).await;
     let yesterday: String = now.before(DAY).to_string();
     let (day, hour): (&str, &str) = (&yesterday[8..10], &yesterday[11..13]);
     let monthly: Recurring = schedule(&format!("0 {hour} {day} * *")).catch_up(CatchUp::All);
-    check_at(place, now.before(2 * DAY), monthly.clone()).await;
+    check_at(database, now.before(2 * DAY), monthly.clone()).await;
 
-    let bus: RelayBus = deploy(place, monthly.clone(), "write").await;
+    let bus: RelayBus = deploy(database, monthly.clone(), "write").await;
     assert_eq!(bus.drain().await.unwrap(), 1);
-    let with_new_handler: RelayBus = deploy(place, monthly.clone(), "mail").await;
+    let with_new_handler: RelayBus = deploy(database, monthly.clone(), "mail").await;
     assert_eq!(with_new_handler.drain().await.unwrap(), 0);
-    let later: RelayBus<AtTime> = at_time(place, now.after(10 * DAY)).await.build().unwrap();
+    let later: RelayBus<AtTime> = at_time(database, now.after(10 * DAY))
+        .await
+        .build()
+        .unwrap();
     // SQLite never purges its newest event.
     later.publish_detached(closed(0)).await.unwrap();
     later.purge_expired().await.unwrap();
     assert!(published::<Opened>(&bus).await.is_empty());
-    let restarted: RelayBus = deploy(place, monthly, "write").await;
+    let restarted: RelayBus = deploy(database, monthly, "write").await;
     assert_eq!(restarted.drain().await.unwrap(), 0);
 }
 
-pub(crate) async fn ticks_continue_after_a_check_a_year_ahead(place: &Place) {
-    let now: Timestamp = prepare(place).await;
-    check_at(place, now.after(365 * DAY), schedule("* * * * * *")).await;
-    let bus: RelayBus = deploy(place, schedule("* * * * * *"), "write").await;
+pub(crate) async fn ticks_continue_after_a_check_a_year_ahead(database: &TestDatabase) {
+    let now: Timestamp = prepare(database).await;
+    check_at(database, now.after(365 * DAY), schedule("* * * * * *")).await;
+    let bus: RelayBus = deploy(database, schedule("* * * * * *"), "write").await;
     until("a tick is handled", async || bus.drain().await.unwrap() > 0).await;
     let last: Timestamp = bus.admin().recurring().await.unwrap()[0].last_tick.unwrap();
     assert!(now < last && last < now.after(DAY), "{last}");

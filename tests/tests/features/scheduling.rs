@@ -12,10 +12,11 @@ use relaybus::store::{AnyStore, DeliveryId};
 use relaybus::{
     DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, RelayBus, Result, RetryPolicy,
 };
+use relaybus_tests::database::{StoreOptions, TestDatabase};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use crate::place::{Place, until};
+use crate::checks::until;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -71,7 +72,7 @@ async fn publish(bus: &RelayBus<AnyStore>, mails: Vec<Mail>) -> DeliveryId {
 
 /// A bus whose handler has a single attempt, and sends a mail if `decide` succeeds.
 async fn worker<F: Future<Output = Result> + Send + 'static>(
-    place: &Place,
+    database: &TestDatabase,
     concurrency: usize,
     sent: &Sent,
     decide: impl Fn(&Mail) -> F + Send + Sync + 'static,
@@ -85,7 +86,11 @@ async fn worker<F: Future<Output = Result> + Send + 'static>(
             Ok::<(), Error>(())
         }
     });
-    let store = place.open_with(true).await;
+    let with_scheduling = StoreOptions {
+        scheduling: true,
+        ..StoreOptions::SMALL_POOL
+    };
+    let store = database.open_with(with_scheduling).await;
     relaybus::store::EventStore::setup(&store).await.unwrap();
     let once = RetryPolicy {
         attempts: Some(1),
@@ -102,9 +107,9 @@ async fn worker<F: Future<Output = Result> + Send + 'static>(
         .unwrap()
 }
 
-pub(crate) async fn priorities_go_first_and_tenants_take_turns(place: &Place) {
+pub(crate) async fn priorities_go_first_and_tenants_take_turns(database: &TestDatabase) {
     let sent = Sent::default();
-    let bus = worker(place, 1, &sent, |_| async { Ok(()) }).await;
+    let bus = worker(database, 1, &sent, |_| async { Ok(()) }).await;
     publish(&bus, mails(Priority::Low, "low", 3)).await;
     publish(&bus, mails(Priority::Normal, "big", 20)).await;
     publish(&bus, mails(Priority::Normal, "small", 3)).await;
@@ -114,14 +119,16 @@ pub(crate) async fn priorities_go_first_and_tenants_take_turns(place: &Place) {
     assert_eq!(order, format!("hhbsbsbs{}lll", "b".repeat(17)));
 }
 
-pub(crate) async fn a_backlog_delays_neither_high_priority_nor_a_new_tenant(place: &Place) {
+pub(crate) async fn a_backlog_delays_neither_high_priority_nor_a_new_tenant(
+    database: &TestDatabase,
+) {
     let (sent, waiting, gate) = (
         Sent::default(),
         Arc::new(Semaphore::new(0)),
         Arc::new(Semaphore::new(0)),
     );
     let (arrives, passes) = (waiting.clone(), gate.clone());
-    let bus = worker(place, 1, &sent, move |_| {
+    let bus = worker(database, 1, &sent, move |_| {
         let (arrives, passes) = (arrives.clone(), passes.clone());
         async move {
             arrives.add_permits(1);
@@ -155,11 +162,11 @@ pub(crate) async fn a_backlog_delays_neither_high_priority_nor_a_new_tenant(plac
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(place: &Place) {
+pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(database: &TestDatabase) {
     for of_tenant in [true, false] {
         let (sent, rejects) = (Sent::default(), Arc::new(AtomicBool::new(true)));
         let is_rejecting = rejects.clone();
-        let first = worker(place, 1, &sent, move |mail| {
+        let first = worker(database, 1, &sent, move |mail| {
             let is_rejected = mail.tenant == "a" && is_rejecting.load(Ordering::SeqCst);
             let limit = if of_tenant {
                 Error::tenant_rate_limited(HOUR)
@@ -174,7 +181,7 @@ pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(place: &Pl
         rejects.store(false, Ordering::SeqCst);
 
         // Neither a new worker nor the first one sends anything that the limit covers.
-        let second = worker(place, 4, &sent, |_| async { Ok(()) }).await;
+        let second = worker(database, 4, &sent, |_| async { Ok(()) }).await;
         for priority in [Priority::High, Priority::Normal, Priority::Low] {
             publish(
                 &second,
@@ -234,9 +241,11 @@ pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(place: &Pl
     }
 }
 
-pub(crate) async fn limits_and_postponements_end_by_themselves_and_cost_no_attempt(place: &Place) {
+pub(crate) async fn limits_and_postponements_end_by_themselves_and_cost_no_attempt(
+    database: &TestDatabase,
+) {
     let (sent, seen) = (Sent::default(), Mutex::new(HashSet::<String>::new()));
-    let bus = worker(place, 2, &sent, move |mail| {
+    let bus = worker(database, 2, &sent, move |mail| {
         let is_first = seen.lock().unwrap().insert(mail.tenant.clone());
         let delay = Duration::from_millis(150);
         let error = match mail.tenant.as_str() {
@@ -268,8 +277,8 @@ pub(crate) async fn limits_and_postponements_end_by_themselves_and_cost_no_attem
     );
 }
 
-pub(crate) async fn deliveries_from_before_scheduling_are_handled(place: &Place) {
-    let store = place.open().await;
+pub(crate) async fn deliveries_from_before_scheduling_are_handled(database: &TestDatabase) {
+    let store = database.open().await;
     relaybus::store::EventStore::setup(&store).await.unwrap();
     let handler = Handler::new("send", async |_: Envelope<OldMail>, _| {});
     let old = RelayBus::builder(store).handler(handler).build().unwrap();
@@ -284,7 +293,7 @@ pub(crate) async fn deliveries_from_before_scheduling_are_handled(place: &Place)
     };
     publish_old().await;
     let sent = Sent::default();
-    let bus = worker(place, 1, &sent, |_| async { Ok(()) }).await;
+    let bus = worker(database, 1, &sent, |_| async { Ok(()) }).await;
     publish_old().await;
     publish(&bus, mails(Priority::High, "high", 1)).await;
     assert_eq!(bus.drain().await.unwrap(), 9);

@@ -13,9 +13,8 @@ use relaybus::{
 };
 use relaybus_testing::simulation::FaultKind::{self, Delay, Duplicate};
 use relaybus_testing::simulation::{Failure, Run, Simulation};
+use relaybus_tests::database::TestDatabase;
 use serde::{Deserialize, Serialize};
-
-use crate::place::Place;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -207,8 +206,10 @@ async fn check(
     simulation.check(scenario).await
 }
 
-pub(crate) async fn the_simulation_reports_each_mistake_and_passes_its_correction(place: &Place) {
-    let store: AnyStore = place.open().await;
+pub(crate) async fn the_simulation_reports_each_mistake_and_passes_its_correction(
+    database: &TestDatabase,
+) {
+    let store: AnyStore = database.open().await;
     store.setup().await.unwrap();
     let cases: [(Case, &[(FaultKind, &str)]); 12] = [
         (Case::PanicsEarly, &[(Delay, "pay")]),
@@ -239,7 +240,7 @@ pub(crate) async fn the_simulation_reports_each_mistake_and_passes_its_correctio
         if !found.as_ref().is_err_and(is_expected) {
             wrong.push(format!("{case:?}: {found:?}"));
         }
-        let simulation = Simulation::new().random_runs(if place.is_memory() { 20 } else { 1 });
+        let simulation = Simulation::new().random_runs(if database.is_memory() { 20 } else { 1 });
         if let Err(failure) = check(simulation, &store, case, true).await {
             wrong.push(format!("corrected {case:?}: {failure}"));
         }
@@ -250,7 +251,7 @@ pub(crate) async fn the_simulation_reports_each_mistake_and_passes_its_correctio
 #[tokio::test]
 async fn a_seed_reproduces_the_report_in_a_new_process() {
     const SEED: &str = "RELAYBUS_TEST_REPORTED_SEED";
-    let store: AnyStore = Place::memory().open().await;
+    let store: AnyStore = TestDatabase::memory().open().await;
     if let Ok(seed) = std::env::var(SEED) {
         let simulation = Simulation::new().random_runs(0).seed(seed.parse().unwrap());
         println!(
@@ -286,7 +287,7 @@ async fn a_seed_reproduces_the_report_in_a_new_process() {
 
 #[tokio::test]
 async fn a_scenario_that_is_wrong_without_faults_is_reported_without_a_seed() {
-    let (simulation, store) = (Simulation::new(), Place::memory().open().await);
+    let (simulation, store) = (Simulation::new(), TestDatabase::memory().open().await);
     let mut counter = 0_u32..;
     for (result, part) in [
         (

@@ -7,9 +7,10 @@ use std::time::Duration;
 use relaybus::admin::{Action, Actor, HandlerId};
 use relaybus::store::EventStore;
 use relaybus::{Event, EventBatch, Handler, RelayBus};
+use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{Opened, number_of, opened, start};
 
-use crate::place::{Place, by_key, until};
+use crate::checks::{by_key, until};
 
 /// The numbers that one handler has handled, on any worker.
 #[derive(Clone, Default)]
@@ -33,8 +34,8 @@ impl Handled {
     }
 }
 
-async fn bus(place: &Place, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
-    let builder = RelayBus::builder(place.open().await).durable_subscriptions(true);
+async fn bus(database: &TestDatabase, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
+    let builder = RelayBus::builder(database.open().await).durable_subscriptions(true);
     handlers
         .into_iter()
         .fold(builder, |builder, handler| builder.handler(handler))
@@ -42,8 +43,8 @@ async fn bus(place: &Place, handlers: impl IntoIterator<Item = Handler>) -> Rela
         .unwrap()
 }
 
-async fn started(place: &Place, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
-    let bus = bus(place, handlers).await;
+async fn started(database: &TestDatabase, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
+    let bus = bus(database, handlers).await;
     start(&bus).await.unwrap();
     bus
 }
@@ -79,16 +80,16 @@ async fn publish(bus: &RelayBus, number: u32) {
     }
 }
 
-pub(crate) async fn every_event_arrives_from_any_publisher(place: &Place) {
+pub(crate) async fn every_event_arrives_from_any_publisher(database: &TestDatabase) {
     let (ledger, audit) = (Handled::default(), Handled::default());
-    let api = started(place, []).await;
-    let old = started(place, [ledger.handler("ledger")]).await;
+    let api = started(database, []).await;
+    let old = started(database, [ledger.handler("ledger")]).await;
     for number in 0..100 {
         publish(&api, number).await;
     }
     ledger.expect(0..100).await;
 
-    let new = started(place, [ledger.handler("ledger"), audit.handler("audit")]).await;
+    let new = started(database, [ledger.handler("ledger"), audit.handler("audit")]).await;
     for number in 100..200 {
         publish(if number % 2 == 0 { &old } else { &new }, number).await;
     }
@@ -99,16 +100,16 @@ pub(crate) async fn every_event_arrives_from_any_publisher(place: &Place) {
     for number in 200..300 {
         publish(&api, number).await;
     }
-    let again = started(place, [ledger.handler("ledger"), audit.handler("audit")]).await;
+    let again = started(database, [ledger.handler("ledger"), audit.handler("audit")]).await;
     ledger.expect(0..300).await;
     audit.expect(100..300).await;
     again.stop().await.unwrap();
     api.stop().await.unwrap();
 }
 
-pub(crate) async fn start_waits_for_an_open_transaction(place: &Place) {
-    let api = started(place, []).await;
-    let worker = bus(place, [Handled::default().handler("ledger")]).await;
+pub(crate) async fn start_waits_for_an_open_transaction(database: &TestDatabase) {
+    let api = started(database, []).await;
+    let worker = bus(database, [Handled::default().handler("ledger")]).await;
     let mut open = api.begin().await.unwrap();
     api.publish(open.store_transaction(), opened(0))
         .await
@@ -135,16 +136,16 @@ pub(crate) async fn start_waits_for_an_open_transaction(place: &Place) {
 
 /// On MongoDB no snapshot can be this old, because `start` also waits for transactions that have only read.
 #[cfg(feature = "postgres")]
-pub(crate) async fn an_old_snapshot_sees_a_new_subscription(place: &Place) {
+pub(crate) async fn an_old_snapshot_sees_a_new_subscription(database: &TestDatabase) {
     use relaybus::store::{IsolationLevel, StoreTransaction, TransactionOptions};
 
-    let (api, ledger) = (started(place, []).await, Handled::default());
+    let (api, ledger) = (started(database, []).await, Handled::default());
     let mut options = TransactionOptions::default();
     options.isolation = Some(IsolationLevel::RepeatableRead);
     let mut old = api.store().begin(&options).await.unwrap();
     let connection = old.connection::<sqlx::PgConnection>().unwrap();
     sqlx::raw_sql("SELECT 1").execute(connection).await.unwrap();
-    let worker = started(place, [ledger.handler("ledger")]).await;
+    let worker = started(database, [ledger.handler("ledger")]).await;
     api.publish(&mut old, opened(0)).await.unwrap();
     old.commit().await.unwrap();
     ledger.expect(0..1).await;
@@ -152,11 +153,11 @@ pub(crate) async fn an_old_snapshot_sees_a_new_subscription(place: &Place) {
     api.stop().await.unwrap();
 }
 
-pub(crate) async fn a_backfill_and_an_unsubscribe_cover_many_pages(place: &Place) {
-    let api = started(place, []).await;
+pub(crate) async fn a_backfill_and_an_unsubscribe_cover_many_pages(database: &TestDatabase) {
+    let api = started(database, []).await;
     let events: EventBatch = (0..600).map(opened).collect();
     api.publish_all_detached(events).await.unwrap();
-    let worker = started(place, [Handled::default().handler("ledger")]).await;
+    let worker = started(database, [Handled::default().handler("ledger")]).await;
     worker.stop().await.unwrap();
     let handler = HandlerId::new("ledger").unwrap();
     for added in [600, 0] {
@@ -179,10 +180,10 @@ pub(crate) async fn a_backfill_and_an_unsubscribe_cover_many_pages(place: &Place
     api.stop().await.unwrap();
 }
 
-pub(crate) async fn drain_handles_what_another_bus_published(place: &Place) {
+pub(crate) async fn drain_handles_what_another_bus_published(database: &TestDatabase) {
     let ledger: Handled = Handled::default();
-    let api: RelayBus = bus(place, []).await;
-    let worker: RelayBus = bus(place, [ledger.handler("ledger")]).await;
+    let api: RelayBus = bus(database, []).await;
+    let worker: RelayBus = bus(database, [ledger.handler("ledger")]).await;
     api.store().setup().await.unwrap();
     for numbers in [0..30, 30..60] {
         for number in numbers {

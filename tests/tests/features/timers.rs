@@ -13,10 +13,11 @@ use relaybus::{
     AnyTransaction, DispatcherOptions, Envelope, Error, Event, Handler, RelayBus, Result, Route,
 };
 use relaybus_testing::{FakeClock, InMemoryTransport};
+use relaybus_tests::database::{StoreOptions, TestDatabase};
 use serde::{Deserialize, Serialize};
 
 use crate::at_rest::Mirror;
-use crate::place::{Place, until};
+use crate::checks::until;
 
 const ORDERS: usize = 300;
 const PAYERS: usize = 6;
@@ -148,7 +149,7 @@ async fn order(bus: &RelayBus, number: usize) -> Vec<&'static str> {
     }
 }
 
-pub(crate) async fn a_cancel_and_a_firing_never_both_win(place: &Place) {
+pub(crate) async fn a_cancel_and_a_firing_never_both_win(database: &TestDatabase) {
     let (seen, broker): ([Seen; 2], _) = (Default::default(), InMemoryTransport::new("broker"));
     let service = |builder: RelayBusBuilder<Lossy>| {
         let route: Route = Route::to("broker", "orders")
@@ -160,8 +161,12 @@ pub(crate) async fn a_cancel_and_a_firing_never_both_win(place: &Place) {
             .transport(Arc::new(broker.clone()))
             .route(route)
     };
-    let open =
-        async || RelayBus::builder(Lossy(place.open_with_timers().await, AtomicUsize::new(0)));
+    let open = async || {
+        RelayBus::builder(Lossy(
+            store_with_timers(database).await,
+            AtomicUsize::new(0),
+        ))
+    };
     let worker: RelayBus = service(open().await)
         .transaction_timeout("1m")
         .build()
@@ -208,17 +213,28 @@ pub(crate) async fn a_cancel_and_a_firing_never_both_win(place: &Place) {
     }
 }
 
+async fn store_with_timers(database: &TestDatabase) -> AnyStore {
+    let options = StoreOptions {
+        timers: true,
+        max_connections: Some(8),
+        ..StoreOptions::default()
+    };
+    let store = database.open_with(options).await;
+    store.setup().await.unwrap();
+    store
+}
+
 #[cfg(feature = "postgres")]
-async fn bus(place: &Place, seen: &Seen) -> RelayBus {
-    let builder = RelayBus::builder(place.open_with_timers().await).transaction_timeout("1m");
+async fn bus(database: &TestDatabase, seen: &Seen) -> RelayBus {
+    let builder = RelayBus::builder(store_with_timers(database).await).transaction_timeout("1m");
     builder.handler(recording("mail", seen)).build().unwrap()
 }
 
 /// Without its lock timeout, the firing holds the row while it waits for the key, and the server aborts the payment.
 #[cfg(feature = "postgres")]
-pub(crate) async fn a_firing_gives_way_to_a_payment_that_holds_its_key(place: &Place) {
+pub(crate) async fn a_firing_gives_way_to_a_payment_that_holds_its_key(database: &TestDatabase) {
     let seen: Seen = Seen::default();
-    let bus: RelayBus = bus(place, &seen).await;
+    let bus: RelayBus = bus(database, &seen).await;
     for order in ["held", "free"] {
         bus.publish_detached(overdue(order))
             .timer(order)
@@ -250,12 +266,12 @@ pub(crate) async fn a_firing_gives_way_to_a_payment_that_holds_its_key(place: &P
 
 /// With only the short lock timeout, the firing never reaches the front of the key's queue.
 #[cfg(feature = "postgres")]
-pub(crate) async fn a_timer_fires_although_its_key_is_always_busy(place: &Place) {
-    let bus: RelayBus = bus(place, &Seen::default()).await;
+pub(crate) async fn a_timer_fires_although_its_key_is_always_busy(database: &TestDatabase) {
+    let bus: RelayBus = bus(database, &Seen::default()).await;
     let (mut publishers, commits): (tokio::task::JoinSet<()>, Arc<AtomicUsize>) =
         Default::default();
     for _ in 0..2 {
-        let (bus, commits) = (self::bus(place, &Seen::default()).await, commits.clone());
+        let (bus, commits) = (self::bus(database, &Seen::default()).await, commits.clone());
         publishers.spawn(async move {
             loop {
                 let mut open = bus.begin().await.unwrap();
@@ -284,13 +300,13 @@ pub(crate) async fn a_timer_fires_although_its_key_is_always_busy(place: &Place)
 }
 
 /// A store with a clock of its own does not follow a `FakeClock`.
-pub(crate) async fn timers_outlast_thirty_days_of_purging_and_erasing(place: &Place) {
+pub(crate) async fn timers_outlast_thirty_days_of_purging_and_erasing(database: &TestDatabase) {
     let (clock, seen): (FakeClock, Seen) =
         (FakeClock::new("2026-03-01T00:00:00Z"), Seen::default());
     let retention = RetentionOptions::default()
         .completed("1d")
         .payloads(RetainPayloads::None);
-    let builder = RelayBus::builder(place.open_with_timers().await)
+    let builder = RelayBus::builder(store_with_timers(database).await)
         .clock(clock.clone())
         .sealer(Mirror);
     let bus: RelayBus = builder

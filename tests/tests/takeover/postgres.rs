@@ -18,8 +18,7 @@ async fn stage() -> (tempfile::TempDir, Server, Stage) {
     let server = Server::start(folder.path()).unwrap();
     let stage = Stage::new(
         env!("CARGO_BIN_EXE_takeover-worker").into(),
-        server.place(),
-        folder.path(),
+        server.database(),
     )
     .await
     .unwrap();

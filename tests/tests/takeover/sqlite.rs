@@ -9,26 +9,19 @@
 
 use std::time::{Duration, Instant};
 
-use relaybus_tests::takeover::{Place, Stage, Waited};
+use relaybus_tests::database::TestDatabase;
+use relaybus_tests::takeover::{Stage, Waited};
 
 const LONG: Duration = Duration::from_secs(60);
 
-async fn stage() -> (tempfile::TempDir, Stage) {
-    let folder = tempfile::tempdir().unwrap();
-    let place = Place::Sqlite(folder.path().join("bus.db"));
-    let stage = Stage::new(
-        env!("CARGO_BIN_EXE_takeover-worker").into(),
-        place,
-        folder.path(),
-    )
-    .await
-    .unwrap();
-    (folder, stage)
+async fn stage() -> Stage {
+    let program = env!("CARGO_BIN_EXE_takeover-worker").into();
+    Stage::new(program, TestDatabase::sqlite()).await.unwrap()
 }
 
 #[tokio::test]
 async fn others_go_on_with_what_a_killed_worker_held() {
-    let (_folder, stage) = stage().await;
+    let stage = stage().await;
     let killed = stage.worker("killed").await.unwrap();
     stage.occupy(&killed, LONG).await.unwrap();
     let _other = stage.worker("other").await.unwrap();
@@ -39,7 +32,7 @@ async fn others_go_on_with_what_a_killed_worker_held() {
 
 #[tokio::test]
 async fn a_worker_that_starts_again_goes_on_at_once() {
-    let (folder, stage) = stage().await;
+    let stage = stage().await;
     let killed = stage.worker("killed").await.unwrap();
     stage.occupy(&killed, LONG).await.unwrap();
     killed.kill();
@@ -47,7 +40,9 @@ async fn a_worker_that_starts_again_goes_on_at_once() {
     let _again = stage.worker("again").await.unwrap();
     let waited: Waited = stage.measure(since).await.unwrap();
     println!("started again: {waited:?}");
-    let signs = std::fs::read_dir(folder.path()).unwrap().flatten();
+    let signs = std::fs::read_dir(stage.database.folder())
+        .unwrap()
+        .flatten();
     let signs = signs
         .filter(|entry| {
             entry
@@ -61,7 +56,7 @@ async fn a_worker_that_starts_again_goes_on_at_once() {
 
 #[tokio::test]
 async fn a_worker_that_stands_still_keeps_what_it_has() {
-    let (_folder, stage) = stage().await;
+    let stage = stage().await;
     let stopped = stage.worker("stopped").await.unwrap();
     stage
         .occupy(&stopped, Duration::from_secs(2))

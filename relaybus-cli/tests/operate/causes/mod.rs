@@ -4,7 +4,6 @@
 mod site;
 mod worker;
 
-use relaybus_servers::{mongodb, postgres};
 use serde_json::Value;
 
 use crate::incident_drill::until;
@@ -280,21 +279,7 @@ fn drill_all<'a>(incidents: impl IntoIterator<Item = (&'a Incident, Store)>) {
         .filter(|(incident, store)| incident.only_on.is_none_or(|only| only == *store));
     std::thread::scope(|scope| {
         for (incident, store) in incidents {
-            let run = move || {
-                let server = match store {
-                    Store::Sqlite => None,
-                    Store::Postgres => Some(postgres::SERVICE.given_or_started().unwrap()),
-                    Store::MongoDb => Some(mongodb::SERVICE.given_or_started().unwrap()),
-                };
-                drill(
-                    incident,
-                    Site::new(
-                        store,
-                        server.as_ref().map_or("", |server| server.address()),
-                        test,
-                    ),
-                );
-            };
+            let run = move || drill(incident, Site::new(store, test));
             let thread =
                 std::thread::Builder::new().name(format!("{} on {store:?}", incident.name));
             thread.spawn_scoped(scope, run).unwrap();

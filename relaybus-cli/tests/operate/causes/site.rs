@@ -2,18 +2,18 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use relaybus::observe::ErrorInfo;
-use relaybus::store::{AnyStore, EventStore};
+use relaybus::store::EventStore;
 use relaybus::{Error, RelayBus};
-use relaybus_servers::{Folder, Process};
+use relaybus_servers::{Process, postgres};
+use relaybus_tests::database::{StoreOptions, TestDatabase};
 use serde_json::Value;
 use sqlx::sqlite::SqliteConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, PgConnection};
+use sqlx::{ConnectOptions, Connection, Executor, PgConnection};
 use tokio::runtime::Runtime;
 
-use super::worker::{self, Job, OLD, ROLE, WORK};
+use super::worker::{Job, OLD, ROLE, WORK};
 use crate::incident_drill::until;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,37 +39,22 @@ pub(super) struct Site {
     is_supervised: bool,
     keeps_publishing: bool,
     release: Option<Release>,
-    folder: Folder,
+    database: TestDatabase,
 }
 
 impl Site {
-    pub(super) fn new(store: Store, server: &str, test: &str) -> Self {
-        static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let (folder, runtime) = (Folder::new("incident").unwrap(), Runtime::new().unwrap());
-        let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap();
-        let name: String = format!(
-            "incident_{}_{}",
-            since_epoch.as_micros(),
-            COUNT.fetch_add(1, SeqCst)
-        );
-        let address: String = match store {
-            Store::Sqlite => folder.path().join("shop.db").display().to_string(),
-            Store::MongoDb => server.to_owned(),
+    pub(super) fn new(store: Store, test: &str) -> Self {
+        let runtime = Runtime::new().unwrap();
+        let database = match store {
+            Store::Sqlite => TestDatabase::sqlite(),
             // A lock wait is reported to every store in its database.
-            Store::Postgres => runtime.block_on(async {
-                let mut connection: PgConnection = PgConnection::connect(server).await.unwrap();
-                connection
-                    .execute(AssertSqlSafe(format!("CREATE DATABASE {name}")))
-                    .await
-                    .unwrap();
-                format!(
-                    "{server}{}dbname={name}",
-                    if server.contains('?') { '&' } else { '?' }
-                )
-            }),
+            Store::Postgres => {
+                TestDatabase::postgres_database_on(&postgres::SERVICE.shared().unwrap())
+            }
+            Store::MongoDb => TestDatabase::mongodb(),
         };
         let publisher: RelayBus = runtime.block_on(async {
-            let store: AnyStore = worker::open(&address, &name).await;
+            let store = database.open_with(StoreOptions::default()).await;
             store.setup().await.unwrap();
             RelayBus::builder(store)
                 .source("api")
@@ -78,10 +63,12 @@ impl Site {
                 .unwrap()
         });
         let mut variables = vec![
-            ("RELAYBUS_STORE", address),
+            ("RELAYBUS_STORE", database.address().to_owned()),
             ("RELAYBUS_ACTOR", "maria".to_owned()),
         ];
-        variables.extend((store == Store::MongoDb).then_some(("RELAYBUS_SCHEMA", name)));
+        if store != Store::Sqlite {
+            variables.push(("RELAYBUS_SCHEMA", database.name().to_owned()));
+        }
         Self {
             workers: Vec::new(),
             publisher,
@@ -93,12 +80,12 @@ impl Site {
             is_supervised: false,
             keeps_publishing: false,
             release: None,
-            folder,
+            database,
         }
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.database.folder().join(name)
     }
 
     fn lines(&self, file: &str) -> Vec<String> {
@@ -123,7 +110,7 @@ impl Site {
             .args(["--exact", &self.test, "--nocapture"])
             .envs(self.variables.clone())
             .env(ROLE, traits.join(" "));
-        let process: Process = Process::start(command, self.folder.path()).unwrap();
+        let process: Process = Process::start(command, self.database.folder()).unwrap();
         let id: u32 = process.id().unwrap();
         until(|| {
             self.lines("started")
@@ -202,8 +189,9 @@ impl Site {
     /// Locks the application's table, and returns the id of the server process that holds the lock.
     pub(super) fn lock_invoices(&mut self) -> i32 {
         let (connection, process) = self.runtime.block_on(async {
-            let mut connection: PgConnection =
-                PgConnection::connect(&self.variables[0].1).await.unwrap();
+            let mut connection: PgConnection = PgConnection::connect(self.database.address())
+                .await
+                .unwrap();
             for sql in ["CREATE TABLE invoices (id serial)", "BEGIN; LOCK invoices"] {
                 connection.execute(sql).await.unwrap();
             }
@@ -219,7 +207,7 @@ impl Site {
     }
 
     pub(super) fn lock_the_file(&mut self) {
-        let file = SqliteConnectOptions::new().filename(self.file("shop.db"));
+        let file = SqliteConnectOptions::new().filename(self.database.address());
         let mut connection = self.runtime.block_on(file.connect()).unwrap();
         self.runtime
             .block_on(connection.execute("BEGIN IMMEDIATE"))

@@ -4,12 +4,10 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use relaybus::store::{AnyStore, EventStore};
 use relaybus::{
     BoxError, DispatcherOptions, Envelope, Error, Event, Handler, OnDead, RelayBus, RetryPolicy,
 };
-use relaybus_stores::mongodb::MongoOptions;
-use relaybus_stores::{PostgresStore, SqliteStore};
+use relaybus_tests::database::{StoreOptions, open};
 use serde::{Deserialize, Serialize};
 use sqlx::{Connection, Executor, PgConnection};
 
@@ -25,29 +23,6 @@ pub(super) const OLD: &str = "shop.old";
 pub(super) struct Job {
     pub(super) key: Option<String>,
     pub(super) fault: String,
-}
-
-/// Opens the store at `address`. Only MongoDB needs the name of the `database`.
-pub(super) async fn open(address: &str, database: &str) -> AnyStore {
-    fn erased(store: impl EventStore) -> AnyStore {
-        RelayBus::builder(store)
-            .build()
-            .unwrap()
-            .any()
-            .store()
-            .clone()
-    }
-    match address.split_once("://") {
-        None => erased(SqliteStore::open(address).await.unwrap()),
-        Some(("mongodb", _)) => erased(
-            MongoOptions::new()
-                .database(database)
-                .connect(address)
-                .await
-                .unwrap(),
-        ),
-        Some(_) => erased(PostgresStore::builder(address).build().unwrap()),
-    }
 }
 
 /// In a worker process, runs the worker until the file `stop` appears, and exits.
@@ -74,7 +49,8 @@ pub(super) fn run_if_requested() {
             ..RetryPolicy::default()
         };
         let is_broken: bool = role.contains("broken");
-        let mut bus = RelayBus::builder(open(&address, &database).await)
+        let store = open(&address, &database, StoreOptions::default()).await;
+        let mut bus = RelayBus::builder(store.unwrap())
             .source("shop")
             .durable_subscriptions(true)
             .retry(retry)

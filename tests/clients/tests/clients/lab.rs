@@ -1,7 +1,7 @@
 //! A database of its own for each test, with a client and a bus on it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use relaybus::RelayBus;
@@ -12,8 +12,9 @@ use relaybus_servers::pgbouncer::{self, Pooler};
 use relaybus_servers::{Folder, Proxy, postgres};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
+use relaybus_tests::database::TestDatabase;
+use sqlx_0_9::AssertSqlSafe;
 use sqlx_0_9::postgres::PgConnectOptions;
-use sqlx_0_9::{AssertSqlSafe, Connection, PgConnection};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Records the transaction of each completion.
@@ -52,21 +53,12 @@ pub(crate) struct Lab<C: Client> {
     pub(crate) url: String,
     pub(crate) hook_calls: HookCalls,
     store: PostgresStoreBuilder,
-    server_url: String,
-    database: String,
+    _database: TestDatabase,
     _pooler: Option<(Pooler, Folder)>,
 }
 
 pub(crate) fn server_url() -> String {
     postgres::SERVICE.shared().unwrap()
-}
-
-async fn on_server(url: &str, sql: String) {
-    let mut server: PgConnection = PgConnection::connect(url).await.unwrap();
-    sqlx_0_9::raw_sql(AssertSqlSafe(sql))
-        .execute(&mut server)
-        .await
-        .unwrap();
 }
 
 /// Starts a proxy that loses the response to a commit when a handler asks for that.
@@ -89,16 +81,11 @@ impl<C: Client> Lab<C> {
     }
 
     pub(crate) async fn open_on(server_url: String, route: Route, pool: Pool) -> Self {
-        static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let database: String = format!(
-            "clients_{}_{}",
-            std::process::id(),
-            COUNT.fetch_add(1, SeqCst)
-        );
-        on_server(&server_url, format!("CREATE DATABASE {database}")).await;
+        let database = TestDatabase::postgres_database_on(&server_url);
+        let options: PgConnectOptions = database.address().parse().unwrap();
+        let name = options.get_database().unwrap();
         let login: &str = server_url.rsplit_once('@').unwrap().0;
-        let url_at = |address: &str| format!("{login}@{address}/{database}?sslmode=disable");
-        let options: PgConnectOptions = server_url.parse().unwrap();
+        let url_at = |address: &str| format!("{login}@{address}/{name}?sslmode=disable");
         let server: (&str, u16) = (options.get_host(), options.get_port());
         let mut address: String = format!("{}:{}", server.0, server.1);
         let url: String = url_at(&address);
@@ -142,12 +129,11 @@ impl<C: Client> Lab<C> {
             bus: bus.build().unwrap(),
             hook_calls,
             store,
-            server_url,
             client,
             script,
             proxy,
             url,
-            database,
+            _database: database,
             _pooler: pooler,
         };
         lab.execute(&format!("{EFFECTS}; {COMPLETIONS}")).await;
@@ -221,10 +207,5 @@ impl<C: Client> Lab<C> {
 
     pub(crate) async fn close(self) {
         self.bus.stop().await.unwrap();
-        on_server(
-            &self.server_url,
-            format!("DROP DATABASE {} WITH (FORCE)", self.database),
-        )
-        .await;
     }
 }

@@ -4,14 +4,13 @@ mod pending_timers;
 mod rows;
 mod services;
 
+use relaybus_tests::database::TestDatabase;
 use rows::{Row, Step};
 use services::{Part, Services, Version};
 
-use crate::place::Place;
-
 /// Every event is handled once and in key order, and only the dead letters that the test has caused need an operator.
-async fn documented_order(row: &Row, place: fn() -> Place) {
-    let mut services = Services::start(row, place, true).await;
+async fn documented_order(row: &Row, database: fn() -> TestDatabase) {
+    let mut services = Services::start(row, database, true).await;
     for step in row.steps {
         services.traffic().await;
         match *step {
@@ -27,7 +26,7 @@ async fn documented_order(row: &Row, place: fn() -> Place) {
 /// Upgrades the parts in `order` without any admin action. The part at `undone` is rolled back one step later, and upgraded again
 /// at the end. The reported remedies must then recover every event.
 async fn other_order(row: &Row, order: [Part; 4], undone: usize) {
-    let mut services = Services::start(row, Place::memory, false).await;
+    let mut services = Services::start(row, TestDatabase::memory, false).await;
     let mut steps = order.map(|part| (part, Version::New)).to_vec();
     steps.insert((undone + 2).min(order.len()), (order[undone], Version::Old));
     steps.push((order[undone], Version::New));
@@ -54,7 +53,7 @@ macro_rules! rows {
 
             #[tokio::test(start_paused = true)]
             async fn memory_in_every_order() {
-                documented_order(&rows::$name(), Place::memory).await;
+                documented_order(&rows::$name(), TestDatabase::memory).await;
                 for (number, order) in orders().into_iter().enumerate() {
                     other_order(&rows::$name(), order, number % order.len()).await;
                 }
@@ -62,19 +61,19 @@ macro_rules! rows {
 
             #[tokio::test]
             async fn sqlite() {
-                documented_order(&rows::$name(), Place::sqlite).await;
+                documented_order(&rows::$name(), TestDatabase::sqlite).await;
             }
 
             #[cfg(feature = "postgres")]
             #[tokio::test]
             async fn postgres() {
-                documented_order(&rows::$name(), Place::postgres).await;
+                documented_order(&rows::$name(), TestDatabase::postgres).await;
             }
 
             #[cfg(feature = "mongodb")]
             #[tokio::test]
             async fn mongodb() {
-                documented_order(&rows::$name(), Place::mongodb).await;
+                documented_order(&rows::$name(), TestDatabase::mongodb).await;
             }
         })*
     };
@@ -89,5 +88,5 @@ rows! {
 #[cfg(feature = "mongodb")]
 #[tokio::test]
 async fn euros_become_cents_on_mongodb() {
-    documented_order(&rows::change_the_meaning(), Place::mongodb).await;
+    documented_order(&rows::change_the_meaning(), TestDatabase::mongodb).await;
 }

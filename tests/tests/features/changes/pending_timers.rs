@@ -1,46 +1,29 @@
 //! The row "while timers are pending": handlers change between the set of a timer and its firing.
 
 use std::io::Write;
-use std::path::Path;
 use std::sync::{Arc, Mutex, Once};
 
 use relaybus::admin::{Action, Actor, HandlerId, NeedKind};
 use relaybus::store::{AnyStore, EventQuery};
-use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
-use relaybus_stores::SqliteStore;
+use relaybus::{Envelope, Event, Handler, RelayBus};
+use relaybus_tests::database::{StoreOptions, TestDatabase};
 use relaybus_tests::deployment::{Closed, Opened, closed, opened, start};
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::place::Place;
-
 /// The versions of one service. Timers fire only in `fire`, because no other bus runs while one is pending.
 struct Service {
-    place: Place,
-    memory: MemoryStore,
+    database: TestDatabase,
     /// The id of the handler of each call.
     calls: Arc<Mutex<Vec<&'static str>>>,
 }
 
 impl Service {
     async fn store(&self) -> AnyStore {
-        let Place { address, name, .. } = &self.place;
-        #[cfg(feature = "postgres")]
-        if address.starts_with("postgres") {
-            let builder = relaybus_stores::PostgresStore::builder(address).schema(name);
-            return AnyStore::new(Arc::new(builder.timers(true).build().unwrap()));
-        }
-        #[cfg(feature = "mongodb")]
-        if address.starts_with("mongodb") {
-            let options = relaybus_stores::mongodb::MongoOptions::new().database(name);
-            return AnyStore::new(Arc::new(
-                options.timers(true).connect(address).await.unwrap(),
-            ));
-        }
-        if self.place.is_memory() {
-            return AnyStore::new(Arc::new(self.memory.clone()));
-        }
-        let builder = SqliteStore::builder(Path::new(address).join(name)).timers(true);
-        AnyStore::new(Arc::new(builder.build().await.unwrap()))
+        let options = StoreOptions {
+            timers: true,
+            ..StoreOptions::default()
+        };
+        self.database.open_with(options).await
     }
 
     /// A version with one handler.
@@ -93,19 +76,15 @@ fn hand_over(from: &str, to: &str) -> Action {
     Action::HandOver { from, to }
 }
 
-async fn check(place: fn() -> Place) {
+async fn check(database: fn() -> TestDatabase) {
     let service = || Service {
-        place: place(),
-        memory: MemoryStore::new().timers(true),
+        database: database(),
         calls: Arc::default(),
     };
     let services: [Service; 3] = [service(), service(), service()];
     a_subscribed_handler_is_chosen_at_the_firing(&services[0]).await;
     an_unsubscribed_handler_keeps_its_delivery(&services[1]).await;
     a_retired_event_type_is_stored_and_logged(&services[2]).await;
-    for service in services {
-        service.place.remove().await;
-    }
 }
 
 async fn a_subscribed_handler_is_chosen_at_the_firing(service: &Service) {
@@ -181,22 +160,22 @@ impl Write for Log {
 
 #[tokio::test]
 async fn memory() {
-    check(Place::memory).await;
+    check(TestDatabase::memory).await;
 }
 
 #[tokio::test]
 async fn sqlite() {
-    check(Place::sqlite).await;
+    check(TestDatabase::sqlite).await;
 }
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
 async fn postgres() {
-    check(Place::postgres).await;
+    check(TestDatabase::postgres).await;
 }
 
 #[cfg(feature = "mongodb")]
 #[tokio::test]
 async fn mongodb() {
-    check(Place::mongodb).await;
+    check(TestDatabase::mongodb).await;
 }

@@ -14,11 +14,11 @@ use relaybus::store::{DeliveryQuery, DeliveryStatus};
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{DispatcherOptions, Error, EventBatch, RelayBus, Result, Route};
 use relaybus_testing::InMemoryBroker;
+use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::start;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{Placed, Row};
-use crate::place::Place;
 
 /// The old publisher's events occurred before this time, and the new publisher's at it.
 pub(super) const CUT_OVER: Timestamp = Timestamp::from_micros(1_000_000);
@@ -115,7 +115,7 @@ pub(super) struct Services<'r> {
     row: &'r Row,
     is_documented: bool,
     /// Of the sending service, and of the receiving one.
-    sides: [(Place, Journal); 2],
+    sides: [(TestDatabase, Journal); 2],
     broker: InMemoryBroker,
     group: &'static str,
     clock: Option<VirtualClock>,
@@ -125,18 +125,22 @@ pub(super) struct Services<'r> {
 }
 
 impl<'r> Services<'r> {
-    pub(super) async fn start(row: &'r Row, place: fn() -> Place, is_documented: bool) -> Self {
-        let places = [place(), place()];
-        let clock = places[0]
+    pub(super) async fn start(
+        row: &'r Row,
+        database: fn() -> TestDatabase,
+        is_documented: bool,
+    ) -> Self {
+        let databases = [database(), database()];
+        let clock = databases[0]
             .is_memory()
             .then(|| VirtualClock::starting_at("2026-01-01T00:00:00Z".parse().unwrap()));
         let tick = Duration::from_millis(if clock.is_some() { 1_000 } else { 100 });
         let mut services = Self {
             row,
             is_documented,
-            sides: places.map(|place| {
+            sides: databases.map(|database| {
                 (
-                    place,
+                    database,
                     Journal {
                         tick,
                         ..Journal::default()
@@ -158,8 +162,8 @@ impl<'r> Services<'r> {
 
     /// Returns the process that was running before.
     async fn start_part(&mut self, part: Part, version: Version) -> Option<RelayBus> {
-        let (place, journal) = &self.sides[usize::from(part == Part::Receiver)];
-        let mut bus = RelayBus::builder(place.open().await)
+        let (database, journal) = &self.sides[usize::from(part == Part::Receiver)];
+        let mut bus = RelayBus::builder(database.open().await)
             .source(format!("{part:?}"))
             .version(format!("{version:?}"))
             .durable_subscriptions(true)
@@ -347,9 +351,6 @@ impl<'r> Services<'r> {
     pub(super) async fn stop(self) {
         for (bus, _) in self.running.values() {
             bus.stop().await.unwrap();
-        }
-        for (place, _) in self.sides {
-            place.remove().await;
         }
     }
 }

@@ -1,0 +1,222 @@
+//! An empty database for one test, on any store.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use relaybus::store::AnyStore;
+use relaybus::{MemoryStore, Result};
+use relaybus_servers::Folder;
+use relaybus_stores::SqliteStore;
+
+/// An empty database that is removed on drop. Its methods panic on failure.
+#[derive(Debug)]
+pub struct TestDatabase {
+    address: String,
+    name: String,
+    kind: Kind,
+    folder: Folder,
+}
+
+/// The options that tests vary. The default is each store's own.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StoreOptions {
+    /// Enables priorities and tenants. The in-memory store always has them.
+    pub scheduling: bool,
+    /// Enables timers.
+    pub timers: bool,
+    /// The size of PostgreSQL's connection pool.
+    pub max_connections: Option<u32>,
+}
+
+#[derive(Debug)]
+enum Kind {
+    Memory(MemoryStore),
+    Sqlite,
+    /// `removal` is the statement that drops the schema or the database on `server`.
+    #[cfg(feature = "postgres")]
+    Postgres {
+        server: String,
+        removal: String,
+    },
+    #[cfg(feature = "mongodb")]
+    Mongodb,
+}
+
+impl StoreOptions {
+    /// A pool so small that the buses of many tests fit on one server.
+    pub const SMALL_POOL: Self = Self {
+        scheduling: false,
+        timers: false,
+        max_connections: Some(3),
+    };
+}
+
+impl TestDatabase {
+    /// An in-memory store, which other processes cannot open.
+    pub fn memory() -> Self {
+        Self::new(
+            String::new(),
+            unique_name(),
+            Kind::Memory(MemoryStore::new()),
+        )
+    }
+
+    /// A SQLite file in [`Self::folder`].
+    pub fn sqlite() -> Self {
+        let mut database = Self::new(String::new(), unique_name(), Kind::Sqlite);
+        database.address = database.folder().join("bus.db").display().to_string();
+        database
+    }
+
+    /// A schema on the shared PostgreSQL server.
+    #[cfg(feature = "postgres")]
+    pub fn postgres() -> Self {
+        Self::postgres_schema_on(&relaybus_servers::postgres::SERVICE.shared().unwrap())
+    }
+
+    /// A schema on this server. The store's `setup` creates it.
+    #[cfg(feature = "postgres")]
+    pub fn postgres_schema_on(server: &str) -> Self {
+        let (server, name) = (server.to_owned(), unique_name());
+        let removal = format!("SET lock_timeout = '1s'; DROP SCHEMA {name} CASCADE");
+        Self::new(server.clone(), name, Kind::Postgres { server, removal })
+    }
+
+    /// A whole database on this server, for a test that must not see the locks or sessions of others. It is slower to
+    /// create than a schema.
+    #[cfg(feature = "postgres")]
+    pub fn postgres_database_on(server: &str) -> Self {
+        let (server, name) = (server.to_owned(), unique_name());
+        execute(&server, &format!("CREATE DATABASE {name}")).unwrap();
+        let separator = if server.contains('?') { '&' } else { '?' };
+        let address = format!("{server}{separator}dbname={name}");
+        let removal = format!("DROP DATABASE {name} WITH (FORCE)");
+        let schema = relaybus_stores::postgres::DEFAULT_SCHEMA.to_owned();
+        Self::new(address, schema, Kind::Postgres { server, removal })
+    }
+
+    /// A database on the shared MongoDB server.
+    #[cfg(feature = "mongodb")]
+    pub fn mongodb() -> Self {
+        let server = relaybus_servers::mongodb::SERVICE.shared().unwrap();
+        Self::new(server, unique_name(), Kind::Mongodb)
+    }
+
+    fn new(address: String, name: String, kind: Kind) -> Self {
+        let folder = Folder::new("test").unwrap();
+        Self {
+            address,
+            name,
+            kind,
+            folder,
+        }
+    }
+
+    /// The server's URL, or the path of the SQLite file.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The name of PostgreSQL's schema or of MongoDB's database.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// A temporary folder for the test's own files.
+    pub fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Whether this is the in-memory store.
+    pub fn is_memory(&self) -> bool {
+        matches!(self.kind, Kind::Memory(_))
+    }
+
+    /// Opens a store with [`StoreOptions::SMALL_POOL`].
+    pub async fn open(&self) -> AnyStore {
+        self.open_with(StoreOptions::SMALL_POOL).await
+    }
+
+    /// Opens a store with its own connections, as a new process would. Does not call `setup`.
+    pub async fn open_with(&self, options: StoreOptions) -> AnyStore {
+        if let Kind::Memory(store) = &self.kind {
+            return AnyStore::new(Arc::new(store.clone().timers(options.timers)));
+        }
+        open(&self.address, &self.name, options).await.unwrap()
+    }
+}
+
+impl Drop for TestDatabase {
+    /// A bus that was not stopped may still hold a lock. The removal then times out, and the leftover does no harm.
+    fn drop(&mut self) {
+        match &self.kind {
+            Kind::Memory(_) | Kind::Sqlite => {}
+            #[cfg(feature = "postgres")]
+            Kind::Postgres { server, removal } => drop(execute(server, removal)),
+            #[cfg(feature = "mongodb")]
+            Kind::Mongodb => drop(block_on(|| async {
+                let client = mongodb::Client::with_uri_str(&self.address).await?;
+                let removal = mongodb::bson::doc! { "dropDatabase": 1, "maxTimeMS": 5_000 };
+                client.database(&self.name).run_command(removal).await
+            })),
+        }
+    }
+}
+
+/// Opens the store with this [`TestDatabase::address`] and [`TestDatabase::name`], for example in a child process.
+///
+/// # Errors
+/// The store's error.
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "mongodb")),
+    allow(unused_variables, reason = "SQLite needs no name")
+)]
+pub async fn open(address: &str, name: &str, options: StoreOptions) -> Result<AnyStore> {
+    let (scheduling, timers) = (options.scheduling, options.timers);
+    #[cfg(feature = "postgres")]
+    if address.starts_with("postgres") {
+        let mut builder = relaybus_stores::PostgresStore::builder(address).schema(name);
+        if let Some(count) = options.max_connections {
+            builder = builder.max_connections(count);
+        }
+        let builder = builder.scheduling(scheduling).timers(timers);
+        return Ok(AnyStore::new(Arc::new(builder.build()?)));
+    }
+    #[cfg(feature = "mongodb")]
+    if address.starts_with("mongodb") {
+        let builder = relaybus_stores::mongodb::MongoOptions::new().database(name);
+        let builder = builder.scheduling(scheduling).timers(timers);
+        return Ok(AnyStore::new(Arc::new(builder.connect(address).await?)));
+    }
+    let builder = SqliteStore::builder(address)
+        .scheduling(scheduling)
+        .timers(timers);
+    Ok(AnyStore::new(Arc::new(builder.build().await?)))
+}
+
+/// Random, because a server may still have the databases of a killed run.
+fn unique_name() -> String {
+    format!("test_{:016x}", fastrand::u64(..))
+}
+
+#[cfg(feature = "postgres")]
+fn execute(server: &str, statement: &str) -> sqlx::Result<()> {
+    use sqlx::Connection;
+    block_on(|| async {
+        let mut connection = sqlx::PgConnection::connect(server).await?;
+        sqlx::raw_sql(sqlx::AssertSqlSafe(statement))
+            .execute(&mut connection)
+            .await?;
+        connection.close().await
+    })
+}
+
+/// Runs `work` on another thread, because the caller may be inside a runtime.
+#[cfg(any(feature = "postgres", feature = "mongodb"))]
+fn block_on<F: Future<Output: Send>>(work: impl FnOnce() -> F + Send) -> F::Output {
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(work())
+    };
+    std::thread::scope(|threads| threads.spawn(run).join().unwrap())
+}
