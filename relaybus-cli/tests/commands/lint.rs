@@ -127,7 +127,7 @@ fn cargo_starts_it_as_a_subcommand() {
 }
 
 #[test]
-fn what_cannot_run_ends_with_2() {
+fn invalid_arguments_exit_with_code_2() {
     for arguments in [
         &["lint", "--manifest-path", "/nowhere/Cargo.toml"][..],
         &["lint", "--no-such-argument"],

@@ -377,7 +377,7 @@ async fn a_failed_upgrade_records_only_complete_revisions() {
 
 /// Tables that change under a living worker: its statements are prepared anew.
 #[tokio::test]
-async fn changed_tables_are_no_end() {
+async fn a_worker_continues_after_alter_table() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();

@@ -181,12 +181,12 @@ macro_rules! only_culprits_die {
         }
 
         #[tokio::test]
-        async fn one_that_ends_its_process_takes_nobody_along() {
+        async fn only_the_event_that_crashes_its_worker_is_dead_lettered() {
             assert_eq!(outcome(1, 3).await.dead, [("culprit-0".to_owned(), 4)]);
         }
 
         #[tokio::test]
-        async fn two_that_end_their_processes_take_nobody_along() {
+        async fn only_the_two_events_that_crash_their_workers_are_dead_lettered() {
             assert_eq!(
                 outcome(2, 3).await.dead,
                 [("culprit-0".to_owned(), 4), ("culprit-1".to_owned(), 4)]
@@ -194,7 +194,7 @@ macro_rules! only_culprits_die {
         }
 
         #[tokio::test]
-        async fn a_limit_of_one_is_one_start() {
+        async fn an_attempt_limit_of_one_starts_no_event_twice_after_a_crash() {
             let outcome = outcome(1, 1).await;
             assert!(
                 outcome.dead.contains(&("culprit-0".to_owned(), 1)),

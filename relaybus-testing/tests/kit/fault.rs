@@ -138,7 +138,7 @@ async fn what_a_lost_turn_claimed_comes_back_uncharged() {
 }
 
 #[tokio::test]
-async fn an_unheard_completion_has_happened() {
+async fn a_completion_applies_even_if_its_response_is_lost() {
     let store = Arc::new(store(FaultPlan::new()));
     store
         .append_alone(&batch([event("e1")], at(0)))

@@ -155,7 +155,9 @@ async fn only_the_poison_is_charged(bus: RelayBus<AnyStore>, seen: Arc<Seen>) {
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_shared_transaction_charges_only_the_failed_event(database: &TestDatabase) {
+pub(crate) async fn a_shared_transaction_counts_an_attempt_only_for_the_failed_event(
+    database: &TestDatabase,
+) {
     let (bus, seen) = bus(
         database,
         handlers![shared, effects],

@@ -82,7 +82,9 @@ impl Gate {
     }
 }
 
-pub(crate) async fn six_workers_that_start_together_elect_one_owner(database: &TestDatabase) {
+pub(crate) async fn six_workers_that_start_together_elect_one_owner_of_a_global_limit(
+    database: &TestDatabase,
+) {
     let gate: Arc<Gate> = Gate::new();
     let mut buses: Vec<RelayBus> = Vec::new();
     for worker in 0..6 {

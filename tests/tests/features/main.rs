@@ -39,32 +39,32 @@ macro_rules! tests {
 macro_rules! on {
     ($store:ident: $($more:tt)*) => {
         tests! { $store:
-            subscriptions::every_event_arrives_from_any_publisher
+            subscriptions::a_subscribed_handler_receives_events_from_publishers_that_lack_it
             subscriptions::start_waits_for_an_open_transaction
             subscriptions::drain_handles_what_another_bus_published
             subscriptions::a_backfill_and_an_unsubscribe_cover_many_pages
-            scheduling::priorities_go_first_and_tenants_take_turns
+            scheduling::higher_priorities_run_first_and_tenants_alternate
             scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
             scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
-            scheduling::limits_and_postponements_end_by_themselves_and_cost_no_attempt
+            scheduling::rate_limits_and_postponements_expire_and_count_no_attempt
             scheduling::deliveries_from_before_scheduling_are_handled
             at_rest::payloads_are_sealed_and_then_erased
-            batches::a_shared_transaction_charges_only_the_failed_event
+            batches::a_shared_transaction_counts_an_attempt_only_for_the_failed_event
             batches::a_transactional_batch_is_split_around_a_poison_event
             batches::a_plain_batch_is_split_around_a_poison_event
             batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
             batches::a_postponed_batch_is_not_split
-            poison::a_poison_message_in_a_batch_dies_alone_after_three_crashes
-            poison::a_crash_spares_suspects_that_were_not_isolated
-            poison::a_rate_limit_does_not_unbatch_a_busy_key
-            poison::a_shutdown_does_not_unbatch_a_busy_key
-            poison::a_poison_message_in_a_released_run_dies_alone
+            poison::only_the_poison_message_of_a_batch_is_dead_lettered_after_three_crashes
+            poison::a_crash_dead_letters_no_event_that_has_not_run_alone
+            poison::a_busy_key_is_still_batched_after_a_rate_limit
+            poison::a_busy_key_is_still_batched_after_a_shutdown
+            poison::only_the_poison_message_of_a_released_run_is_dead_lettered
             poison::batches_under_a_global_rate_fill_from_consecutive_events
-            limits::six_workers_that_start_together_elect_one_owner
+            limits::six_workers_that_start_together_elect_one_owner_of_a_global_limit
             limits::a_rolling_deployment_adds_changes_and_removes_a_limit
-            recurring::a_tick_in_an_outage_runs_once
-            recurring::ticks_continue_after_a_check_a_year_ahead
-            timers::a_cancel_and_a_firing_never_both_win
+            recurring::a_recurring_event_that_was_due_during_an_outage_runs_once
+            recurring::recurring_events_continue_after_the_clock_was_a_year_ahead
+            timers::a_timer_is_never_both_cancelled_and_fired
             simulated::the_simulation_reports_each_mistake_and_passes_its_correction
             $($more)*
         }
@@ -88,8 +88,8 @@ on! { memory: timers::timers_outlast_thirty_days_of_purging_and_erasing }
 on_durable! { sqlite: timers::timers_outlast_thirty_days_of_purging_and_erasing }
 #[cfg(feature = "postgres")]
 on_durable! { postgres:
-    subscriptions::an_old_snapshot_sees_a_new_subscription
-    timers::a_firing_gives_way_to_a_payment_that_holds_its_key
+    subscriptions::a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription
+    timers::a_firing_timer_yields_to_a_transaction_that_holds_its_key
     timers::a_timer_fires_although_its_key_is_always_busy
 }
 #[cfg(feature = "mongodb")]

@@ -133,7 +133,7 @@ fn work(database: &TestDatabase, seen: &Arc<Seen>, dies_in_settle: bool) -> Opti
     std::thread::scope(|threads| threads.spawn(run).join().unwrap())
 }
 
-pub(crate) async fn a_poison_message_in_a_batch_dies_alone_after_three_crashes(
+pub(crate) async fn only_the_poison_message_of_a_batch_is_dead_lettered_after_three_crashes(
     database: &TestDatabase,
 ) {
     let busy = (0..13).map(|position| (0, position == 12));
@@ -158,7 +158,7 @@ pub(crate) async fn a_poison_message_in_a_batch_dies_alone_after_three_crashes(
     }
 }
 
-pub(crate) async fn a_crash_spares_suspects_that_were_not_isolated(database: &TestDatabase) {
+pub(crate) async fn a_crash_dead_letters_no_event_that_has_not_run_alone(database: &TestDatabase) {
     publish(database, [(0, true), (1, false)].into_iter()).await;
     let seen: Arc<Seen> = Arc::default();
     assert_eq!(work(database, &seen, false), None);
@@ -168,7 +168,7 @@ pub(crate) async fn a_crash_spares_suspects_that_were_not_isolated(database: &Te
     assert_eq!(*seen.calls.lock().unwrap(), [2, 1, 1]);
 }
 
-pub(crate) async fn a_rate_limit_does_not_unbatch_a_busy_key(database: &TestDatabase) {
+pub(crate) async fn a_busy_key_is_still_batched_after_a_rate_limit(database: &TestDatabase) {
     publish(database, (0..200).map(|_| (0, false))).await;
     let seen: Arc<Seen> = Arc::default();
     seen.is_rate_limited.store(true, SeqCst);
@@ -198,7 +198,7 @@ async fn stop_in_a_run(database: &TestDatabase) {
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_shutdown_does_not_unbatch_a_busy_key(database: &TestDatabase) {
+pub(crate) async fn a_busy_key_is_still_batched_after_a_shutdown(database: &TestDatabase) {
     publish(database, (0..400).map(|_| (0, false))).await;
     stop_in_a_run(database).await;
     let seen = Arc::default();
@@ -207,7 +207,9 @@ pub(crate) async fn a_shutdown_does_not_unbatch_a_busy_key(database: &TestDataba
     assert!(calls.len() <= 12, "{calls:?}");
 }
 
-pub(crate) async fn a_poison_message_in_a_released_run_dies_alone(database: &TestDatabase) {
+pub(crate) async fn only_the_poison_message_of_a_released_run_is_dead_lettered(
+    database: &TestDatabase,
+) {
     publish(database, (0..20).map(|position| (0, position == 12))).await;
     let seen = Arc::<Seen>::default();
     seen.is_rate_limited.store(true, SeqCst);

@@ -71,7 +71,9 @@ async fn deploy(database: &TestDatabase, schedule: Recurring, handler: &str) -> 
         .unwrap()
 }
 
-pub(crate) async fn a_tick_in_an_outage_runs_once(database: &TestDatabase) {
+pub(crate) async fn a_recurring_event_that_was_due_during_an_outage_runs_once(
+    database: &TestDatabase,
+) {
     let now: Timestamp = prepare(database).await;
     let yesterday: String = now.before(DAY).to_string();
     let (day, hour): (&str, &str) = (&yesterday[8..10], &yesterday[11..13]);
@@ -94,7 +96,9 @@ pub(crate) async fn a_tick_in_an_outage_runs_once(database: &TestDatabase) {
     assert_eq!(restarted.drain().await.unwrap(), 0);
 }
 
-pub(crate) async fn ticks_continue_after_a_check_a_year_ahead(database: &TestDatabase) {
+pub(crate) async fn recurring_events_continue_after_the_clock_was_a_year_ahead(
+    database: &TestDatabase,
+) {
     let now: Timestamp = prepare(database).await;
     check_at(database, now.after(365 * DAY), schedule("* * * * * *")).await;
     let bus: RelayBus = deploy(database, schedule("* * * * * *"), "write").await;

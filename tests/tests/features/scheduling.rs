@@ -107,7 +107,7 @@ async fn worker<F: Future<Output = Result> + Send + 'static>(
         .unwrap()
 }
 
-pub(crate) async fn priorities_go_first_and_tenants_take_turns(database: &TestDatabase) {
+pub(crate) async fn higher_priorities_run_first_and_tenants_alternate(database: &TestDatabase) {
     let sent = Sent::default();
     let bus = worker(database, 1, &sent, |_| async { Ok(()) }).await;
     publish(&bus, mails(Priority::Low, "low", 3)).await;
@@ -241,7 +241,7 @@ pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(database: 
     }
 }
 
-pub(crate) async fn limits_and_postponements_end_by_themselves_and_cost_no_attempt(
+pub(crate) async fn rate_limits_and_postponements_expire_and_count_no_attempt(
     database: &TestDatabase,
 ) {
     let (sent, seen) = (Sent::default(), Mutex::new(HashSet::<String>::new()));

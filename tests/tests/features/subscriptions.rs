@@ -80,7 +80,9 @@ async fn publish(bus: &RelayBus, number: u32) {
     }
 }
 
-pub(crate) async fn every_event_arrives_from_any_publisher(database: &TestDatabase) {
+pub(crate) async fn a_subscribed_handler_receives_events_from_publishers_that_lack_it(
+    database: &TestDatabase,
+) {
     let (ledger, audit) = (Handled::default(), Handled::default());
     let api = started(database, []).await;
     let old = started(database, [ledger.handler("ledger")]).await;
@@ -136,7 +138,9 @@ pub(crate) async fn start_waits_for_an_open_transaction(database: &TestDatabase)
 
 /// On MongoDB no snapshot can be this old, because `start` also waits for transactions that have only read.
 #[cfg(feature = "postgres")]
-pub(crate) async fn an_old_snapshot_sees_a_new_subscription(database: &TestDatabase) {
+pub(crate) async fn a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription(
+    database: &TestDatabase,
+) {
     use relaybus::store::{IsolationLevel, StoreTransaction, TransactionOptions};
 
     let (api, ledger) = (started(database, []).await, Handled::default());

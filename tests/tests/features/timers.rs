@@ -149,7 +149,7 @@ async fn order(bus: &RelayBus, number: usize) -> Vec<&'static str> {
     }
 }
 
-pub(crate) async fn a_cancel_and_a_firing_never_both_win(database: &TestDatabase) {
+pub(crate) async fn a_timer_is_never_both_cancelled_and_fired(database: &TestDatabase) {
     let (seen, broker): ([Seen; 2], _) = (Default::default(), InMemoryTransport::new("broker"));
     let service = |builder: RelayBusBuilder<Lossy>| {
         let route: Route = Route::to("broker", "orders")
@@ -232,7 +232,9 @@ async fn bus(database: &TestDatabase, seen: &Seen) -> RelayBus {
 
 /// Without its lock timeout, the firing holds the row while it waits for the key, and the server aborts the payment.
 #[cfg(feature = "postgres")]
-pub(crate) async fn a_firing_gives_way_to_a_payment_that_holds_its_key(database: &TestDatabase) {
+pub(crate) async fn a_firing_timer_yields_to_a_transaction_that_holds_its_key(
+    database: &TestDatabase,
+) {
     let seen: Seen = Seen::default();
     let bus: RelayBus = bus(database, &seen).await;
     for order in ["held", "free"] {

@@ -26,7 +26,7 @@ async fn stage() -> (tempfile::TempDir, Server, Stage) {
 }
 
 #[tokio::test]
-async fn others_go_on_with_what_a_killed_worker_held() {
+async fn other_workers_take_over_the_deliveries_of_a_killed_worker() {
     for survivors in [1, 3] {
         let (_folder, _server, stage) = stage().await;
         let killed = stage.worker("killed").await.unwrap();
@@ -42,7 +42,7 @@ async fn others_go_on_with_what_a_killed_worker_held() {
 }
 
 #[tokio::test]
-async fn a_worker_that_starts_again_goes_on_at_once() {
+async fn a_restarted_worker_does_not_wait_for_its_old_lease() {
     let (_folder, _server, stage) = stage().await;
     let killed = stage.worker("killed").await.unwrap();
     stage.occupy(&killed, LONG).await.unwrap();
@@ -54,7 +54,7 @@ async fn a_worker_that_starts_again_goes_on_at_once() {
 }
 
 #[tokio::test]
-async fn a_worker_that_stands_still_keeps_what_it_has() {
+async fn a_frozen_worker_keeps_its_deliveries() {
     let (_folder, _server, stage) = stage().await;
     let stopped = stage.worker("stopped").await.unwrap();
     stage
@@ -74,7 +74,7 @@ async fn a_worker_that_stands_still_keeps_what_it_has() {
 }
 
 #[tokio::test]
-async fn a_server_that_starts_again_lets_nobody_be_taken_over() {
+async fn a_server_restart_causes_no_takeover() {
     for fault in [Fault::Fast, Fault::Immediate, Fault::Backend] {
         let (_folder, server, stage) = stage().await;
         let worker = stage.worker("worker").await.unwrap();

@@ -20,7 +20,7 @@ async fn stage() -> Stage {
 }
 
 #[tokio::test]
-async fn others_go_on_with_what_a_killed_worker_held() {
+async fn other_workers_take_over_the_deliveries_of_a_killed_worker() {
     let stage = stage().await;
     let killed = stage.worker("killed").await.unwrap();
     stage.occupy(&killed, LONG).await.unwrap();
@@ -31,7 +31,7 @@ async fn others_go_on_with_what_a_killed_worker_held() {
 }
 
 #[tokio::test]
-async fn a_worker_that_starts_again_goes_on_at_once() {
+async fn a_restarted_worker_does_not_wait_for_its_old_lease() {
     let stage = stage().await;
     let killed = stage.worker("killed").await.unwrap();
     stage.occupy(&killed, LONG).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_worker_that_starts_again_goes_on_at_once() {
 }
 
 #[tokio::test]
-async fn a_worker_that_stands_still_keeps_what_it_has() {
+async fn a_frozen_worker_keeps_its_deliveries() {
     let stage = stage().await;
     let stopped = stage.worker("stopped").await.unwrap();
     stage

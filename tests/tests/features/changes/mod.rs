@@ -52,7 +52,7 @@ macro_rules! rows {
             use super::*;
 
             #[tokio::test(start_paused = true)]
-            async fn memory_in_every_order() {
+            async fn memory_loses_no_event_in_any_deployment_order() {
                 documented_order(&rows::$name(), TestDatabase::memory).await;
                 for (number, order) in orders().into_iter().enumerate() {
                     other_order(&rows::$name(), order, number % order.len()).await;
@@ -60,19 +60,19 @@ macro_rules! rows {
             }
 
             #[tokio::test]
-            async fn sqlite() {
+            async fn sqlite_loses_no_event_in_the_documented_order() {
                 documented_order(&rows::$name(), TestDatabase::sqlite).await;
             }
 
             #[cfg(feature = "postgres")]
             #[tokio::test]
-            async fn postgres() {
+            async fn postgres_loses_no_event_in_the_documented_order() {
                 documented_order(&rows::$name(), TestDatabase::postgres).await;
             }
 
             #[cfg(feature = "mongodb")]
             #[tokio::test]
-            async fn mongodb() {
+            async fn mongodb_loses_no_event_in_the_documented_order() {
                 documented_order(&rows::$name(), TestDatabase::mongodb).await;
             }
         })*
@@ -87,6 +87,6 @@ rows! {
 /// MongoDB takes long to start a bus, so the release gate runs its other rows.
 #[cfg(feature = "mongodb")]
 #[tokio::test]
-async fn euros_become_cents_on_mongodb() {
+async fn changing_the_meaning_of_a_field_loses_no_event_on_mongodb() {
     documented_order(&rows::change_the_meaning(), TestDatabase::mongodb).await;
 }

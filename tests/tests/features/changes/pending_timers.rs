@@ -159,23 +159,23 @@ impl Write for Log {
 }
 
 #[tokio::test]
-async fn memory() {
+async fn memory_fires_timers_after_their_handlers_change() {
     check(TestDatabase::memory).await;
 }
 
 #[tokio::test]
-async fn sqlite() {
+async fn sqlite_fires_timers_after_their_handlers_change() {
     check(TestDatabase::sqlite).await;
 }
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
-async fn postgres() {
+async fn postgres_fires_timers_after_their_handlers_change() {
     check(TestDatabase::postgres).await;
 }
 
 #[cfg(feature = "mongodb")]
 #[tokio::test]
-async fn mongodb() {
+async fn mongodb_fires_timers_after_their_handlers_change() {
     check(TestDatabase::mongodb).await;
 }
