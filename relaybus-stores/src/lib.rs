@@ -38,7 +38,7 @@ pub mod sqlite;
 mod sqlx_errors;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod statements;
-#[cfg(any(feature = "mongodb-any-bson", feature = "sqlite"))]
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod timer_errors;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod waking;

@@ -1,8 +1,9 @@
-//! The errors with which the SQLite and MongoDB stores reject a timer operation before they send anything.
+//! The errors with which the stores reject a timer operation before they send anything.
 
 use relaybus::{Error, Result};
 
 /// The name of `put_timer` in error messages, as in "could not set or cancel a timer".
+#[cfg(any(feature = "mongodb-any-bson", feature = "sqlite"))]
 pub(crate) const WRITING: &str = "set or cancel a timer";
 
 pub(crate) fn require_enabled(is_enabled: bool, store: &str) -> Result {
@@ -14,6 +15,7 @@ pub(crate) fn require_enabled(is_enabled: bool, store: &str) -> Result {
     )))
 }
 
+#[cfg(any(feature = "mongodb-any-bson", feature = "sqlite"))]
 pub(crate) fn no_transaction() -> Error {
     Error::TransactionRequired {
         message: format!(

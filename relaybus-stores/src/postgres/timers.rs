@@ -29,6 +29,7 @@ use super::encoding::args::Time;
 use super::encoding::decode::each_row;
 use super::inner::Inner;
 use crate::statements::Statement;
+use crate::timer_errors::require_enabled;
 
 const LISTING: &str = "list timers";
 /// Limits how long a server that has stopped responding can delay the timers.
@@ -55,7 +56,7 @@ impl Inner {
         mut handle: PgHandle<'_>,
         timer: &TimerWrite<'_>,
     ) -> Result<TimerFound> {
-        self.require_timers_enabled()?;
+        require_enabled(self.builder.timers, "postgres")?;
         if let Some(event) = timer.event {
             check(&AppendBatch::new(vec![event.clone()], timer.now))?;
         }
@@ -95,7 +96,7 @@ impl Inner {
         names: &[&str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        self.require_timers_enabled()?;
+        require_enabled(self.builder.timers, "postgres")?;
         let names = names.iter().map(|name| Some(Cow::Borrowed(*name)));
         let mut values = Values::one("names", PgValue::Texts(names.collect()));
         values.push("now", PgValue::Time(Some(now)));
@@ -162,7 +163,7 @@ impl Inner {
     /// Lists the timers that match `query`. The values are written into the SQL as literals, so the query takes one
     /// round trip even through a pooler, and is planned for the table's current size.
     pub(crate) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        self.require_timers_enabled()?;
+        require_enabled(self.builder.timers, "postgres")?;
         let (after_due, after_name): (String, &str) = match &query.after {
             Some((due_at, name)) => (Time::from(*due_at).to_string(), name),
             None => ("-infinity".to_owned(), ""),
@@ -192,14 +193,5 @@ impl Inner {
             let due_at: Timestamp = Time(row.try_get(1)?).into();
             Ok(StoredTimer::new(row.try_get(0)?, due_at, row.try_get(2)?))
         })
-    }
-
-    fn require_timers_enabled(&self) -> Result<()> {
-        if self.builder.timers {
-            return Ok(());
-        }
-        Err(Error::configuration(
-            "the postgres store has no timers: enable them with `timers(true)` on the store's builder",
-        ))
     }
 }

@@ -260,9 +260,8 @@ fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -
                     datalist id="handlers" { @for other in &overview.handlers { option value=(other.queue.handler) {} } }
                     button.btn { "Hand over…" }
                 }
-                @let discard = Action::Unsubscribe { handler: id.clone(), event_type: None, discard: true };
-                @if overview.needs.iter().any(|need| need.detail.contains(&discard.command())) {
-                    p.after { "Only if the handler was removed permanently: " a.btn.danger href=(request.to_plan(&discard)) { "Delete its deliveries…" } }
+                @if let Some(discard) = overview.needs.iter().filter(|need| need.concerns(view)).find_map(|need| need.discard.as_ref()) {
+                    p.after { "Only if the handler was removed permanently: " a.btn.danger href=(request.to_plan(discard)) { "Delete its deliveries…" } }
                 }
             }
         }

@@ -28,6 +28,10 @@ pub struct Need {
     /// The CLI command that the operator should run next. The command applies the suggested fix. If the problem should
     /// be investigated first, or if the fix can lose events, the command shows more detail instead.
     pub command: String,
+    /// Not public API. The action that deletes the handler's deliveries, if the handler may have been removed permanently.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub discard: Option<Action>,
 }
 
 /// The type of problem that a [`Need`] describes. The order of the variants has no meaning:

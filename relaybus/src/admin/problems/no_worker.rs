@@ -123,14 +123,16 @@ impl Admin {
                 time(seen_at, scene.now)
             );
         }
-        if self.subscription_store().is_ok() {
+        let discard = self.subscription_store().is_ok().then(|| unsubscribe(true));
+        if let Some(discard) = &discard {
             detail += &format!(
                 " Only if the handler was removed permanently, run `{}`, which deletes its deliveries.",
-                unsubscribe(true).command()
+                discard.command()
             );
         }
         let mut problem = Problem::of_handler(Cause::Removed, handler, headline, detail);
         problem.need.remedy = seen_at.map(|_| unsubscribe(false));
+        problem.need.discard = discard;
         Ok(problem)
     }
 }

@@ -125,6 +125,7 @@ impl Problem {
             detail,
             remedy: None,
             command: Command::new(command).0,
+            discard: None,
         };
         Self {
             cause,
