@@ -66,10 +66,7 @@ impl Listeners {
     /// Wakes the sessions that own lanes in `targets`, without calling the plain wake-up callbacks (`watchers`).
     /// Returns all registered sessions, woken or not, so that [`Self::wake`] can skip the callbacks of their buses.
     pub(crate) fn wake_sessions(&self, targets: &WakeTargets) -> Vec<Arc<Listener>> {
-        let sessions: Vec<_> = lock(&self.sessions)
-            .iter()
-            .filter_map(Weak::upgrade)
-            .collect();
+        let sessions = self.sessions();
         for session in &sessions {
             for (handler, hash, lanes) in lock(&session.lanes).iter() {
                 if targets.intersects(*hash, *lanes) {
@@ -78,6 +75,26 @@ impl Listeners {
             }
         }
         sessions
+    }
+
+    /// Returns those of `lanes` for which [`Self::wake`] would reach no session and no callback.
+    #[cfg(feature = "mongodb-any-bson")]
+    pub(crate) fn unwatched(&self, mut lanes: LaneSet) -> LaneSet {
+        let sessions = self.sessions();
+        let wakers = sessions.iter().map(|session| &session.waker);
+        if self.watchers.has_others(wakers) {
+            return LaneSet::default();
+        }
+        for session in &sessions {
+            for (_, _, own) in lock(&session.lanes).iter() {
+                lanes = lanes.without(*own);
+            }
+        }
+        lanes
+    }
+
+    fn sessions(&self) -> Vec<Arc<Listener>> {
+        Vec::from_iter(lock(&self.sessions).iter().filter_map(Weak::upgrade))
     }
 }
 

@@ -46,6 +46,7 @@ mod setup;
 mod sharded;
 mod silence;
 mod steps;
+mod stream_filter;
 mod subscriptions;
 mod takeover;
 #[path = "../shared/tenants.rs"]

@@ -12,7 +12,7 @@ use crate::proxy::Fault;
 
 const HISTORY_LOST: i32 = 286;
 
-async fn watch(store: &MongoStore) -> (Option<WatchGuard>, UnboundedReceiver<()>) {
+pub async fn watch(store: &MongoStore) -> (Option<WatchGuard>, UnboundedReceiver<()>) {
     let (wake, woken) = unbounded_channel();
     (
         store
@@ -23,7 +23,7 @@ async fn watch(store: &MongoStore) -> (Option<WatchGuard>, UnboundedReceiver<()>
     )
 }
 
-async fn next(woken: &mut UnboundedReceiver<()>) {
+pub async fn next(woken: &mut UnboundedReceiver<()>) {
     tokio::time::timeout(PATIENCE, woken.recv())
         .await
         .expect("a wake-up");
@@ -189,7 +189,6 @@ mod fleet {
         woken_fleet::a_worker_claims_from_the_lanes_that_it_takes(stores).await;
     }
 
-    /// Every process reads every change, so the count leaves out the streams' own commands.
     #[tokio::test]
     async fn an_event_costs_the_same_with_more_workers() {
         let cost = async |workers: usize| {
@@ -214,6 +213,8 @@ mod fleet {
                 "{workers} workers, {events} events: {} commands, and {streams} of change streams",
                 all.len() - streams
             );
+            // An idle stream also sends one every ten seconds.
+            assert!(streams <= 2 * events, "{streams}");
             all.len() - streams
         };
         let (few, many) = (cost(3).await, cost(if is_full() { 30 } else { 8 }).await);

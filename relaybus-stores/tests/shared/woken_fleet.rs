@@ -34,7 +34,7 @@ pub struct Steered<S> {
     /// The requested sweep claims nothing.
     is_blind: AtomicBool,
     is_resting: AtomicBool,
-    claims: AtomicUsize,
+    pub claims: AtomicUsize,
     /// The most handlers of one claim.
     widest: AtomicUsize,
     completed: AtomicUsize,
@@ -77,7 +77,7 @@ impl<S: EventStore> EventStore for Steered<S> {
 }
 
 pub struct Fleet<S: EventStore> {
-    buses: Vec<RelayBus<Steered<S>>>,
+    pub buses: Vec<RelayBus<Steered<S>>>,
     handlers: usize,
 }
 
@@ -99,7 +99,7 @@ impl<S: EventStore> Fleet<S> {
         fleet
     }
 
-    async fn join(&mut self, inner: S) {
+    pub async fn join(&mut self, inner: S) {
         let store = Steered {
             inner,
             sweeps: false.into(),
@@ -122,7 +122,7 @@ impl<S: EventStore> Fleet<S> {
         self.buses.push(bus);
     }
 
-    async fn sweep(&self, worker: usize) {
+    pub async fn sweep(&self, worker: usize) {
         let (bus, store) = (&self.buses[worker], self.buses[worker].store());
         store.sweeps.store(true, SeqCst);
         bus.wake();

@@ -51,6 +51,13 @@ impl Watchers {
         }
     }
 
+    /// Not public API. Whether [`wake_others`](Self::wake_others) would call a callback.
+    #[doc(hidden)]
+    pub fn has_others<'a>(&self, served: impl Iterator<Item = &'a SessionWaker> + Clone) -> bool {
+        let is_served = |wake: &WakeUp| served.clone().any(|one| Arc::ptr_eq(&one.replaces, wake));
+        self.lock().wakes.iter().any(|(_, wake)| !is_served(wake))
+    }
+
     /// Registers the callback `wake`. It stays registered until the returned guard is dropped.
     #[must_use = "dropping the guard ends the watch"]
     pub fn add(&self, wake: WakeUp) -> WatchGuard {

@@ -154,6 +154,10 @@ impl Inner {
             let owned = session.handlers.iter();
             listener.register_lanes(owned.map(|(id, own)| (id, own.buckets.active())));
             turn.wakes_by_name = self.wakeups.is_prompt();
+            // A worker that shuts down only loses buckets, which is not worth a new stream.
+            if !request.draining {
+                self.wakeups.update_filter();
+            }
         }
         session.was_interrupted = false;
         Ok(turn)

@@ -12,6 +12,7 @@
 //! | The write of new ids fails | It may have applied, so the pool keeps them. At worst, a takeover misses them. |
 //! | The worker was only stalled | Its transaction is aborted as a whole, as by an election. |
 //! | The last dispatcher has deleted its document | The pool empties, because a client's shutdown waits for all driver sessions. |
+//! | It could not delete its document | The pool stays until the store closes, because a takeover will kill the listed driver sessions. |
 //! | There is no dispatcher, or the pool is exhausted | The transaction uses an unlisted driver session. After a crash, it lasts until the server's limit, and a blocked writer warns. |
 
 use std::sync::Mutex;

@@ -15,22 +15,40 @@
 //!
 //! The stream watches only inserts, because watching updates would make the server inspect every completion. An admin
 //! action therefore announces itself by inserting a dummy document: see [`wake_up_document`].
+//!
+//! # The filter
+//!
+//! The server leaves out the buckets that no session of this store claims from. A filter cannot change, so the store
+//! replaces the stream when those buckets do.
+//!
+//! **Invariant:** the filter never costs a session or a callback a wake-up.
+//!
+//! | Case | Rule |
+//! | --- | --- |
+//! | A session gains a bucket, or a delivery commits between two streams | The new stream makes every session rescan. |
+//! | A write has no majority yet, so that rescan cannot see it | The new stream starts after the last write that has one. |
+//! | The buckets change while a stream opens | It finishes opening first, so that the driver can kill its cursor. |
+//! | A callback has no session, as for a direct caller of `watch` or a starting bus | The stream reports all buckets. |
+//! | An admin action | Its dummy document has no handler, and passes every filter. |
+//! | A sharded cluster | The stream reports all buckets, because replacing it involves every shard. |
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use mongodb::bson::{Document, RawDocumentBuf, doc, oid::ObjectId, rawdoc};
+use mongodb::bson::{Document, RawDocumentBuf, Timestamp, doc, oid::ObjectId, rawdoc};
 use mongodb::change_stream::ChangeStream;
 use mongodb::options::{ReadConcern, ReadPreference};
 use relaybus::__private::Escaped;
 use relaybus::store::{WakeUp, WatchGuard};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::connection::lock;
 use super::connection::server::{Server, TIMEOUT};
+use super::encoding::documents::BUCKETS;
 use super::error::{DriverError, timed_out};
 use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
+use crate::lanes::LaneSet;
 use crate::waking::{Listeners, WakeTargets};
 
 /// How long the server waits for changes before it responds to the change stream's request for more (`getMore`). An
@@ -56,6 +74,8 @@ pub(super) struct Wakeups {
     pub(super) listeners: Listeners,
     /// The task that reads the change stream. It is aborted when the last `WatchGuard` is dropped.
     listener: Mutex<Weak<StreamTask>>,
+    /// The buckets that the change stream should leave out.
+    ignored: watch::Sender<LaneSet>,
     is_listening: AtomicBool,
     is_stream_slow: AtomicBool,
     earliest_notified: Mutex<Vec<Weak<AtomicI64>>>,
@@ -73,6 +93,7 @@ impl Wakeups {
         let Some(server) = server else {
             return guard;
         };
+        self.update_filter();
         let (opened, is_open) = oneshot::channel();
         let listener = self.listener(server, opened);
         timeout(MAX_AWAIT_TIME, is_open).await;
@@ -117,6 +138,18 @@ impl Wakeups {
         self.is_listening.load(Ordering::Relaxed) && !self.is_stream_slow.load(Ordering::Relaxed)
     }
 
+    /// Replaces the change stream if the sessions and callbacks now need other buckets.
+    pub(super) fn update_filter(&self) {
+        // The channel's lock keeps an older result from overwriting a newer one.
+        self.ignored.send_if_modified(|ignored| {
+            let unwatched = match self.is_stream_slow.load(Ordering::Relaxed) {
+                true => LaneSet::default(),
+                false => self.listeners.unwatched((0..).take(BUCKETS).collect()),
+            };
+            std::mem::replace(ignored, unwatched) != unwatched
+        });
+    }
+
     pub(super) fn close(&self) {
         if let Some(listener) = lock(&self.listener).upgrade() {
             lock(&listener).take();
@@ -128,7 +161,7 @@ impl Wakeups {
         loop {
             let began = instant();
             let ended = tokio::select! {
-                ended = self.read_stream(&server, opened.take()) => Some(ended),
+                ended = self.read_streams(&server, opened.take()) => Some(ended),
                 () = self.detect_pool_exhaustion(&server) => None,
             };
             if self.is_listening.swap(false, Ordering::Relaxed)
@@ -166,16 +199,31 @@ impl Wakeups {
         }
     }
 
-    async fn read_stream(
+    async fn read_streams(
         &self,
         server: &Server,
+        mut opened: Option<oneshot::Sender<()>>,
+    ) -> Result<(), DriverError> {
+        let mut filter = self.ignored.subscribe();
+        loop {
+            let ignored = *filter.borrow_and_update();
+            let opening = timeout(TIMEOUT, open(server, ignored, opened.is_none()));
+            let stream = opening.await.ok_or_else(timed_out)??;
+            self.is_stream_slow
+                .store(server.is_sharded(), Ordering::Relaxed);
+            tokio::select! {
+                biased;
+                ended = self.read_stream(stream, opened.take()) => return ended,
+                _ = filter.changed() => {}
+            }
+        }
+    }
+
+    async fn read_stream(
+        &self,
+        mut stream: ChangeStream<Document>,
         opened: Option<oneshot::Sender<()>>,
     ) -> Result<(), DriverError> {
-        let mut stream = timeout(TIMEOUT, open(server))
-            .await
-            .ok_or_else(timed_out)??;
-        self.is_stream_slow
-            .store(server.is_sharded(), Ordering::Relaxed);
         self.is_listening.store(true, Ordering::Relaxed);
         // Deliveries may have been inserted while no stream was open, so wake all sessions. The wake-up is unnecessary
         // if `opened.send` succeeds: a starting dispatcher was then still waiting for the stream to open, and its first
@@ -242,18 +290,40 @@ pub(super) fn wake_up_document(id: ObjectId) -> RawDocumentBuf {
     rawdoc! { "_id": id, "l": 0 }
 }
 
-async fn open(server: &Server) -> Result<ChangeStream<Document>, DriverError> {
-    let due = doc! { "operationType": "insert", "fullDocument.l": { "$exists": true }, "fullDocument.y": { "$exists": false } };
+async fn open(
+    server: &Server,
+    ignored: LaneSet,
+    reopens: bool,
+) -> Result<ChangeStream<Document>, DriverError> {
+    let mut due = doc! { "operationType": "insert", "fullDocument.l": { "$exists": true }, "fullDocument.y": { "$exists": false } };
+    if !ignored.is_empty() {
+        let ignored = Vec::from_iter(ignored.lanes().map(i32::from));
+        due.extend(
+            doc! { "$or": [{ "fullDocument.l": { "$nin": ignored } }, { "fullDocument.h": null }] },
+        );
+    }
     let fields = doc! {
         "clusterTime": 1, "due": { "$ifNull": ["$fullDocument.u", "$fullDocument.d"] },
         "h": "$fullDocument.h", "l": "$fullDocument.l",
     };
-    let stream = server
+    let mut stream = server
         .outbox
         .watch()
         .pipeline([doc! { "$match": due }, doc! { "$project": fields }])
         .selection_criteria(ReadPreference::Primary.into())
         .read_concern(ReadConcern::majority())
         .max_await_time(MAX_AWAIT_TIME);
+    if reopens && let Some(start) = after_majority(&server.command(doc! { "hello": 1 }).await?) {
+        stream = stream.start_at_operation_time(start);
+    }
     Ok(stream.await?.with_type())
+}
+
+/// Returns the time just after the last write that a majority has. `mongos` does not report it.
+fn after_majority(hello: &Document) -> Option<Timestamp> {
+    let writes = hello.get_document("lastWrite").ok()?;
+    let majority = writes.get_document("majorityOpTime").ok()?;
+    let mut last = majority.get_timestamp("ts").ok()?;
+    last.increment = last.increment.saturating_add(1);
+    (last.time > 0).then_some(last)
 }
