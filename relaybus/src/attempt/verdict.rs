@@ -75,6 +75,8 @@ pub(crate) enum Trouble {
     RateLimited(RateLimit),
     /// The delivery needs another worker.
     Declined(Successor),
+    /// The handler's transaction kept conflicting with others.
+    Conflict,
 }
 
 /// The inputs to a decision. The clocks are functions, so that they are read only when needed.
@@ -154,9 +156,10 @@ impl Judge<'_> {
             },
             report: Some((failure.info, Some(wait))),
             attempt: claimed.attempts.saturating_add(1),
-            trouble: failure
-                .left_for
-                .map(|(successor, _)| Trouble::Declined(successor)),
+            trouble: match failure.left_for {
+                Some((successor, _)) => Some(Trouble::Declined(successor)),
+                None => (failure.fault == Some(StoreFault::Conflict)).then_some(Trouble::Conflict),
+            },
             is_requested: false,
         }
     }
@@ -383,7 +386,7 @@ mod tests {
                     Verdict::Release => "back",
                 };
                 let trouble = match judgement.trouble {
-                    None => "",
+                    None | Some(Trouble::Conflict) => "",
                     Some(Trouble::NoTransaction(_)) => ", claims wait",
                     Some(Trouble::LeaseLost) => ", lease lost",
                     Some(Trouble::RateLimited(_)) => ", rate limited",

@@ -39,6 +39,8 @@ pub(super) struct PendingFailure {
     pub(super) told_lost: bool,
     /// Whether the handler asked to wait, which is not a failure.
     pub(super) is_requested: bool,
+    /// Whether the attempt is not counted because its transaction conflicted with others.
+    pub(super) is_conflict: bool,
     /// Set if this worker left the delivery to another one.
     pub(super) left_to: Option<Successor>,
 }

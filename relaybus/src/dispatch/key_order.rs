@@ -279,6 +279,7 @@ impl DispatchLoop {
             repeated: false,
             told_lost: false,
             is_requested: false,
+            is_conflict: false,
             left_to: None,
         });
     }

@@ -126,6 +126,7 @@ impl DispatchLoop {
     /// Queues a failure until the store has settled it. `rest` holds the later deliveries of the same run.
     fn fail(&mut self, run: usize, claimed: Claimed, judgement: Judgement, rest: Vec<Lease>) {
         let told_lost = matches!(judgement.trouble, Some(Trouble::LeaseLost));
+        let is_conflict = matches!(judgement.trouble, Some(Trouble::Conflict));
         let (mut rate_limit, mut left_to) = (None, None);
         match judgement.trouble {
             Some(Trouble::RateLimited(limit)) => {
@@ -138,7 +139,7 @@ impl DispatchLoop {
                 self.decline(&claimed.lease);
                 left_to = Some(successor);
             }
-            None => {}
+            Some(Trouble::Conflict) | None => {}
         }
         let mut settlement = Settlement::new(claimed.lease, judgement.verdict);
         settlement.rest = rest;
@@ -152,6 +153,7 @@ impl DispatchLoop {
             repeated: false,
             told_lost,
             is_requested: judgement.is_requested,
+            is_conflict,
             left_to,
         });
     }

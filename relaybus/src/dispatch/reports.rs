@@ -13,6 +13,8 @@ use crate::store::Verdict;
 use crate::store::operate::ErrorId;
 
 const FAILING: &str = "deliveries are failing and will be retried";
+const CONFLICTING: &str = "the handler's transactions keep conflicting and will be retried: \
+    give events that write the same document or row the same key, or set `concurrency = 1`";
 
 pub(super) fn completed(engine: &Engine, attempt: AttemptInfo<'_>) {
     engine.delivery_finished(&attempt.event.id);
@@ -74,6 +76,11 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             );
         } else if failure.left_to == Some(Successor::OtherVersion) {
             log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "the delivery waits for a worker of another version: the attempt does not count toward the attempt limit");
+        } else if failure.is_conflict {
+            if spec.is_some_and(|spec| spec.health.conflict_warning.is_due(now)) {
+                log_attempt!(warn, attempt, "{CONFLICTING}");
+            }
+            log_attempt!(debug, attempt, ?delay, error = %Escaped(&error.message), "retry scheduled");
         } else if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {
             log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "attempt failed because of a database error and does not count toward the attempt limit: retry scheduled");
         } else if spec.is_some_and(|spec| spec.health.warns_of_retry(attempt.number, delay, now)) {

@@ -38,6 +38,7 @@ pub(crate) struct HandlerHealth {
     is_well: AtomicBool,
     streak: Mutex<Streak>,
     pub(crate) warning: RepeatedWarning,
+    pub(crate) conflict_warning: RepeatedWarning,
 }
 
 /// Another running worker on which the handler is not failing.

@@ -13,8 +13,8 @@ use relaybus::{
 use tokio::sync::Semaphore;
 
 use crate::kit::{
-    Fault, Placed, Probe, Seen, builder, deliveries, limited, memory, ms, pass, placed, secs, soon,
-    start_time,
+    Fault, Logged, Placed, Probe, Seen, builder, deliveries, limited, memory, ms, pass, placed,
+    secs, soon, start_time,
 };
 
 /// A handler that writes its event's number in its transaction and then does what `then` says
@@ -178,6 +178,29 @@ async fn a_conflict_that_never_ends_is_charged_in_the_end() {
     let record = deliveries(&bus).await.remove(0);
     assert_eq!((record.status, record.attempts), (DeliveryStatus::Dead, 1));
     assert_eq!((runs.count(), rows.count()), (11 * 10, 0));
+    bus.stop().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn conflicts_log_one_short_warning_per_minute_that_names_the_remedy() {
+    let logged = Logged::capture();
+    let conflicts = |_: u32| -> BoxFuture<'static, Result> {
+        let source = Some("details ".repeat(200).into());
+        Box::pin(async { Err(Error::SerializationFailure { source }) })
+    };
+    let handler = writing(&Seen::default(), conflicts);
+    let bus = memory().handler(handler).build().unwrap();
+    bus.start().await.unwrap();
+    for key in ["a", "b", "c"] {
+        bus.publish_detached(placed(key, 1)).await.unwrap();
+    }
+    for expected in [1, 2] {
+        pass(secs(55)).await;
+        let lines = logged.with("event_id");
+        assert_eq!(lines.len(), expected, "{lines:?}");
+        assert_eq!(lines, logged.with("`concurrency = 1`"));
+        assert!(lines.iter().all(|line| line.len() < 400), "{lines:?}");
+    }
     bus.stop().await.unwrap();
 }
 
