@@ -1,8 +1,10 @@
 //! The group `mongodb-headline`: relaybus and a hand-written outbox, both with a majority write concern.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use futures_util::TryStreamExt as _;
+use futures_util::future::try_join_all;
 use mongodb::bson::{Document, doc};
 use mongodb::options::{ClientOptions, ReturnDocument, WriteConcern};
 use mongodb::{Client, ClientSession, Collection, Database};
@@ -36,7 +38,10 @@ const HOT_KEY_ATTEMPTS: u32 = 1_000;
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Relaybus(HandlerForm),
-    HandWritten,
+    HandWritten {
+        relays: usize,
+        per_transaction: usize,
+    },
     /// Hand-written publishers that number the events of each key with a counter document.
     LockingPublishers,
 }
@@ -55,6 +60,20 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         ],
     },
     &Contender {
+        name: "hand-written-single",
+        kind: Kind::HandWritten {
+            relays: 10,
+            per_transaction: 1,
+        },
+        publish: &[],
+        handle: &[
+            (Unique, 1_200),
+            (UniqueLatency, 500),
+            (HotKey, 250),
+            (RoundTrips, 600),
+        ],
+    },
+    &Contender {
         name: "hand-written-locked",
         kind: Kind::LockingPublishers,
         publish: &[(HotKey, 600)],
@@ -62,7 +81,10 @@ const CONTENDERS: &[&Contender<Kind>] = &[
     },
     &Contender {
         name: "hand-written",
-        kind: Kind::HandWritten,
+        kind: Kind::HandWritten {
+            relays: 1,
+            per_transaction: RELAY_BATCH,
+        },
         publish: &[(Unique, 1_000)],
         handle: &[
             (Unique, 1_500),
@@ -149,7 +171,10 @@ async fn measure(
     let database: Database = connect(&link.url).await?;
     let measured: Measurement = match kind {
         Kind::Relaybus(form) => relaybus(&database, &link, form, direct, cell).await?,
-        Kind::HandWritten => hand_written(&database, &link, direct, cell).await?,
+        Kind::HandWritten {
+            relays,
+            per_transaction,
+        } => hand_written(&database, &link, direct, cell, relays, per_transaction).await?,
         Kind::LockingPublishers => locking_publishers(&database, cell).await?,
     };
     database.client().clone().shutdown().immediate(true).await;
@@ -270,6 +295,8 @@ async fn hand_written(
     link: &Link,
     reader: &mut Database,
     cell: Cell,
+    relays: usize,
+    per_transaction: usize,
 ) -> Result<Measurement, BoxError> {
     let database: Database = database.clone();
     if cell.phase == Phase::Publish {
@@ -288,8 +315,14 @@ async fn hand_written(
     }
     link.take_round_trips();
     let watch = Watch::machine();
-    let relay = async { tokio::spawn(relay(database)).await? };
-    let (effort, ()) = tokio::try_join!(drain::wait(reader, cell, watch), relay)?;
+    // A hot key gets one relay, which keeps its order. Otherwise each event has its own key.
+    let share = cell.events.div_ceil(relays.min(cell.keys()));
+    let relays = (0..cell.events).step_by(share).map(|first| {
+        let ids = first as i64..(first + share) as i64;
+        let task = tokio::spawn(relay(database.clone(), ids, per_transaction));
+        async { task.await? }
+    });
+    let (effort, _) = tokio::try_join!(drain::wait(reader, cell, watch), try_join_all(relays))?;
     Ok(Measurement {
         effort,
         round_trips: link.take_round_trips(),
@@ -308,29 +341,35 @@ async fn publish_by_hand(database: Database, order: Order) -> Result<(), BoxErro
     Ok(session.commit_transaction().await?)
 }
 
-/// Handles the outbox in transactions of [`RELAY_BATCH`] events until it is empty.
-async fn relay(database: Database) -> Result<(), BoxError> {
+/// Handles the events with these ids, and reads [`RELAY_BATCH`] of them at a time.
+async fn relay(
+    database: Database,
+    ids: Range<i64>,
+    per_transaction: usize,
+) -> Result<(), BoxError> {
     let outbox: Collection<OutboxEntry> = database.collection(OUTBOX);
     let mut session: ClientSession = database.client().start_session().await?;
     loop {
         let oldest = outbox
-            .find(doc! {})
+            .find(doc! { "_id": { "$gte": ids.start, "$lt": ids.end } })
             .sort(doc! { "_id": 1 })
             .limit(RELAY_BATCH as i64);
         let entries: Vec<OutboxEntry> = oldest.await?.try_collect().await?;
         if entries.is_empty() {
             return Ok(());
         }
-        session.start_transaction().await?;
-        for entry in &entries {
-            add_one(&database, &entry.order, &mut session).await?;
+        for entries in entries.chunks(per_transaction) {
+            session.start_transaction().await?;
+            for entry in entries {
+                add_one(&database, &entry.order, &mut session).await?;
+            }
+            let ids: Vec<i64> = entries.iter().map(|entry| entry.id).collect();
+            outbox
+                .delete_many(doc! { "_id": { "$in": ids } })
+                .session(&mut session)
+                .await?;
+            session.commit_transaction().await?;
         }
-        let ids: Vec<i64> = entries.iter().map(|entry| entry.id).collect();
-        outbox
-            .delete_many(doc! { "_id": { "$in": ids } })
-            .session(&mut session)
-            .await?;
-        session.commit_transaction().await?;
     }
 }
 
