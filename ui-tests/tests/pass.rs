@@ -16,6 +16,9 @@ macro_rules! cases {
     };
 }
 cases! {
+    "advice/pass/events.rs" advice_events,
+    "advice/pass/handlers.rs" advice_handlers,
+    "advice/pass/transactions.rs" advice_transactions,
     "catalog/pass/aliases_and_reexports.rs" catalog_aliases_and_reexports,
     "catalog/pass/cfg.rs" catalog_cfg,
     "catalog/pass/clippy.rs" catalog_clippy,

@@ -22,3 +22,45 @@ fn a_library_describes_its_catalogs() {
         "parcel"
     );
 }
+
+/// The forms that compile errors advise, for a catalog from another crate.
+mod foreign_catalog {
+    use bus::catalog::HandlerResult;
+    use bus::{catalog, consumer, consumers, handlers};
+    use bus::{Envelope, HandlerContext, MemoryStore, RelayBus};
+    use relaybus_ui_renamed::{ParcelEvents, ParcelEventsHandlers, ParcelSent};
+
+    #[catalog(of = ParcelEvents, crate = bus)]
+    enum Departures {
+        ParcelSent(ParcelSent),
+    }
+
+    #[consumer(ParcelSent, crate = bus)]
+    async fn on_parcel_sent(_: ParcelSent) {}
+
+    bus::module! { name: tracking, consumes: [ParcelEvents], handlers: [on_parcel_sent] }
+
+    struct Mailer;
+
+    #[consumers(ParcelEvents, crate = bus)]
+    impl ParcelEventsHandlers for Mailer {
+        async fn on_parcel_sent(
+            &self,
+            _: &Envelope<ParcelSent>,
+            _: &HandlerContext,
+        ) -> HandlerResult {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn it_has_local_handlers_and_subsets() {
+        RelayBus::builder(MemoryStore::new())
+            .module::<tracking>()
+            .provide(Mailer)
+            .handlers(handlers![Mailer])
+            .catalog(bus::consume::<ParcelEvents>().only::<Departures>())
+            .build()
+            .unwrap();
+    }
+}

@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod error_types;
 mod levels;
 
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -25,4 +25,8 @@ struct OrderCancelled {
 #[event("order.returned.v1", key = |a, b| a)]
 struct OrderReturned {}
 
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.paid.v1", key = order().id)]
+struct OrderPaid {}
+
 fn main() {}

@@ -15,6 +15,7 @@ enum Orders {
 
 fn publish(bus: &RelayBus<MemoryStore>, tx: &mut MemoryTransaction) {
     let _ = bus.for_catalog::<Orders>().publish(tx, Orders::Placed(OrderPlaced {}));
+    let _ = bus.publish(tx, Orders::Placed(OrderPlaced {}));
 }
 
 fn main() {}
