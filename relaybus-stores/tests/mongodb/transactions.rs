@@ -386,6 +386,43 @@ async fn the_attribute_retries_until_every_request_on_a_busy_key_has_committed()
     assert_eq!(bus.statistics().await.unwrap().pending, 50);
 }
 
+/// Adds a book. In the first run, another writer changes the document after the snapshot.
+#[relaybus::transaction(isolation = "repeatable read")]
+async fn add_book(
+    tx: &mut ClientSession,
+    store: &MongoStore,
+    runs: &AtomicU32,
+) -> anyhow::Result<()> {
+    let books = collection(store, "books");
+    let add = || books.update_one(doc! {}, doc! { "$inc": { "n": 1 } });
+    books.find_one(doc! {}).session(&mut *tx).await?;
+    if runs.fetch_add(1, Ordering::SeqCst) == 0 {
+        add().await?;
+    }
+    add().session(tx).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_write_conflict_inside_anyhow_retries_the_transaction() {
+    let place = Place::new();
+    let store = place.store().await;
+    let bus = bus(&store, Duration::from_secs(60)).await;
+    let (books, runs) = (collection(&store, "books"), AtomicU32::new(0));
+    books.insert_one(doc! { "n": 0 }).await.unwrap();
+    add_book(&bus, &store, &runs).await.unwrap();
+    assert_eq!(runs.swap(0, Ordering::SeqCst), 2);
+
+    let join = async |tx: &mut MongoTransaction| -> Result<(), BoxError> {
+        Ok(add_book(&mut **tx, &store, &runs).await?)
+    };
+    bus.transaction_at(IsolationLevel::RepeatableRead, 3, join)
+        .await
+        .unwrap();
+    assert_eq!(runs.into_inner(), 2);
+    assert_eq!(books.count_documents(doc! { "n": 4 }).await.unwrap(), 1);
+}
+
 #[tokio::test]
 async fn the_store_classifies_driver_errors_inside_anyhow() {
     use relaybus::store::StoreFault;

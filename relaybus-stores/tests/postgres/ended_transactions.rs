@@ -355,6 +355,23 @@ async fn count(
     pool: &sqlx::PgPool,
     runs: &AtomicU32,
 ) -> Result<(), AppError> {
+    Ok(overtaken_count(tx, pool, runs).await?)
+}
+
+#[relaybus::transaction(isolation = "serializable", attempts = 3)]
+async fn count_with_anyhow(
+    tx: &mut PgConnection,
+    pool: &sqlx::PgPool,
+    runs: &AtomicU32,
+) -> anyhow::Result<()> {
+    Ok(overtaken_count(tx, pool, runs).await?)
+}
+
+async fn overtaken_count(
+    tx: &mut PgConnection,
+    pool: &sqlx::PgPool,
+    runs: &AtomicU32,
+) -> sqlx::Result<()> {
     let read = "SELECT n FROM counters WHERE id = 2";
     let n: i32 = sqlx::query_scalar(read).fetch_one(&mut *tx).await?;
     if runs.fetch_add(1, Ordering::SeqCst) == 0 {
@@ -383,13 +400,15 @@ async fn a_serialization_failure_in_an_application_query_retries_the_transaction
         assert_eq!(runs, 2, "{level:?}, a boxed error");
     }
     let (bus, runs) = (bus(&store, 1, &Arc::default()), AtomicU32::new(0));
+    count_with_anyhow(&bus, store.pool(), &runs).await.unwrap();
+    assert_eq!(runs.swap(0, Ordering::SeqCst), 2);
     count(&bus, store.pool(), &runs).await.unwrap();
     assert_eq!(
         (
             runs.into_inner(),
             number(&store, "SELECT n::bigint FROM counters WHERE id = 2").await
         ),
-        (2, 2)
+        (2, 4)
     );
     assert_eq!(
         number(&store, "SELECT n::bigint FROM counters WHERE id = 1").await,
