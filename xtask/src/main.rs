@@ -13,6 +13,7 @@ mod child;
 mod cpu;
 mod features;
 mod fuzz;
+mod generated_code;
 mod leftovers;
 mod licences;
 mod new_user;
@@ -47,7 +48,7 @@ usage: cargo xtask <command>
   compatibility               the same as release
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
-  new-user                    checks the README's program outside the workspace, with the newest dependencies
+  new-user                    checks the README's program with the newest dependencies, and the code that a service generates
   licences                    licence and origin of every dependency
   packages [--build]          what a registry would get: the archives of all published packages
   services up|down|status     the servers that tests talk to: all, or those whose names follow

@@ -1,4 +1,5 @@
-//! `cargo xtask new-user`: checks the README's program the way a new user builds it.
+//! `cargo xtask new-user`: checks the README's program the way a new user builds it, and the amount of code that a
+//! service generates.
 //!
 //! The project lives outside the workspace and has no lock file, so Cargo resolves the newest
 //! version of every dependency. Warnings are errors, because a dependency's macros can cause
@@ -10,7 +11,7 @@ use std::path::Path;
 
 use relaybus_servers::Folder;
 
-use crate::{Outcome, child, workspace};
+use crate::{Outcome, child, generated_code, workspace};
 
 /// The start of the manifest. The README supplies the dependencies.
 const PACKAGE: &str = r#"[package]
@@ -28,12 +29,25 @@ debug = false
 
 "#;
 
+/// Runs both checks.
+///
+/// # Errors
+///
+/// When one of them fails.
+pub(crate) fn run() -> Outcome {
+    Ok(format!(
+        "{}, and {}",
+        generated_code::check()?,
+        check_readme()?
+    ))
+}
+
 /// Runs `cargo check` on the README's Rust blocks as one program, with its TOML block as dependencies.
 ///
 /// # Errors
 ///
 /// When the README lacks one of the blocks, or the program has an error or a warning.
-pub(crate) fn run() -> Outcome {
+fn check_readme() -> Outcome {
     let readme = fs::read_to_string(workspace::root().join("README.md"))?;
     let project = Folder::new("new-user")?;
     let manifest = project.path().join("Cargo.toml");

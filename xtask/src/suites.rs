@@ -151,6 +151,11 @@ pub(crate) fn build() -> Result<Command, Box<dyn Error>> {
     Ok(command)
 }
 
+/// The command that builds one test target of the full suite.
+pub(crate) fn build_one(target: &str) -> Command {
+    Suite::new(target, &["--no-run", "--test", target]).command
+}
+
 /// The suites of the full suite.
 pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
     let metadata: Value = workspace::metadata(&["--no-deps"])?;

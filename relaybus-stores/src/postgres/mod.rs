@@ -394,11 +394,8 @@ impl EventStore for PostgresStore {
 
     async fn require_revision(&self, feature: &'static str) -> Result<()> {
         self.with_address(outlined!(self.inner.require_additions(feature)).await)?;
-        if outlined!(crate::revision::all_sessions_are_current(self, || self
-            .inner
-            .session_revisions()))
-        .await?
-        {
+        let read = || self.inner.session_revisions();
+        if outlined!(crate::revision::all_sessions_are_current(self, read)).await? {
             return Ok(());
         }
         let recorded = self.inner.session_revisions();

@@ -54,3 +54,4 @@ mod timer_rules;
 mod timers;
 mod upgrade;
 mod workers;
+mod wrappers;

@@ -12,8 +12,8 @@ use crate::catalog::{check_routes, declare_wire_types};
 use crate::clock::SystemClock;
 use crate::dispatch::{ProcessDispatchers, Shared};
 use crate::engine::{
-    Engine, Given, Handlers, RetainPayloads, StoreAnswers, StoreTime, Surroundings, assemble,
-    is_left_out, unknown_names,
+    BusOptions, Engine, Given, Handlers, RetainPayloads, StoreAnswers, StoreTime, Surroundings,
+    assemble, is_left_out, unknown_names,
 };
 use crate::error::{Error, Result};
 use crate::event::EventIds;
@@ -82,11 +82,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             )));
         }
         faults.extend(unknown_names(&options.left_out));
-        let (given, refused): (Vec<_>, Vec<_>) = std::mem::take(&mut self.given)
-            .into_iter()
-            .partition(Result::is_ok);
-        self.given = given;
-        faults.extend(refused.into_iter().filter_map(Result::err));
+        take_rejected(&mut self.given, &mut faults);
         faults
     }
 
@@ -109,12 +105,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             durable_subscriptions: self.options.durable_subscriptions,
             scheduling: self.store.capabilities().scheduling,
         };
-        let left_out = &self.options.left_out;
-        let given: Vec<Given> = std::mem::take(&mut self.given)
-            .into_iter()
-            .flatten()
-            .filter(|handler| !is_left_out(left_out, &handler.id))
-            .collect();
+        let given = selected(std::mem::take(&mut self.given), &self.options);
         assemble(given, &self.routes, &around)
     }
 
@@ -178,6 +169,25 @@ impl<S: EventStore> RelayBusBuilder<S> {
             store,
         }
     }
+}
+
+/// Moves the errors among `given` to `faults`.
+fn take_rejected(given: &mut Vec<Result<Given>>, faults: &mut Vec<Error>) {
+    for handler in std::mem::take(given) {
+        match handler {
+            Ok(handler) => given.push(Ok(handler)),
+            Err(error) => faults.push(error),
+        }
+    }
+}
+
+/// The handlers that the options do not leave out.
+fn selected(given: Vec<Result<Given>>, options: &BusOptions) -> Vec<Given> {
+    given
+        .into_iter()
+        .flatten()
+        .filter(|handler| !is_left_out(&options.left_out, &handler.id))
+        .collect()
 }
 
 /// What gives handlers the bus, by its store's type and without it.

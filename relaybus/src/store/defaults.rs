@@ -2,9 +2,12 @@
 //!
 //! The counts are exact, because these methods promise exact results. Callers that can use a bounded count call
 //! [`AdminStore::queues`] themselves.
+//!
+//! The futures are boxed here, so that they are compiled once instead of in the crate of each store.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use futures_util::future::BoxFuture;
 use serde_json::json;
 
 use super::admin::{DeliveryId, DeliveryStatus, HandlerBacklog, Requeued, Statistics};
@@ -34,61 +37,70 @@ pub(super) fn required<'a>(
 }
 
 /// Counts all deliveries except the completed ones.
-pub(super) async fn statistics(admin: &dyn AdminStore, now: Timestamp) -> Result<Statistics> {
-    let queues = admin.queues(Counting::Exact, now).await?;
-    let mut statistics = Statistics::default();
-    for queue in &queues {
-        statistics.pending += (queue.waiting + queue.later).number();
-        statistics.processing += queue.processing;
-        statistics.dead += queue.dead.number();
-    }
-    statistics.oldest_due_at = queues.iter().filter_map(|queue| queue.oldest_due_at).min();
-    Ok(statistics)
-}
-
-pub(super) async fn backlog(admin: &dyn AdminStore) -> Result<Vec<HandlerBacklog>> {
-    // The time only divides the pending deliveries into two counts, which are added again.
-    let queues = admin.queues(Counting::Exact, Timestamp::EPOCH).await?;
-    let mut backlog: Vec<HandlerBacklog> = queues
-        .into_iter()
-        .map(|queue| HandlerBacklog {
-            unfinished: (queue.waiting + queue.later).number() + queue.processing,
-            handler: queue.handler,
-        })
-        .filter(|backlog| backlog.unfinished > 0)
-        .collect();
-    backlog.sort_unstable_by(|one, other| one.handler.cmp(&other.handler));
-    Ok(backlog)
-}
-
-pub(super) async fn requeue(
+pub(super) fn statistics(
     admin: &dyn AdminStore,
-    ids: &[DeliveryId],
     now: Timestamp,
-) -> Result<Vec<Requeued>> {
-    let mut results: HashMap<DeliveryId, Requeued> = HashMap::new();
-    let mut dead: BTreeMap<HandlerId, Vec<Delivery>> = BTreeMap::new();
-    for delivery in locate(admin, ids).await? {
-        if delivery.status == DeliveryStatus::Dead {
-            let handler = delivery.id.handler().clone();
-            dead.entry(handler).or_default().push(delivery);
-        } else {
-            results.insert(delivery.id, Requeued::NotDead);
+) -> BoxFuture<'_, Result<Statistics>> {
+    Box::pin(async move {
+        let queues = admin.queues(Counting::Exact, now).await?;
+        let mut statistics = Statistics::default();
+        for queue in &queues {
+            statistics.pending += (queue.waiting + queue.later).number();
+            statistics.processing += queue.processing;
+            statistics.dead += queue.dead.number();
         }
-    }
-    for (handler, mut letters) in dead {
-        // A worker may claim between two batches, so the earlier events of a key go first.
-        letters.sort_by_key(|letter| letter.position);
-        for batch in letters.chunks(MAX_BATCH) {
-            results.extend(requeue_batch(admin, &handler, batch, now).await?);
+        statistics.oldest_due_at = queues.iter().filter_map(|queue| queue.oldest_due_at).min();
+        Ok(statistics)
+    })
+}
+
+pub(super) fn backlog(admin: &dyn AdminStore) -> BoxFuture<'_, Result<Vec<HandlerBacklog>>> {
+    Box::pin(async move {
+        // The time only divides the pending deliveries into two counts, which are added again.
+        let queues = admin.queues(Counting::Exact, Timestamp::EPOCH).await?;
+        let mut backlog: Vec<HandlerBacklog> = queues
+            .into_iter()
+            .map(|queue| HandlerBacklog {
+                unfinished: (queue.waiting + queue.later).number() + queue.processing,
+                handler: queue.handler,
+            })
+            .filter(|backlog| backlog.unfinished > 0)
+            .collect();
+        backlog.sort_unstable_by(|one, other| one.handler.cmp(&other.handler));
+        Ok(backlog)
+    })
+}
+
+pub(super) fn requeue<'a>(
+    admin: &'a dyn AdminStore,
+    ids: &'a [DeliveryId],
+    now: Timestamp,
+) -> BoxFuture<'a, Result<Vec<Requeued>>> {
+    Box::pin(async move {
+        let mut results: HashMap<DeliveryId, Requeued> = HashMap::new();
+        let mut dead: BTreeMap<HandlerId, Vec<Delivery>> = BTreeMap::new();
+        for delivery in locate(admin, ids).await? {
+            if delivery.status == DeliveryStatus::Dead {
+                let handler = delivery.id.handler().clone();
+                dead.entry(handler).or_default().push(delivery);
+            } else {
+                results.insert(delivery.id, Requeued::NotDead);
+            }
         }
-    }
-    // An id that is listed twice is requeued once.
-    let result_of = |id: &DeliveryId| match results.get_mut(id) {
-        Some(result) => std::mem::replace(result, Requeued::NotDead),
-        None => Requeued::Unknown,
-    };
-    Ok(ids.iter().map(result_of).collect())
+        for (handler, mut letters) in dead {
+            // A worker may claim between two batches, so the earlier events of a key go first.
+            letters.sort_by_key(|letter| letter.position);
+            for batch in letters.chunks(MAX_BATCH) {
+                results.extend(requeue_batch(admin, &handler, batch, now).await?);
+            }
+        }
+        // An id that is listed twice is requeued once.
+        let result_of = |id: &DeliveryId| match results.get_mut(id) {
+            Some(result) => std::mem::replace(result, Requeued::NotDead),
+            None => Requeued::Unknown,
+        };
+        Ok(ids.iter().map(result_of).collect())
+    })
 }
 
 /// Returns those of the deliveries that are unfinished or dead-lettered, each once.

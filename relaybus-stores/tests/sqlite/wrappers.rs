@@ -1,0 +1,76 @@
+//! The bus calls a store's wrapper, although the code for the store itself is compiled in advance.
+
+use std::sync::Mutex;
+
+use relaybus::store::{EventStore, forward_store};
+use relaybus::{Event, RelayBus, Result, consumer, handlers};
+use relaybus_stores::sqlite::{Sqlite, SqliteSession, SqliteStore, SqliteTransaction};
+
+use crate::kit::Fixture;
+
+struct Recording {
+    inner: SqliteStore,
+    calls: Mutex<Vec<&'static str>>,
+}
+
+impl Recording {
+    async fn record<T>(
+        &self,
+        operation: &'static str,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        self.calls.lock().unwrap().push(operation);
+        work.await
+    }
+
+    #[track_caller]
+    fn assert_called(&self, operations: &[&str]) {
+        let calls = std::mem::take(&mut *self.calls.lock().unwrap());
+        for operation in operations {
+            assert!(calls.contains(operation), "no {operation} in {calls:?}");
+        }
+    }
+}
+
+impl EventStore for Recording {
+    type Family = Sqlite;
+    type Transaction = SqliteTransaction;
+    type Session = SqliteSession;
+
+    forward_store!(inner, through record);
+}
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("wrapper.tested.v1")]
+struct Tested {}
+
+#[consumer(Tested, id = "wrapper.handle", transactional)]
+async fn handle(_: Tested, _: &mut SqliteTransaction) {}
+
+#[tokio::test]
+async fn publishers_and_the_dispatcher_go_through_a_wrapper() {
+    let fixture = Fixture::new().await;
+    let store = Recording {
+        inner: fixture.store.clone(),
+        calls: Mutex::default(),
+    };
+    let bus = RelayBus::builder(store)
+        .handlers(handlers![handle])
+        .build()
+        .unwrap();
+
+    bus.transaction(async |tx| bus.publish(tx, Tested {}).await)
+        .await
+        .unwrap();
+    bus.store().assert_called(&["begin", "append"]);
+
+    bus.any().publish_detached(Tested {}).await.unwrap();
+    bus.store().assert_called(&["append_alone"]);
+
+    assert_eq!(bus.drain().await.unwrap(), 2);
+    bus.store().assert_called(&["turn", "begin", "complete_in"]);
+
+    bus.start().await.unwrap();
+    bus.stop().await.unwrap();
+    bus.store().assert_called(&["setup", "close"]);
+}
