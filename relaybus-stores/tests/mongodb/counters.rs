@@ -230,6 +230,44 @@ async fn a_key_that_a_long_walk_has_passed_does_not_wait_for_its_end() {
 }
 
 #[tokio::test]
+async fn reads_per_event_stay_flat_at_ten_times_the_backlog_of_keys() {
+    for events in [600, 6_000] {
+        let place = Place::new();
+        let store = place.store().await;
+        append(&*store, with_own_keys(events), at(0)).await;
+        let mut worker = Worker::open(&store, &["h"], at(1)).await;
+        let (mut done, mut read) = (Vec::new(), 0);
+        for cycle in 0..events / 200 {
+            let claim = turn(&mut worker, &done, cycle % 2 == 0);
+            let (claimed, examined) = profiled(store.db(), claim).await;
+            assert!(!claimed.runs.is_empty());
+            (done, read) = (completions(&claimed), read + examined as usize);
+        }
+        println!("{events} events: {read} read");
+        assert!(read <= 4 * events, "{read} for {events} events");
+    }
+}
+
+#[tokio::test]
+async fn a_walk_skips_the_followers_that_the_window_did_not_show() {
+    let place = Place::new();
+    let store = place.store().await;
+    let blocked = with_own_keys(300).map(|one| one.due(at(900)));
+    append(&*store, blocked.chain(with_own_keys(300)), at(0)).await;
+    append(&*store, [event("head").key("hot").due(at(900))], at(0)).await;
+    let followers = fresh(1_000).map(|one| one.key("hot"));
+    append(&*store, followers.chain([event("free").key("z")]), at(1)).await;
+    let mut worker = Worker::open(&store, &["h"], at(1)).await;
+    let mut runs = 0;
+    for _ in 0..3 {
+        runs += worker.turn(&[], 500, 1, at(10)).await.unwrap().runs.len();
+    }
+    assert_eq!(runs, 1);
+    let (_, examined) = examined(&mut worker).await;
+    assert!(examined < 1_500, "{examined}");
+}
+
+#[tokio::test]
 async fn a_requeue_by_id_costs_a_few_statements_per_page() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;

@@ -172,8 +172,8 @@ impl Inner {
             if let Some(SessionHandler { scanner, .. }) = session.handlers.get_mut(id)
                 && (limits.sweeps || scanner.needs_keys(limits.runs_of(id)))
             {
-                let cursor = scanner.head_cursor.as_ref();
-                head_scans.extend(cursor.map(|after| (id, self.heads_query(id, after))));
+                let (cursor, skips) = (scanner.head_cursor.as_ref(), scanner.has_followers);
+                head_scans.extend(cursor.map(|after| (id, self.heads_query(id, after, skips))));
             }
         }
         let (scanning, pages): (Vec<_>, _) = head_scans.into_iter().unzip();
@@ -184,7 +184,9 @@ impl Inner {
             .filter(|(id, _)| scanning.contains(id))
         {
             let heads = of_handler(&heads, id);
-            if heads.len() == PAGE && !heads.is_sorted_by_key(|head| head.key.as_str()) {
+            let is_full = heads.iter().map(|head| head.rows).sum::<usize>() == PAGE;
+            let skips = handler.scanner.has_followers;
+            if is_full && skips && !heads.is_sorted_by_key(|head| head.key.as_str()) {
                 // The query has no final sort, and relies on the server returning the keys in index order. This page is
                 // unsorted, so it may be an arbitrary subset, and continuing after its highest key could skip keys. The
                 // next cycle reads the page again with an explicit sort.
@@ -192,7 +194,8 @@ impl Inner {
                 continue;
             }
             let last = heads.iter().map(|head| head.key.as_str()).max();
-            handler.scanner.head_cursor = last.filter(|_| heads.len() == PAGE).map(str::to_owned);
+            handler.scanner.head_cursor = last.filter(|_| is_full).map(str::to_owned);
+            handler.scanner.has_followers |= is_full && heads.len() <= PAGE / 2;
             offer(heads, handler, limits);
         }
         Ok(())
@@ -237,16 +240,23 @@ impl Inner {
             .then(doc! { "$set": { "is": "key", "h": "$_id.h", "_id": "$_id.k" } })
     }
 
-    /// Builds the query for the heads of the next `PAGE` keys after `after`. The server can skip from key to key in the
-    /// index only if the index alone evaluates the whole filter, which rules out `$exists`, and if the `$group` uses
-    /// only `$first`.
-    fn heads_query(&self, id: &HandlerId, after: &str) -> Query<'_> {
-        let first = doc! { "_id": "$k", "h": { "$first": "$h" }, "l": { "$first": "$l" }, "d": { "$first": "$d" } };
-        let heads = self
+    /// Builds the query for the heads among the next `PAGE` deliveries after the key `after`, or with `skips`, for the
+    /// heads of the next `PAGE` keys. Skipping pays only if keys have followers, because the server then reads up to
+    /// 4 MiB of heads ahead, whatever the limit.
+    ///
+    /// The server can skip from key to key in the index only if the index alone evaluates the whole filter, which rules
+    /// out `$exists`, and if the `$group` uses only `$first`.
+    fn heads_query(&self, id: &HandlerId, after: &str, skips: bool) -> Query<'_> {
+        let mut first = doc! { "_id": "$k", "h": { "$first": "$h" }, "l": { "$first": "$l" }, "d": { "$first": "$d" } };
+        let mut heads = self
             .server
             .query(doc! { "h": id.as_str(), "k": { "$gt": after }, "l": { "$gte": 0 } })
-            .then(doc! { "$sort": { "h": 1, "k": 1, "n": 1 } })
-            .then(doc! { "$group": first });
+            .then(doc! { "$sort": { "h": 1, "k": 1, "n": 1 } });
+        if !skips {
+            first.insert("rows", doc! { "$sum": 1 });
+            heads = heads.then(doc! { "$limit": long(PAGE) });
+        }
+        heads = heads.then(doc! { "$group": first });
         if self.heads_need_sort.load(Ordering::Relaxed) {
             heads.top(PAGE, doc! { "_id": 1 })
         } else {
@@ -329,6 +339,7 @@ fn advance_keyed(
     let keys: Vec<Vec<ScannedKey>> = ids.iter().map(|id| of_handler(keys, id)).collect();
     let is_full = keys.iter().flatten().map(|key| key.rows).sum::<usize>() >= WINDOW;
     let end = keys.iter().flatten().map(|key| key.last_due).max();
+    let has_followers = keys.iter().flatten().count() <= WINDOW / 2;
     for (id, keys) in ids.iter().zip(keys) {
         let Some(handler) = session.handlers.get_mut(*id) else {
             continue;
@@ -346,13 +357,16 @@ fn advance_keyed(
             end.map_or(recent, |end| end.saturating_add(1).min(recent));
         if is_full {
             handler.scanner.head_cursor.get_or_insert_default();
+            handler.scanner.has_followers |= has_followers;
+        } else if limits.sweeps && handler.scanner.head_cursor.is_none() {
+            handler.scanner.has_followers = false;
         }
         offer(keys, handler, limits);
     }
 }
 
 /// What a scan has found out about one ordering key. The values summarize the key's deliveries in the result of
-/// `keyed_query`, or describe only the key's head if they come from `heads_query`.
+/// `keyed_query`, or, except for `rows`, describe only the key's head if they come from `heads_query`.
 struct ScannedKey {
     key: OrderingKey,
     bucket: u8,

@@ -6,15 +6,16 @@
 //!
 //! Keys are normally discovered from the *window*: a limited number of the oldest due deliveries. The window can fill
 //! up with followers of a key that is running, blocked or owned by another worker. The session then starts a *walk*: a
-//! scan of the head of every key, one page at a time, which reads one index entry per key.
+//! scan of the head of every key, one page at a time.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use relaybus::event::OrderingKey;
 
 /// Limits the growth of the in-memory queue of candidate keys. A sweep normally scans for more keys even if the queue
-/// has enough for the next claim. Once the queue holds this many keys, a sweep scans only if a claim needs more keys.
-const MAX_KEYS: usize = 10_000;
+/// has enough for the next claim. Once the queue holds this many new keys, a sweep scans only if a claim needs more.
+/// A higher limit lets the walk finish early, and the following sweeps then read the queued keys again.
+const MAX_KEYS: usize = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct Scanner {
@@ -26,6 +27,9 @@ pub(crate) struct Scanner {
     /// progress. That scan starts when there are too many due deliveries to find all their keys with one query by due
     /// time.
     pub(crate) head_cursor: Option<String>,
+    /// Whether a scan of the current backlog has found at least two deliveries per key, so that walks skip from key to
+    /// key.
+    pub(crate) has_followers: bool,
     queue: VecDeque<Candidate>,
     queued: HashSet<OrderingKey>,
     /// The keys whose head is not due yet, each with the head's due time.
@@ -50,6 +54,7 @@ impl Default for Scanner {
             unkeyed_low_water_mark: i64::MIN,
             keyed_low_water_mark: i64::MIN,
             head_cursor: None,
+            has_followers: false,
             queue: VecDeque::new(),
             queued: HashSet::new(),
             blocked: HashMap::new(),
@@ -84,18 +89,22 @@ impl Scanner {
             self.keyed_low_water_mark = i64::MIN;
         }
         self.blocked.clear();
-        self.is_sweeping = self.queue.len() < MAX_KEYS;
+        self.is_sweeping = self.has_fewer_new_keys(MAX_KEYS);
     }
 
     /// Whether a claim of up to `limit` runs should scan for more ordering keys with due deliveries: at a sweep, or if
     /// fewer than `limit` keys are queued. Keys that were queued again after a run do not count. Otherwise a few hot
     /// keys would keep the queue filled, and only sweeps would discover other keys.
     pub(crate) fn needs_keys(&mut self, limit: usize) -> bool {
+        std::mem::take(&mut self.is_sweeping) || self.has_fewer_new_keys(limit)
+    }
+
+    fn has_fewer_new_keys(&self, limit: usize) -> bool {
         let new = self
             .queue
             .iter()
             .filter(|candidate| !candidate.is_continued);
-        std::mem::take(&mut self.is_sweeping) || new.take(limit).count() < limit
+        new.take(limit).count() < limit
     }
 
     pub(crate) fn offer(&mut self, candidate: Candidate, now: i64) {
