@@ -356,11 +356,6 @@ impl EventStore for MongoStore {
         outlined!(self.inner.close_session(session)).await
     }
 
-    async fn __server_time_in<'c>(&'c self, _: &'c mut ClientSession) -> Result<Option<Timestamp>> {
-        // A transaction holds no connection between its commands.
-        self.server_time().await
-    }
-
     async fn server_time(&self) -> Result<Option<Timestamp>> {
         outlined!(self.inner.server.hello()).await.map(Some)
     }

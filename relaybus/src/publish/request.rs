@@ -437,7 +437,7 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     }
     if settings.at.is_some() {
         // Whether the time has passed depends on the store's clock.
-        Box::pin(engine.now_from(target.server_time())).await?;
+        Box::pin(engine.now_from(target.server_time(engine))).await?;
     }
     let mut prepared: Prepared = prepare(engine, drafts, settings, span_headers)?;
     let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match timer {

@@ -1,12 +1,18 @@
 //! The target of a publish: the caller's transaction, or a separate transaction that the store opens.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, Either, select};
 
 use crate::clock::Timestamp;
-use crate::engine::Isolated;
+use crate::engine::{Engine, Isolated};
 use crate::error::{Error, Result};
 use crate::store::subscriptions::Versioned;
 use crate::store::{AppendBatch, Appended, EventStore, HandleOf};
+
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where the events are written.
 pub(super) enum Target<'a, S, H: ?Sized> {
@@ -51,13 +57,14 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
         }
     }
 
-    /// Reads the store's clock, without a second connection.
-    pub(super) async fn server_time(&mut self) -> Result<Option<Timestamp>> {
-        match self {
-            Self::Handle(store, handle, _) => store.__server_time_in(H::handle(handle)).await,
-            Self::Alone(store) => store.server_time().await,
-            Self::Elsewhere => Ok(None),
+    /// Reads the store's clock, in the caller's transaction if the store can do that.
+    pub(super) async fn server_time(&mut self, engine: &Engine) -> Result<Option<Timestamp>> {
+        if let Self::Handle(store, handle, _) = self
+            && let Some(time) = store.__server_time_in(H::handle(handle)).await?
+        {
+            return Ok(Some(time));
         }
+        Ok(server_time_if_available(engine).await)
     }
 
     pub(super) async fn append(&mut self, batch: &AppendBatch) -> Result<Appended> {
@@ -67,6 +74,17 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
             Self::Elsewhere => Err(elsewhere()),
         }
     }
+}
+
+/// A store that has no free connection, or fails, does not hold up the publish, which then relies on the last reading.
+fn server_time_if_available(engine: &Engine) -> BoxFuture<'_, Option<Timestamp>> {
+    Box::pin(async {
+        let timeout = pin!(engine.clock.sleep(CLOCK_TIMEOUT));
+        match select(pin!(engine.store.server_time()), timeout).await {
+            Either::Left((time, _)) => time.ok().flatten(),
+            Either::Right(_) => None,
+        }
+    })
 }
 
 pub(super) fn elsewhere() -> Error {

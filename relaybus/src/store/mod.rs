@@ -353,7 +353,7 @@ pub trait EventStore: Send + Sync + 'static {
     }
 
     /// Not public API. Like [`Self::server_time`], for a publisher that holds `handle` and must not wait for a second
-    /// connection. With the default, `None`, the bus relies on its last reading.
+    /// connection. With the default, `None`, the bus calls that method with a timeout.
     #[doc(hidden)]
     fn __server_time_in<'c>(
         &'c self,

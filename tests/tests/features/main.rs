@@ -91,6 +91,7 @@ on_durable! { postgres:
     subscriptions::a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription
     timers::a_firing_timer_yields_to_a_transaction_that_holds_its_key
     timers::a_timer_fires_although_its_key_is_always_busy
+    timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock
 }
 #[cfg(feature = "mongodb")]
-on_durable! { mongodb: }
+on_durable! { mongodb: timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock }

@@ -353,3 +353,26 @@ pub(crate) async fn timers_outlast_thirty_days_of_purging_and_erasing(database: 
     let [event] = seen.lock().unwrap().clone().try_into().unwrap();
     assert_eq!(event.payload.as_str(), r#"{"order":"fires"}"#);
 }
+
+/// The bus was never started, so it has not read the server's clock before its transaction.
+#[cfg(any(feature = "postgres", feature = "mongodb"))]
+pub(crate) async fn a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock(
+    database: &TestDatabase,
+) {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let store = store_with_timers(database).await;
+    let now = store.server_time().await.unwrap().unwrap();
+    let fast = relaybus::clock::VirtualClock::starting_at(now.after(2 * HOUR));
+    let bus = RelayBus::builder(store)
+        .clock(fast)
+        .handler(recording("mail", &Seen::default()))
+        .build()
+        .unwrap();
+    let due_at = now.after(HOUR);
+    bus.transaction(async |tx| bus.publish(tx, paid("1")).at(due_at).await)
+        .await
+        .unwrap();
+    let page = bus.list_deliveries(&Default::default()).await.unwrap();
+    assert_eq!(page.deliveries[0].due_at, due_at);
+    assert!(page.deliveries[0].stored_at < due_at);
+}
