@@ -173,7 +173,7 @@ pub fn without_password(url: &str) -> String {
         let colon = start + url[start..end].find(':')?;
         Some(format!("{}{}", &url[..colon], &url[end..]))
     };
-    password().unwrap_or_else(|| url.to_owned())
+    relaybus::admin::words::without_passwords(password().as_deref().unwrap_or(url))
 }
 
 /// The bus, the same on every store.

@@ -84,6 +84,7 @@ pub fn without_passwords(text: &str) -> String {
     let mut shown: String = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         shown.push_str("://");
+        let part = &without_password_parameters(part);
         let end = part.find(|c: char| c.is_whitespace() || "/?#\"\\".contains(c));
         let login: Option<&str> = part[..end.unwrap_or(part.len())]
             .rsplit_once('@')
@@ -96,6 +97,22 @@ pub fn without_passwords(text: &str) -> String {
         }
     }
     shown
+}
+
+/// Hides query parameters such as `password` and `sslpassword` in the URL with which `text` begins.
+fn without_password_parameters(text: &str) -> String {
+    let end = text.find(|c: char| c.is_whitespace() || "\"`\\".contains(c));
+    let (url, rest) = text.split_at(end.unwrap_or(text.len()));
+    let Some((base, query)) = url.split_once('?') else {
+        return text.to_owned();
+    };
+    let parameters = query.split('&').map(|pair| match pair.split_once('=') {
+        Some((name, _)) if name.to_ascii_lowercase().ends_with("password") => {
+            format!("{name}={}", super::HIDDEN)
+        }
+        _ => pair.to_owned(),
+    });
+    format!("{base}?{}{rest}", Vec::from_iter(parameters).join("&"))
 }
 
 /// Quotes `text` as a single shell argument that is safe to print and to paste.
@@ -124,4 +141,17 @@ pub fn shell_word(text: &str) -> String {
 /// Returns an error if `value` cannot be serialized as JSON.
 pub fn json_line(value: &impl serde::Serialize) -> serde_json::Result<String> {
     Ok(crate::text::escaped(serde_json::to_string(value)?, is_deceptive) + "\n")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn passwords_are_hidden_in_the_login_and_in_the_query() {
+        let text =
+            "`postgres://me:$@db/app?a=1&password=$` or mongodb://db/?keyFilePassword=$&b=2 failed";
+        assert_eq!(
+            super::without_passwords(&text.replace('$', "s3cret")),
+            text.replace('$', crate::admin::HIDDEN)
+        );
+    }
 }
