@@ -70,7 +70,7 @@ impl PayloadKeys {
                     && lacks(event, TENANT_HEADER))
         });
         if is_missing && self.is_first_warning(event) {
-            tracing::warn!(event_type = %Escaped(&event.event_type), "a received message lacks the key, priority or tenant that its event type declares, so such events can be handled out of order: call `.keys_from_payloads(true)` on the bus's builder, or pass `false` if that is intended");
+            tracing::warn!(event_type = %Escaped(&event.event_type), "a received message lacks the key, priority or tenant that its event type declares, so such events can be handled out of order: call `.keys_from_payloads(true)` on the bus's builder, or pass `false` if the sender omits them on purpose, as with an optional key");
         }
     }
 
@@ -112,7 +112,7 @@ fn fill_from(reader: &PayloadReader, event: &mut Envelope) -> Result {
         return Ok(());
     };
     let mut result = Ok(());
-    if let Some(scheduling) = declared.scheduling {
+    if needs_headers && let Some(scheduling) = declared.scheduling {
         // The message's own headers win.
         result = scheduling
             .write_to(&event.headers)
