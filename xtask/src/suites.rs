@@ -23,7 +23,7 @@ use crate::{Outcome, child, cpu, workspace};
 const WORKERS: usize = 3;
 /// The slowest suites start first, so that no worker is left with a long one at the end.
 const SLOWEST: [&str; 9] = [
-    "subscriptions",
+    "features",
     "mongodb",
     "postgres",
     "kafka",
@@ -65,14 +65,14 @@ const GATED: [(&str, &str, &str); 29] = [
     ("drills", "operate", "the_evening_is_mended_without_"),
     ("drills", "operate", "every_cause_is_named_on_mongodb"),
     ("drills", "operate", "a_hung_attempt_is_named_"),
-    ("drills", "subscriptions", "::mongodb"),
+    ("drills", "features", "::mongodb"),
     ("sizes", "mongodb", "fail_points::"),
     ("sizes", "mongodb", "admin_query_costs::"),
     ("sizes", "postgres_failures", "held_back::costs::with_"),
     ("mongodb-contract", "mongodb", "contract::"),
     ("clients", "clients", ""),
-    ("drills", "subscriptions", "mongodb::the_simulation_"),
-    ("drills", "subscriptions", "postgres::the_simulation_"),
+    ("drills", "features", "mongodb::the_simulation_"),
+    ("drills", "features", "postgres::the_simulation_"),
     ("behaviour", "regressions", ""),
 ];
 /// The quickstart's tests that plain `cargo test` does not run, or not completely.
