@@ -144,12 +144,13 @@ impl<'m> Message<'m> {
         std::str::from_utf8(value).ok()
     }
 
-    /// Returns the body as a string.
+    /// Returns the body as a string, without a byte order mark.
     ///
     /// # Errors
     /// Fails if the message has no body, or if the body is not UTF-8.
     pub fn text(&self) -> Result<&str, Refusal> {
         let body = self.body.as_ref().ok_or("the message has no body")?;
+        let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
         std::str::from_utf8(body).map_err(|_| "the message body is not UTF-8".into())
     }
 

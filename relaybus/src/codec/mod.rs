@@ -27,7 +27,6 @@ mod json;
 mod json_envelope;
 mod message;
 mod plain_json;
-mod time;
 mod wire_names;
 
 pub use cloud_events::CloudEvents;

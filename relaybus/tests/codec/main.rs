@@ -51,3 +51,10 @@ fn refusal(codec: &dyn Codec, message: &Message<'_>) -> String {
         Err(refusal) => refusal.reason().to_owned(),
     }
 }
+
+#[test]
+fn a_custom_codec_can_read_a_byte_order_mark_and_a_time_with_an_offset() {
+    let mut message = Message::new(relaybus::codec::Binding::Amqp);
+    message.body = Some("\u{feff}2026-05-01T12:00:00.123+02:00".as_bytes().into());
+    assert_eq!(message.text().unwrap().parse::<Timestamp>().unwrap(), TIME);
+}

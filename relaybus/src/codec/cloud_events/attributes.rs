@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 
 use super::source;
+use crate::clock::formats;
 use crate::codec::message::headers_of;
-use crate::codec::{Binding, Message, Refusal, time};
+use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 use crate::event::OrderingKey;
 
@@ -130,7 +131,8 @@ impl<'m> Attributes<'m> {
 
 /// AMQP has a type for points in time, which some SDKs write: it comes as a number of milliseconds.
 fn time_of(text: &str, binding: Binding) -> Option<crate::clock::Timestamp> {
-    time::read(text).or_else(|| time::read_count(text, 1_000).filter(|_| binding == Binding::Amqp))
+    formats::read(text)
+        .or_else(|| formats::read_count(text, 1_000).filter(|_| binding == Binding::Amqp))
 }
 
 fn required<'m>(name: &str, value: Option<Cow<'m, str>>) -> Result<Cow<'m, str>, Refusal> {

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use super::attributes::{Attributes, VERSION};
 use super::{JSON, NO_DATA, behind, check_is_json, media_type, source, without_parameters};
-use crate::codec::{Binding, Message, Refusal, time};
+use crate::clock::formats;
+use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
 pub(super) const CONTENT_TYPE: &str = "content-type";
@@ -54,7 +55,7 @@ pub(super) fn key_of(event: &Envelope) -> Option<Cow<'_, [u8]>> {
 
 /// The time of an event as the wire has it.
 pub(super) fn time_of(event: &Envelope) -> Result<String, Refusal> {
-    time::write(event.occurred_at).ok_or_else(|| {
+    formats::write(event.occurred_at).ok_or_else(|| {
         Refusal::new(
             "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339",
         )

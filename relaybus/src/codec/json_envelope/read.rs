@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, TypeFrom};
 use super::write::{EVENT_ID, is_header, is_transports};
 use crate::clock::Timestamp;
+use crate::clock::formats;
 use crate::codec::json::{self, Object, Said, said};
 use crate::codec::message::{headers_of, non_empty, reason_of};
 use crate::codec::wire_names::WireNames;
-use crate::codec::{Binding, Message, Refusal, time};
+use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 use crate::event::OrderingKey;
 
@@ -124,9 +125,9 @@ impl<'m> Found<'m> {
             return Ok(None);
         };
         let at = match self.mapping.time {
-            TimeFormat::Rfc3339 => time::read(&text),
-            TimeFormat::EpochMillis => time::read_count(&text, 1_000),
-            TimeFormat::EpochSeconds => time::read_count(&text, 1_000_000),
+            TimeFormat::Rfc3339 => formats::read(&text),
+            TimeFormat::EpochMillis => formats::read_count(&text, 1_000),
+            TimeFormat::EpochSeconds => formats::read_count(&text, 1_000_000),
         };
         at.map(Some).ok_or_else(|| {
             Refusal::new(format!(

@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 
 use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, Tree, TypeFrom};
+use crate::clock::formats;
 use crate::codec::json::{self, Object, is_text, push_text};
 use crate::codec::message::is_own_amqp_header;
 use crate::codec::wire_names::WireNames;
-use crate::codec::{Binding, Message, Refusal, time};
+use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
 /// Has the event's id on Kafka when the mapping has no place for it.
@@ -75,7 +76,7 @@ fn time_of(mapping: &Mapping, event: &Envelope) -> Result<String, Refusal> {
     let millis = event.occurred_at.as_millis();
     match mapping.time {
         _ if !mapping.is_mapped(Part::OccurredAt) => Ok(String::new()),
-        TimeFormat::Rfc3339 => time::write(event.occurred_at).ok_or_else(|| {
+        TimeFormat::Rfc3339 => formats::write(event.occurred_at).ok_or_else(|| {
             "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339".into()
         }),
         TimeFormat::EpochMillis => Ok(millis.to_string()),

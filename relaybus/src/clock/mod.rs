@@ -8,6 +8,8 @@
     reason = "this module is the one place that may read clocks and start timers"
 )]
 
+pub(crate) mod formats;
+
 use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
@@ -116,11 +118,12 @@ const MAX_PRINTABLE_MICROS: u64 = 253_402_300_799_000_000;
 impl FromStr for Timestamp {
     type Err = crate::Error;
 
-    /// Parses an RFC 3339 timestamp in UTC, such as `2026-01-01T00:00:00Z`.
+    /// Parses an RFC 3339 timestamp, such as `2026-01-01T00:00:00Z` or `2026-01-01T02:00:00+02:00`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        humantime::parse_rfc3339(text).map(Self::from).map_err(|_| {
+        let utc = humantime::parse_rfc3339(text).ok().map(Self::from);
+        utc.or_else(|| formats::read(text)).ok_or_else(|| {
             crate::Error::configuration(format!(
-                "`{text}` is not a valid timestamp: write RFC 3339 in UTC, such as `2026-01-01T00:00:00Z`"
+                "`{text}` is not a valid timestamp: write RFC 3339, such as `2026-01-01T00:00:00Z`"
             ))
         })
     }

@@ -7,7 +7,7 @@ const DAY: i64 = 86_400;
 
 /// RFC 3339 in UTC with milliseconds, `2026-01-01T00:00:00.000Z`; none outside of the years 0 to
 /// 9999, which it cannot write.
-pub(super) fn write(at: Timestamp) -> Option<String> {
+pub(crate) fn write(at: Timestamp) -> Option<String> {
     let millis = at.as_millis();
     let (seconds, milli) = (millis.div_euclid(1000), millis.rem_euclid(1000));
     let (year, month, day) = date_of(seconds.div_euclid(DAY));
@@ -19,7 +19,7 @@ pub(super) fn write(at: Timestamp) -> Option<String> {
 }
 
 /// Reads RFC 3339. Digits beyond the microsecond are cut off, a leap second is the one after it.
-pub(super) fn read(text: &str) -> Option<Timestamp> {
+pub(crate) fn read(text: &str) -> Option<Timestamp> {
     let mut rest = text.as_bytes();
     let year = digits(&mut rest, 4)?;
     sign(&mut rest, b"-")?;
@@ -57,7 +57,7 @@ pub(super) fn read(text: &str) -> Option<Timestamp> {
 }
 
 /// Reads a whole number of units of so many microseconds since the Unix epoch.
-pub(super) fn read_count(text: &str, unit: i64) -> Option<Timestamp> {
+pub(crate) fn read_count(text: &str, unit: i64) -> Option<Timestamp> {
     let count: i64 = text.parse().ok()?;
     count.checked_mul(unit).map(Timestamp::from_micros)
 }
