@@ -44,7 +44,7 @@ pub(crate) fn model<'m>(model: &'m Model, diag: &mut Diagnostics) -> Option<Hand
     }
     let handle = handle(signature, diag);
     let output = output(signature, diag);
-    if model.attempts != Some(1) {
+    if model.attempts != Some(1) && handle.is_some() {
         reruns(signature, diag);
     }
     let (argument, ty) = handle?;
@@ -80,7 +80,7 @@ fn handle<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<(&'s P
     if reference.mutability.is_none() {
         diag.over(
             reference,
-            format!("the transaction handle must be a `&mut` reference: {expected}"),
+            format!("the first parameter must be the transaction handle, as a `&mut` reference: {expected}"),
         );
         return None;
     }

@@ -50,7 +50,8 @@ impl Codec for FlatJson {
     fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
         let text = message.text()?;
         let body: Value = serde_json::from_str(text)?;
-        let id = body["Id"].as_str().ok_or("the body has no `Id`")?;
+        let id = body["Id"].as_str().ok_or("`Id` must be a string")?;
+        // Without a time in RFC 3339, which includes a zone, the event gets that of the message.
         let time = body["CreationDate"].as_str().and_then(|at| at.parse().ok());
         let mut event = message.event(id, &message.destination, text, time)?;
         let trace = TRACE_HEADERS.map(|name| Some((name, message.header(name)?)));

@@ -48,7 +48,7 @@ impl OrderingKey {
     message = "`{Self}` cannot be an ordering key",
     label = "not usable as a key",
     note = "an ordering key must be a string, a UUID, an integer or an `Option` of one of these",
-    note = "convert the value in a closure, as in `key = |event| event.id.to_string()`, or with `to_hex()` for an `ObjectId`",
+    note = "convert the value in a closure, as in `key = |event| event.id.to_string()`; use `to_hex()` for an `ObjectId`, a newtype's inner field, or `format!` to join several fields",
     note = "if the type is your own, you can implement `relaybus::event::KeyValue` for it instead"
 )]
 pub trait KeyValue {
