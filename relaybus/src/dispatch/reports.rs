@@ -78,7 +78,9 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             log_attempt!(warn, attempt, ?delay, error = %Escaped(&error.message), "the delivery waits for a worker of another version: the attempt does not count toward the attempt limit");
         } else if failure.is_conflict {
             if spec.is_some_and(|spec| spec.health.conflict_warning.is_due(now)) {
-                log_attempt!(warn, attempt, "{CONFLICTING}");
+                // MongoDB's errors are very long, but their start tells a conflict from an election.
+                let start = &error.message[..error.message.floor_char_boundary(120)];
+                log_attempt!(warn, attempt, error = %Escaped(start), "{CONFLICTING}");
             }
             log_attempt!(debug, attempt, ?delay, error = %Escaped(&error.message), "retry scheduled");
         } else if matches!(failure.settlement.verdict, Verdict::Postpone { .. }) {

@@ -199,7 +199,7 @@ async fn conflicts_log_one_short_warning_per_minute_that_names_the_remedy() {
         let lines = logged.with("event_id");
         assert_eq!(lines.len(), expected, "{lines:?}");
         assert_eq!(lines, logged.with("`concurrency = 1`"));
-        assert!(lines.iter().all(|line| line.len() < 400), "{lines:?}");
+        assert!(lines.iter().all(|line| line.len() < 530), "{lines:?}");
     }
     bus.stop().await.unwrap();
 }
