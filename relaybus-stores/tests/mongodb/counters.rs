@@ -230,6 +230,31 @@ async fn a_key_that_a_long_walk_has_passed_does_not_wait_for_its_end() {
 }
 
 #[tokio::test]
+async fn ascending_keys_that_keep_arriving_do_not_hide_a_late_commit() {
+    let place = Place::new();
+    let store = place.store().await;
+    let mut numbers = 0..;
+    let mut ascending = |count: usize| {
+        let events = fresh(count).zip(&mut numbers);
+        Vec::from_iter(events.map(|(one, number)| one.key(&format!("k{number:06}"))))
+    };
+    append(&*store, ascending(2_600), at(0)).await;
+    let mut worker = Worker::open(&store, &["h"], at(1)).await;
+    let mut claimed = worker.turn(&[], 200, 1, at(10)).await.unwrap();
+    // The walk has passed its key, and the window its due time.
+    append(&*store, [event("late").key("a")], at(-1)).await;
+    for second in 11..90 {
+        append(&*store, ascending(claimed.runs.len()), at(second)).await;
+        let done = completions(&claimed);
+        if done.iter().any(|one| one.lease.event_id.as_str() == "late") {
+            return;
+        }
+        claimed = worker.turn(&done, 200, 1, at(second)).await.unwrap();
+    }
+    panic!("the late commit was never claimed");
+}
+
+#[tokio::test]
 async fn reads_per_event_stay_flat_at_ten_times_the_backlog_of_keys() {
     for events in [600, 6_000] {
         let place = Place::new();

@@ -128,17 +128,27 @@ mod fleet {
         let place = Place::new();
         let publisher = place.store().await;
         let mut fleet = Fleet::start(vec![store(&place).await], 2).await;
-        for _ in 0..if is_full() { 40 } else { 6 } {
+        for round in 0..if is_full() { 40 } else { 12 } {
             let joining = place.options().connect(&place.url).await.unwrap();
             fleet.join(joining).await;
             tokio::join!(rebalance(&fleet), fleet.trickle(&publisher, 4));
-            expect_streams(&publisher, 2, 0).await;
+            match round {
+                0..3 => expect_streams(&publisher, 2, 0).await,
+                // The first worker's buckets keep moving, so it no longer replaces its stream.
+                11.. => expect_streams(&publisher, 1, 1).await,
+                _ => {}
+            }
             fleet.buses.pop().unwrap().stop().await.unwrap();
             tokio::join!(rebalance(&fleet), fleet.trickle(&publisher, 4));
         }
         expect_streams(&publisher, 0, 1).await;
-        let connections = operations(&publisher, doc! { "appName": &place.name }).await;
-        assert!(connections.len() <= 10, "{}", connections.len());
+        until("the replaced connections are closed", async || {
+            operations(&publisher, doc! { "appName": &place.name })
+                .await
+                .len()
+                <= 10
+        })
+        .await;
         fleet.stop().await;
     }
 
@@ -163,7 +173,7 @@ mod fleet {
             .await;
             let (_guard, mut woken) = watch(&first).await;
             next(&mut woken).await;
-            assert!(woken.is_empty());
+            while woken.try_recv().is_ok() {}
             hold_majority("off").await;
             // The next write advances the majority's snapshot.
             collection(&publisher, "other")

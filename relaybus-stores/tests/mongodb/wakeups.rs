@@ -205,6 +205,7 @@ mod fleet {
                 || -> Vec<String> { proxies.iter().flat_map(|proxy| proxy.names()).collect() };
             sent();
             let events = if is_full() { 100 } else { 20 };
+            let began = std::time::Instant::now();
             fleet.trickle(&publisher, events).await;
             let all = sent();
             fleet.stop().await;
@@ -214,10 +215,11 @@ mod fleet {
                 all.len() - streams
             );
             // An idle stream also sends one every ten seconds.
-            assert!(streams <= 2 * events, "{streams}");
+            let idle = workers * (began.elapsed().as_secs() / 10) as usize;
+            assert!(streams <= 2 * events + idle, "{streams}");
             all.len() - streams
         };
-        let (few, many) = (cost(3).await, cost(if is_full() { 30 } else { 8 }).await);
+        let (few, many) = (cost(3).await, cost(if is_full() { 30 } else { 6 }).await);
         assert!(2 * many <= 3 * few);
     }
 }

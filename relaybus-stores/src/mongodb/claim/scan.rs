@@ -195,6 +195,8 @@ impl Inner {
             }
             let last = heads.iter().map(|head| head.key.as_str()).max();
             handler.scanner.head_cursor = last.filter(|_| is_full).map(str::to_owned);
+            let began = handler.scanner.walk_began;
+            handler.scanner.walks_arrivals = is_full && heads.iter().all(|head| head.due > began);
             handler.scanner.has_followers |= is_full && heads.len() <= PAGE / 2;
             offer(heads, handler, limits);
         }
@@ -356,7 +358,10 @@ fn advance_keyed(
         handler.scanner.keyed_low_water_mark =
             end.map_or(recent, |end| end.saturating_add(1).min(recent));
         if is_full {
-            handler.scanner.head_cursor.get_or_insert_default();
+            if handler.scanner.head_cursor.is_none() {
+                handler.scanner.head_cursor = Some(String::new());
+                handler.scanner.walk_began = limits.now;
+            }
             handler.scanner.has_followers |= has_followers;
         } else if limits.sweeps && handler.scanner.head_cursor.is_none() {
             handler.scanner.has_followers = false;

@@ -16,6 +16,9 @@ use relaybus::event::OrderingKey;
 /// has enough for the next claim. Once the queue holds this many new keys, a sweep scans only if a claim needs more.
 /// A higher limit lets the walk finish early, and the following sweeps then read the queued keys again.
 const MAX_KEYS: usize = 1_000;
+/// Replaces [`MAX_KEYS`] once a walk finds only keys that arrived after it began. Ascending keys would otherwise keep it
+/// from ending, and only its end lets a sweep find overlooked deliveries.
+const MAX_KEYS_OF_ARRIVALS: usize = 10_000;
 
 #[derive(Debug)]
 pub(crate) struct Scanner {
@@ -30,6 +33,10 @@ pub(crate) struct Scanner {
     /// Whether a scan of the current backlog has found at least two deliveries per key, so that walks skip from key to
     /// key.
     pub(crate) has_followers: bool,
+    /// When the current walk began.
+    pub(crate) walk_began: i64,
+    /// Whether all heads on the walk's last page became due after `walk_began`.
+    pub(crate) walks_arrivals: bool,
     queue: VecDeque<Candidate>,
     queued: HashSet<OrderingKey>,
     /// The keys whose head is not due yet, each with the head's due time.
@@ -55,6 +62,8 @@ impl Default for Scanner {
             keyed_low_water_mark: i64::MIN,
             head_cursor: None,
             has_followers: false,
+            walk_began: 0,
+            walks_arrivals: false,
             queue: VecDeque::new(),
             queued: HashSet::new(),
             blocked: HashMap::new(),
@@ -89,7 +98,10 @@ impl Scanner {
             self.keyed_low_water_mark = i64::MIN;
         }
         self.blocked.clear();
-        self.is_sweeping = self.has_fewer_new_keys(MAX_KEYS);
+        self.is_sweeping = self.has_fewer_new_keys(match self.walks_arrivals {
+            true => MAX_KEYS_OF_ARRIVALS,
+            false => MAX_KEYS,
+        });
     }
 
     /// Whether a claim of up to `limit` runs should scan for more ordering keys with due deliveries: at a sweep, or if

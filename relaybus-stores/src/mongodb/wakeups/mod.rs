@@ -29,6 +29,7 @@
 //! | A write has no majority yet, so that rescan cannot see it | The new stream starts after the last write that has one. |
 //! | The buckets change while a stream opens | It finishes opening first, so that the driver can kill its cursor. |
 //! | A callback has no session, as for a direct caller of `watch` or a starting bus | The stream reports all buckets. |
+//! | Buckets keep moving, as between busy workers | The stream reports all buckets until that ends, because each replacement costs a connection. |
 //! | An admin action | Its dummy document has no handler, and passes every filter. |
 //! | A sharded cluster | The stream reports all buckets, because replacing it involves every shard. |
 
@@ -51,6 +52,9 @@ use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeo
 use crate::lanes::LaneSet;
 use crate::waking::{Listeners, WakeTargets};
 
+/// How often the store may gain buckets, without a pause of [`STABLE_AFTER`], before it lifts the filter.
+const MAX_GAINS: usize = 8;
+const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// How long the server waits for changes before it responds to the change stream's request for more (`getMore`). An
 /// idle stream costs one command per interval.
 const MAX_AWAIT_TIME: Duration = Duration::from_secs(10);
@@ -204,17 +208,30 @@ impl Wakeups {
         server: &Server,
         mut opened: Option<oneshot::Sender<()>>,
     ) -> Result<(), DriverError> {
-        let mut filter = self.ignored.subscribe();
+        let (mut filter, mut gains) = (self.ignored.subscribe(), 0);
         loop {
-            let ignored = *filter.borrow_and_update();
+            let (began, is_filtered) = (instant(), gains < MAX_GAINS);
+            let ignored = match is_filtered {
+                true => *filter.borrow_and_update(),
+                false => LaneSet::default(),
+            };
             let opening = timeout(TIMEOUT, open(server, ignored, opened.is_none()));
             let stream = opening.await.ok_or_else(timed_out)??;
             self.is_stream_slow
                 .store(server.is_sharded(), Ordering::Relaxed);
+            // A change outdates a filtered stream, and the end of the changes an unfiltered one.
+            let outdated = async {
+                while timeout(STABLE_AFTER, filter.changed()).await.is_some() != is_filtered {}
+            };
             tokio::select! {
                 biased;
                 ended = self.read_stream(stream, opened.take()) => return ended,
-                _ = filter.changed() => {}
+                () = outdated => {}
+            }
+            if !is_filtered || elapsed_since(began) >= STABLE_AFTER {
+                gains = 0;
+            } else if !ignored.without(*filter.borrow()).is_empty() {
+                gains += 1;
             }
         }
     }
