@@ -12,6 +12,7 @@
 
 use std::convert::Infallible;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use lapin::message::Delivery;
@@ -34,6 +35,8 @@ pub(super) struct Consuming {
     patterns: Vec<ShortString>,
     /// Why it is not consuming.
     problem: Mutex<Option<String>>,
+    /// Why the queue is not bound to a foreign exchange. Its backlog is consumed meanwhile.
+    unbound: Mutex<Option<String>>,
 }
 
 /// How the work of a connection begins.
@@ -50,6 +53,11 @@ impl Duty for Consuming {
     async fn prepare(&self, link: Link) -> Result<Self::Session> {
         let channel = self.settler.topology.declare(&link, &self.patterns).await?;
         let options = &self.settler.options;
+        if options.rebind_every().is_some()
+            && let Err(error @ Error::Configuration { .. }) = self.bind(&link, None).await
+        {
+            return Err(error);
+        }
         let opening = if options.keeps_order() || options.prefetch_count() == 1 {
             self.stream(&channel).await
         } else {
@@ -72,6 +80,7 @@ impl Duty for Consuming {
         let ended = tokio::select! {
             ended = async { self.consume(&link, &channel, opening?).await } => ended,
             never = self.redeclare(&link) => match never {},
+            never = self.rebind(&link) => match never {},
         };
         if self.settler.stopping.is_cancelled() {
             return Ok(());
@@ -89,6 +98,11 @@ impl Duty for Consuming {
     fn went_down(&self, why: &Error) {
         *lock(&self.problem) = Some(why.to_string());
     }
+
+    /// A transient exchange loses its bindings when the broker restarts.
+    fn max_wait(&self) -> Duration {
+        self.settler.options.rebind_every().unwrap_or(Duration::MAX)
+    }
 }
 
 impl Consuming {
@@ -97,6 +111,7 @@ impl Consuming {
             settler,
             patterns,
             problem: Mutex::new(Some("the consumer has not started".to_owned())),
+            unbound: Mutex::default(),
         }
     }
 
@@ -105,7 +120,8 @@ impl Consuming {
     }
 
     pub(super) fn problem(&self) -> Option<String> {
-        lock(&self.problem).clone()
+        let problem = lock(&self.problem).clone();
+        problem.or_else(|| lock(&self.unbound).clone())
     }
 
     async fn consume(&self, link: &Link, channel: &Channel, opening: Opening) -> lapin::Result<()> {
@@ -177,11 +193,50 @@ impl Consuming {
     async fn redeclare(&self, link: &Link) -> Infallible {
         let options = &self.settler.options;
         loop {
-            pause(options.redeclare_interval).await;
+            pause(options.redeclare_every()).await;
             if let Err(error) = self.settler.topology.declare(link, &self.patterns).await {
                 tracing::warn!(transport = options.name, error = %Escaped(&error), "could not redeclare the queues and bindings, so some may be missing");
             }
         }
+    }
+
+    /// The owner's messages are lost while the queue is unbound, so the bindings are renewed more often than the rest.
+    async fn rebind(&self, link: &Link) -> Infallible {
+        let mut channel = None;
+        let rebinding = async {
+            while let Some(interval) = self.settler.options.rebind_every() {
+                pause(interval).await;
+                channel = self.bind(link, channel.take()).await.ok();
+            }
+        };
+        self.settler.stopping.run_until_cancelled(rebinding).await;
+        std::future::pending().await
+    }
+
+    /// Binds on a separate channel, because a failure closes it. Logs only when the outcome changes.
+    async fn bind(&self, link: &Link, channel: Option<Channel>) -> Result<Channel> {
+        let (topology, transport) = (&self.settler.topology, self.settler.options.name.as_str());
+        let binding = async {
+            let channel = match channel {
+                Some(channel) => channel,
+                None => link.channel().await?,
+            };
+            let bound = topology.bind(&channel, &self.patterns).await;
+            bound.map(|()| channel)
+        };
+        let bound = binding
+            .await
+            .map_err(|error| cannot(&format!("bind the queue `{}`", topology.queue), &error));
+        let problem = bound.as_ref().err().map(Error::to_string);
+        let previous = std::mem::replace(&mut *lock(&self.unbound), problem);
+        match (&bound, previous) {
+            (Err(error), None) => {
+                tracing::warn!(transport, error = %Escaped(error), "the queue misses messages until it is bound to the exchange");
+            }
+            (Ok(_), Some(_)) => tracing::info!(transport, "the queue is now bound to the exchange"),
+            _ => {}
+        }
+        bound
     }
 }
 

@@ -34,12 +34,16 @@ impl Exchange {
         }
     }
 
-    /// Succeeds if the exchange exists afterwards.
-    pub(super) async fn ensure(&self, link: &Link) -> Result<()> {
+    pub(super) fn is_foreign(&self) -> bool {
+        self.kind.is_none()
+    }
+
+    /// Succeeds if the exchange exists afterwards. `advice` ends the error for a missing exchange.
+    pub(super) async fn ensure(&self, link: &Link, advice: &str) -> Result<()> {
         let name = &self.name;
         let channel = self.channel(link).await.map_err(|error| match (&self.kind, reply_code(&error)) {
             (None, Some(NOT_FOUND)) => unavailable(format!(
-                "the exchange `{name}` does not exist, and `existing_exchange` never declares it: start the service that owns it; with `fail_on_connect_error(false)`, the transport waits for it"
+                "the broker is reachable, but the exchange `{name}` does not exist, and `existing_exchange` never declares it: start the service that owns it{advice}"
             )),
             (None, _) => cannot(&format!("find the exchange `{name}`"), &error),
             (Some(_), _) => cannot(&format!("declare the exchange `{name}`"), &error),

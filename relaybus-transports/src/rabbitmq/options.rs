@@ -42,7 +42,7 @@ pub struct RabbitMqOptions {
     pub(super) max_age: Duration,
     pub(super) reconnect: bool,
     pub(super) reconnect_backoff: Backoff,
-    pub(super) redeclare_interval: Duration,
+    pub(super) redeclare_interval: Option<Duration>,
     pub(super) fail_on_connect_error: bool,
     pub(super) allow_unroutable: bool,
     pub(super) max_message_size: usize,
@@ -234,7 +234,8 @@ impl RabbitMqOptions {
     }
 
     /// Sets the initial and maximum delay between connection attempts. By default, it doubles after each
-    /// attempt. Defaults to 500 ms and 30 s.
+    /// attempt. Defaults to 500 ms and 30 s. A consumer that binds to an [`existing_exchange`](Self::existing_exchange)
+    /// waits no longer than its [`redeclare_interval`](Self::redeclare_interval).
     pub fn reconnect_backoff(mut self, initial: Duration, max: Duration) -> Self {
         (self.reconnect_backoff.next, self.reconnect_backoff.max) = (initial, max);
         self
@@ -253,9 +254,10 @@ impl RabbitMqOptions {
     }
 
     /// Sets how often the consumer redeclares its queues and bindings. Deleting an exchange removes its bindings
-    /// without notifying consumers, so redeclaring is how the consumer restores them. Defaults to 30 s.
+    /// without notifying consumers, so redeclaring is how the consumer restores them. Defaults to 30 s, and to 1 s for
+    /// the bindings to an [`existing_exchange`](Self::existing_exchange).
     pub fn redeclare_interval(mut self, interval: Duration) -> Self {
-        self.redeclare_interval = interval;
+        self.redeclare_interval = Some(interval);
         self
     }
 
@@ -357,7 +359,7 @@ impl RabbitMqOptions {
             max_age: Duration::from_secs(3600),
             reconnect: true,
             reconnect_backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(30)),
-            redeclare_interval: Duration::from_secs(30),
+            redeclare_interval: None,
             fail_on_connect_error: true,
             allow_unroutable: false,
             max_message_size: 16 << 20,
@@ -369,6 +371,16 @@ impl RabbitMqOptions {
 
     pub(super) fn keeps_order(&self) -> bool {
         self.ordered || self.ordered_batches
+    }
+
+    pub(super) fn redeclare_every(&self) -> Duration {
+        self.redeclare_interval.unwrap_or(Duration::from_secs(30))
+    }
+
+    /// `None` unless the consumer binds to an exchange that another service owns.
+    pub(super) fn rebind_every(&self) -> Option<Duration> {
+        (self.is_existing_exchange && !self.is_existing_queue)
+            .then(|| self.redeclare_interval.unwrap_or(Duration::from_secs(1)))
     }
 
     pub(super) fn prefetch_count(&self) -> u16 {
@@ -396,7 +408,7 @@ impl RabbitMqOptions {
             ("delivery_limit", self.delivery_limit == Some(0)),
             ("store_attempts", self.store_attempts == 0),
             ("max_message_size", self.max_message_size == 0),
-            ("redeclare_interval", self.redeclare_interval.is_zero()),
+            ("redeclare_interval", self.redeclare_every().is_zero()),
             ("startup_timeout", self.startup_timeout.is_zero()),
             ("publish_timeout", self.publish_timeout.is_zero()),
         ];

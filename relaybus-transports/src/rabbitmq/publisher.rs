@@ -55,7 +55,16 @@ impl Duty for Publishing {
     type Session = Owned;
 
     async fn prepare(&self, link: Link) -> Result<Owned> {
-        self.exchange.ensure(&link).await?;
+        let advice = if self.options.fail_on_connect_error {
+            "; with `fail_on_connect_error(false)`, this service can start first"
+        } else {
+            ""
+        };
+        if let Err(error) = self.exchange.ensure(&link, advice).await {
+            // The client logs several errors for a connection that is cut.
+            link.close(None).await;
+            return Err(error);
+        }
         let publisher = Arc::new(Publisher {
             channels: Arc::new(Channels::new(link.channel_max())),
             link: Arc::new(link),

@@ -28,6 +28,11 @@ pub(super) trait Duty: Send + Sync + 'static {
 
     /// Hears that there is no connection.
     fn went_down(&self, why: &Error);
+
+    /// Caps the delay between connection attempts.
+    fn max_wait(&self) -> Duration {
+        Duration::MAX
+    }
 }
 
 /// Makes the first attempt, and gives the future that works and reconnects until `stopping`.
@@ -95,7 +100,7 @@ async fn keep<D: Duty>(
             tracing::error!(transport, role, error = %Escaped(&error), "not connected to RabbitMQ, and not retrying because `reconnect` is disabled");
             return;
         }
-        let wait = backoff.next_wait();
+        let wait = backoff.next_wait().min(duty.max_wait());
         tracing::warn!(transport, role, error = %Escaped(&error), ?wait, "not connected to RabbitMQ: retrying");
         let again = async {
             pause(wait).await;

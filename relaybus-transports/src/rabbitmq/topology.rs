@@ -94,9 +94,10 @@ impl Topology {
     }
 
     /// Declares everything, and returns a new channel. Messages come last, when they have somewhere to go.
+    /// The caller binds to a foreign exchange, which may be missing.
     pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
-        if self.arguments.is_some() {
-            self.exchange.ensure(link).await?;
+        if self.arguments.is_some() && !self.exchange.is_foreign() {
+            self.exchange.ensure(link, "").await?;
         }
         let queue: &ShortString = &self.queue;
         let channel: Channel = self.declare_all(link, patterns).await.map_err(|error| {
@@ -148,10 +149,21 @@ impl Topology {
         if is_dead_queue_last {
             self.declare_dead_queue(link, &mut channel).await?;
         }
-        for pattern in patterns {
-            bind(&channel, &self.queue, &self.exchange.name, pattern).await?;
+        if !self.exchange.is_foreign() {
+            self.bind(&channel, patterns).await?;
         }
         Ok(channel)
+    }
+
+    pub(super) async fn bind(
+        &self,
+        channel: &Channel,
+        patterns: &[ShortString],
+    ) -> lapin::Result<()> {
+        for pattern in patterns {
+            bind(channel, &self.queue, &self.exchange.name, pattern).await?;
+        }
+        Ok(())
     }
 
     async fn declare_dead_queue(&self, link: &Link, channel: &mut Channel) -> lapin::Result<()> {

@@ -155,7 +155,8 @@ impl Transport for RabbitMqTransport {
     fn is_ready(&self) -> bool {
         let can_send =
             self.is_connected() && !self.0.is_blocked() && !self.0.stopping.is_cancelled();
-        can_send && (self.is_consuming() || !self.0.consuming.initialized())
+        let consuming = self.0.consuming.get();
+        can_send && consuming.is_none_or(|consuming| consuming.problem().is_none())
     }
 
     fn problem(&self) -> Option<String> {

@@ -3,6 +3,7 @@
 use lapin::options::ExchangeDeclareOptions;
 use lapin::{BasicProperties, ExchangeKind};
 use relaybus::transport::Transport;
+use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 
 use crate::logged_errors::LoggedErrors;
@@ -45,6 +46,38 @@ async fn an_existing_exchange_is_declared_neither_at_start_nor_after_its_deletio
     declare().await.unwrap();
     deliver(&transport, &events(1)).await;
     heard.until(1).await;
+}
+
+#[tokio::test]
+async fn a_consumer_is_unready_without_its_existing_exchange_and_binds_without_a_backoff() {
+    let rig = Rig::new();
+    let options = rig.options().existing_exchange(&rig.exchange);
+    let (owner, name) = (rig.plain().await, || rig.exchange.as_str().into());
+    let declare =
+        || owner.exchange_declare(name(), ExchangeKind::Fanout, Default::default(), table([]));
+    let delete = || owner.exchange_delete(name(), Default::default());
+    declare().await.unwrap();
+    let sender = connected(rig.options_at(&rig.direct).existing_exchange(&rig.exchange)).await;
+    let (receiver, heard) = listening(options.reconnect_backoff(NEVER, NEVER)).await;
+
+    delete().await.unwrap();
+    until("unready", async || !receiver.is_ready()).await;
+    assert!(receiver.problem().unwrap().contains("no exchange"));
+    assert!(receiver.is_consuming());
+    declare().await.unwrap();
+    until("ready", async || receiver.is_ready()).await;
+    send_all(&sender, THERE, &events(1)).await;
+    heard.until(1).await;
+
+    // A broker restart ends the connections and removes a transient exchange.
+    rig.stop_broker().await;
+    until("disconnected", async || !receiver.is_consuming()).await;
+    delete().await.unwrap();
+    rig.start_broker().await;
+    until("reconnected", async || receiver.is_consuming()).await;
+    declare().await.unwrap();
+    deliver(&sender, &events(2)[1..]).await;
+    heard.until(2).await;
 }
 
 #[tokio::test]
