@@ -222,6 +222,10 @@ impl Link {
                 let _ = channel.close(REPLY_SUCCESS, "OK".into()).await;
             }
             let _ = self.connection.close(REPLY_SUCCESS, "OK".into()).await;
+            // The client reads on for a moment, and would log a cut socket as an error.
+            while self.connection.status().closing() {
+                pause(Duration::from_millis(1)).await;
+            }
         };
         if !self.is_blocked() {
             within(GOODBYE, goodbye).await;
