@@ -1,7 +1,7 @@
 //! Takes one build of the service through the scenario, and records what can be observed.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use sqlx::{Connection, Executor, PgConnection};
 
@@ -59,6 +59,11 @@ impl Scenario {
     async fn deploy(&mut self) {
         self.service.spawn("setup");
         self.service.finish().await;
+        // Workers report at every tenth second of the wall clock, and do more at a full minute. A start at second 7 puts the
+        // same two reports into every build's idle time.
+        let second = UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+        let wait = Duration::from_secs_f64((7.0 - second).rem_euclid(60.0));
+        pause_until(Instant::now() + wait).await;
         self.service.start(&["publish"]).await;
         self.service.start(&["work", "work"]).await;
         let started: Instant = Instant::now();
