@@ -277,7 +277,7 @@ mod tests {
     use crate::workspace;
 
     /// The phrases of the root README that repeat a result, and the group of each.
-    const HEADLINES: [(&str, &str); 9] = [
+    const HEADLINES: [(&str, &str); 10] = [
         (
             "postgres-headline",
             "{{plain unique-keys-unanalyzed, handle: relaybus-supplied}} | {{factor unique-keys-unanalyzed, handle: relaybus-supplied / riverqueue}} times",
@@ -301,6 +301,10 @@ mod tests {
         (
             "postgres-headline",
             "{{plain unique-keys-unanalyzed, handle: obix}} | {{factor unique-keys-unanalyzed, handle: obix / riverqueue}} times",
+        ),
+        (
+            "mongodb-headline",
+            "{{plain unique-keys, handle: relaybus}} | {{factor unique-keys, handle: relaybus / hand-written-single}} times",
         ),
         (
             "sqlite-headline",
