@@ -204,3 +204,24 @@ async fn a_backlog_takes_breaks_only_beside_other_connections() {
         assert_eq!(takes_break(store).await, publishes || always);
     }
 }
+
+#[tokio::test]
+async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
+    use super::connection::fair_lock::{FairLock, Role};
+    use std::{sync::Arc, time::Duration};
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    let [own, others] = [(); 2].map(|()| Arc::new(super::Neighbours::new(&path)));
+    others.announce();
+    let _held = FairLock::new(&path, others).enter(Role::Handler).await;
+    let gate = FairLock::new(&path, Arc::clone(&own));
+    let mut entering = Box::pin(gate.enter(Role::Handler));
+
+    tokio::time::pause();
+    let early = crate::background::timeout(Duration::from_secs(1), &mut entering).await;
+    assert!(early.is_none(), "the handler left the queue");
+    assert!(own.has_others(), "the worker has not found the pool");
+    tokio::time::resume();
+    let late = crate::background::timeout(Duration::from_secs(60), entering).await;
+    assert!(late.is_some(), "the handler still waits");
+}

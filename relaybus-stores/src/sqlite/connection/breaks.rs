@@ -59,8 +59,9 @@ impl Breaks {
         }
     }
 
-    pub(crate) fn are_needed(&self) -> bool {
-        self.neighbours.has_others()
+    /// Starts a search for other connections, so that its result is known when the next break is due.
+    pub(crate) fn prepare(&self) {
+        self.neighbours.search();
     }
 
     /// Records that a writer of this process wants the write lock, which ends a period in which the lock was free.
@@ -88,7 +89,7 @@ impl Breaks {
             if let Some(search) = self.neighbours.search().filter(|_| was_long) {
                 drop(search.await);
             }
-            if self.are_needed() {
+            if self.neighbours.has_others() {
                 let (number, written_at) = (self.account().taken, self.neighbours.written_at());
                 sleep(owed).await;
                 let mut account = self.account();

@@ -204,6 +204,7 @@ impl FairLock {
             if locked.is_some() || role != Role::Handler || !self.is_worth_waiting() {
                 break (writer_slot, locked);
             }
+            self.breaks.prepare();
         };
         if takes_breaks && self.is_contended.load(Ordering::Relaxed) {
             self.breaks.take().await;
@@ -221,14 +222,14 @@ impl FairLock {
     /// Whether a handler that timed out waiting for the gate (the file lock with which processes take turns to write)
     /// must wait again, instead of writing without it. Another process may hold the gate while it pauses to let the
     /// application's own connections write (see `breaks`), and the handler must not take the write lock from them.
+    /// Handlers that poll for SQLite's lock would also starve each other.
     fn is_worth_waiting(&self) -> bool {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let since = opened.as_ref().and_then(|opened| {
             let waiting = opened.files.waiting.lock();
             waiting.unwrap_or_else(PoisonError::into_inner).since
         });
-        self.breaks.are_needed()
-            && since.is_some_and(|since| elapsed_since(since) < IN_PROCESS_TIMEOUT)
+        since.is_some_and(|since| elapsed_since(since) < IN_PROCESS_TIMEOUT)
     }
 
     async fn lock_file(&self) -> Option<Locked> {
