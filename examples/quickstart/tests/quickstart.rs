@@ -464,7 +464,8 @@ fn workers_that_live_stop_with_their_parent() {
 #[test]
 fn killed_again_and_again_it_goes_on_where_it_was() {
     let folder = Folder::new("killed");
-    killed_again_and_again(&folder, &["0", "2", "0", "1"], &[], |table| {
+    // The last killed run has no workers, which would close the file while the test counts its rows.
+    killed_again_and_again(&folder, &["0", "2", "1", "0"], &[], |table| {
         folder.rows(table)
     });
 }

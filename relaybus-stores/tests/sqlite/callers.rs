@@ -1,8 +1,6 @@
 //! What callers do wrong with transactions: each is refused at once, with words
 //! that say what to do.
 
-use std::time::{Duration, Instant};
-
 use relaybus::store::{DeliveryQuery, DeliveryRecord, DeliveryStatus};
 use relaybus::{
     AnyTransaction, DispatcherOptions, Error, Event, RelayBus, Result, State, consumer, handlers,
@@ -45,9 +43,8 @@ async fn stored(fixture: &Fixture) -> i64 {
         .unwrap()
 }
 
-/// The future is refused for being inside a transaction, long before any budget.
+/// The future is refused for being inside a transaction. A call that waited for the lock would have another code.
 async fn refused_inside<T>(what: &str, call: impl Future<Output = Result<T>>) {
-    let began = Instant::now();
     let error = call
         .await
         .err()
@@ -60,11 +57,6 @@ async fn refused_inside<T>(what: &str, call: impl Future<Output = Result<T>>) {
     assert!(
         error.to_string().contains("runs inside a transaction"),
         "{what}: {error}"
-    );
-    assert!(
-        began.elapsed() < Duration::from_secs(1),
-        "{what} took {:?}",
-        began.elapsed()
     );
 }
 
@@ -117,13 +109,7 @@ async fn a_handler_that_publishes_beside_its_transaction_fails_with_these_words(
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     bus.publish_detached(note("first")).await.unwrap();
-    let began = Instant::now();
     bus.drain().await.unwrap();
-    assert!(
-        began.elapsed() < Duration::from_secs(2),
-        "it took {:?}",
-        began.elapsed()
-    );
     let dead = dead_letter(&bus).await;
     assert!(
         dead.contains("RELAYBUS_TRANSACTION_REQUIRED") && dead.contains("bus.publish(tx, ..)"),

@@ -52,7 +52,9 @@ async fn check(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));
     let mut connection = connect(&upgraded).await;
-    let dump = sqlx::raw_sql(AssertSqlSafe(read(release, "sqlite.sql")));
+    // The dump's leases belong to an earlier boot, even on a cloned machine with the same boot id.
+    let text = read(release, "sqlite.sql").replace("('clock','", "('clock','earlier ");
+    let dump = sqlx::raw_sql(AssertSqlSafe(text));
     connection.execute(dump).await.unwrap();
     connection.close().await.unwrap();
 
