@@ -217,6 +217,7 @@ async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
     let gate = FairLock::new(&path, Arc::clone(&own));
     let mut entering = Box::pin(gate.enter(Role::Handler));
 
+    // The paused clock does not advance while the search for other connections runs.
     tokio::time::pause();
     let early = crate::background::timeout(Duration::from_secs(1), &mut entering).await;
     assert!(early.is_none(), "the handler left the queue");

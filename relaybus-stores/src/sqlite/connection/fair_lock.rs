@@ -16,12 +16,12 @@
 //!
 //! A busy worker also pauses regularly, so that connections which do not use the gate, such as the application's own
 //! pool, can write. If other processes are waiting, the worker holds the gate during the pause. Otherwise their
-//! handlers would take the write lock during the pause. Those handlers retry the gate for up to [`IN_PROCESS_TIMEOUT`],
-//! and between retries let the other writers of their process go first.
+//! handlers would take the write lock during the pause.
 //!
 //! Invariant: the gate provides fairness only, and correctness never depends on it. A writer that does not get the gate
 //! within [`GATE_TIMEOUT`], or its turn in the process within [`IN_PROCESS_TIMEOUT`], continues without it and relies
-//! on SQLite's own lock. A frozen process that holds the gate therefore cannot block the others.
+//! on SQLite's own lock. A frozen process that holds the gate therefore cannot block the others. Only handlers retry
+//! the gate, for up to [`IN_PROCESS_TIMEOUT`], and between retries they let the other writers of their process go first.
 //!
 //! Races: a helper thread does the blocking wait for the file locks, so the kernel can grant the gate after the writer
 //! has timed out. The thread then passes the gate to a later writer if one is waiting, and otherwise unlocks it. While
@@ -187,6 +187,7 @@ impl FairLock {
             // slot during the pause would delay the transactions that the application runs through this store.
             self.breaks.take().await;
         }
+        let began: Instant = instant();
         let (writer_slot, locked) = loop {
             let writer_slot = acquire(&self.writer_slot).await;
             self.breaks.wanted();
@@ -201,7 +202,7 @@ impl FairLock {
             // accordingly. Restart that measurement now, so that the wait for another process does not count as free
             // time.
             self.breaks.released(Duration::ZERO);
-            if locked.is_some() || role != Role::Handler || !self.is_worth_waiting() {
+            if locked.is_some() || role != Role::Handler || !self.is_worth_waiting(began) {
                 break (writer_slot, locked);
             }
             self.breaks.prepare();
@@ -222,14 +223,15 @@ impl FairLock {
     /// Whether a handler that timed out waiting for the gate (the file lock with which processes take turns to write)
     /// must wait again, instead of writing without it. Another process may hold the gate while it pauses to let the
     /// application's own connections write (see `breaks`), and the handler must not take the write lock from them.
-    /// Handlers that poll for SQLite's lock would also starve each other.
-    fn is_worth_waiting(&self) -> bool {
+    /// Handlers that poll for SQLite's lock would also starve each other. The handler's own wait `began` before the
+    /// helper thread's if another writer of this process has taken its turn.
+    fn is_worth_waiting(&self, began: Instant) -> bool {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let since = opened.as_ref().and_then(|opened| {
             let waiting = opened.files.waiting.lock();
             waiting.unwrap_or_else(PoisonError::into_inner).since
         });
-        since.is_some_and(|since| elapsed_since(since) < IN_PROCESS_TIMEOUT)
+        since.is_some_and(|since| elapsed_since(since.min(began)) < IN_PROCESS_TIMEOUT)
     }
 
     async fn lock_file(&self) -> Option<Locked> {
