@@ -5,6 +5,7 @@ use std::process::Command;
 use relaybus_servers::{SERVICES, Service, variable};
 
 use crate::Outcome;
+use crate::test_command::install_libraries;
 
 /// Does one action for the services of these names, or for all.
 ///
@@ -12,7 +13,7 @@ use crate::Outcome;
 ///
 /// When the action or a name is unknown, or the action failed for a service (the others are done first).
 pub(crate) fn run(action: &str, names: &[&str]) -> Outcome {
-    let action: fn(&Service) -> Outcome = match action {
+    let act: fn(&Service) -> Outcome = match action {
         "up" => up,
         "down" => down,
         "status" => status,
@@ -28,12 +29,18 @@ pub(crate) fn run(action: &str, names: &[&str]) -> Outcome {
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         return Err(format!("unknown server `{name}`: expected {}", known.join(", ")).into());
     }
+    // The servers are useful without the libraries, so they start anyway.
+    if action == "up"
+        && let Err(error) = install_libraries()
+    {
+        println!("warning: `--all-features` will not build: {error}");
+    }
     let mut failed = Vec::new();
     for service in SERVICES
         .iter()
         .filter(|service| names.is_empty() || names.contains(&service.name))
     {
-        match action(service) {
+        match act(service) {
             Ok(note) => println!("{:<9} {note}", service.name),
             Err(error) => failed.push(format!("{}: {error}", service.name)),
         }
