@@ -147,7 +147,7 @@ pub(crate) fn run(names: &[&str]) -> Outcome {
         )
         .into());
     }
-    test_command::install_libraries()?;
+    crate::services::install_libraries()?;
     let mut steps: Steps = Steps::default();
     for (name, part) in PARTS {
         if names.is_empty() || names.contains(&name) {

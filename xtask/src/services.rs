@@ -5,7 +5,6 @@ use std::process::Command;
 use relaybus_servers::{SERVICES, Service, variable};
 
 use crate::Outcome;
-use crate::test_command::install_libraries;
 
 /// Does one action for the services of these names, or for all.
 ///
@@ -50,6 +49,12 @@ pub(crate) fn run(action: &str, names: &[&str]) -> Outcome {
     } else {
         Err(failed.join("\n").into())
     }
+}
+
+/// Installs what the build with all features links to.
+pub(crate) fn install_libraries() -> Outcome {
+    relaybus_servers::kafka::install_curl_headers()?;
+    relaybus_servers::postgres::install_client_library().map(|()| String::new())
 }
 
 fn up(service: &Service) -> Outcome {

@@ -54,7 +54,7 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     if extent == Extent::Embedded {
         return steps.finish();
     }
-    steps.step("libraries", |_| install_libraries());
+    steps.step("libraries", |_| services::install_libraries());
     // The servers are downloaded and started during the build.
     let starting = std::thread::spawn(|| {
         Servers::start(&["mongodb", "kafka", "rabbitmq"]).map_err(|error| error.to_string())
@@ -70,12 +70,6 @@ pub(crate) fn run(extent: Extent) -> Outcome {
         checks::add_to(&mut steps);
     }
     steps.finish()
-}
-
-/// Installs what the build with all features links to.
-pub(crate) fn install_libraries() -> Outcome {
-    relaybus_servers::kafka::install_curl_headers()?;
-    relaybus_servers::postgres::install_client_library().map(|()| String::new())
 }
 
 fn leftovers_of_cargo_test() -> Outcome {
