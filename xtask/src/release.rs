@@ -77,7 +77,7 @@ const PARTS: [Part; 30] = [
 ];
 
 /// The full suite runs beside the previous release.
-const OLDER_RELEASES: [&str; 4] = ["0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+const OLDER_RELEASES: [&str; 5] = ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
 /// The versions of conda-forge that the manual names as tested.
 const NEWEST_MONGODB: &str = "8.3";

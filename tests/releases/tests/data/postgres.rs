@@ -54,6 +54,11 @@ async fn data_of_0_6_0() {
     check("0.6.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_7_0() {
+    check("0.7.0").await;
+}
+
 async fn check(release: &str) {
     let server = relaybus_servers::postgres::SERVICE.shared().unwrap();
     let upgraded = restore(&server, release).await;

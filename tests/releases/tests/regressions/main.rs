@@ -53,7 +53,7 @@ static CANDIDATE: LazyLock<String> = LazyLock::new(|| {
 
 /// The name and the program of each release, and then of the candidate.
 static BUILDS: LazyLock<Vec<(String, PathBuf)>> = LazyLock::new(|| {
-    let releases = variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.5.0,0.6.0".to_owned());
+    let releases = variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.6.0,0.7.0".to_owned());
     let build = |name: &str| {
         (
             name.to_owned(),
