@@ -1,10 +1,11 @@
-//! A service with default options whose `mail` handler is in trouble: `busy_service fill|work <store> <trouble>`.
+//! A service with default options and a handler in trouble: `busy_service fill|work <store> <trouble>`.
 //!
 //! `fill` stores the backlog and exits. `work` prints `ready`, and exits when its standard input closes. For each line `<kind> <id>`
-//! of input, it publishes an event or begins the backfill, and prints `published <id>`. Each handler prints a line when a call starts.
+//! of input, it publishes an event or begins a background task, and prints `published <id>`. A measured call prints a line when it starts.
 
-use std::sync::Once;
+use std::fs::File;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{LazyLock, Once};
 use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, HandlerId};
@@ -24,6 +25,10 @@ pub(crate) const BACKFILLING: &str = "a backfill of 2,000 calls of 500 ms";
 pub(crate) const FAILING: &str = "2,000 calls that fail after 500 ms";
 /// Like [`BACKLOGGED`], but `charge` takes the place of `invoice`.
 pub(crate) const BESIDE_A_RETRY: &str = "a backlog beside a retry";
+pub(crate) const STEADY: &str = "calls of 800 ms beside eight handlers of 150 ms";
+pub(crate) const HALF_BUSY: &str = "three attempts beside five busy slots";
+pub(crate) const FULLY_BUSY: &str = "six attempts beside a backlog of 15 s calls";
+pub(crate) const FAILING_EVENTS: &str = "events that fail on every worker";
 
 /// The default poll interval.
 pub(crate) const POLL: Duration = Duration::from_secs(1);
@@ -31,6 +36,8 @@ pub(crate) const POLL: Duration = Duration::from_secs(1);
 pub(crate) const BUSY_SLOTS: usize = 7;
 const BACKLOG: usize = 2_000;
 const KEYS: usize = 50;
+/// The id of the orders that `invoice` rejects.
+const INVALID: &str = "invalid";
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("order.placed.v1")]
@@ -67,14 +74,10 @@ async fn run(role: &str, store: impl EventStore, trouble: &str) -> Result {
     let mut builder = RelayBus::builder(store);
     // The events of a backfill are older than their handler.
     if (role, trouble) != ("fill", BACKFILLING) {
-        builder = builder
-            .durable_subscriptions(trouble == BACKFILLING)
-            .handler(mail(trouble))
-            .handler(if trouble == BESIDE_A_RETRY {
-                charge()
-            } else {
-                invoice()
-            });
+        builder = builder.durable_subscriptions(trouble == BACKFILLING);
+        for handler in handlers(trouble) {
+            builder = builder.handler(handler);
+        }
     }
     let bus = builder.build()?.any();
     match role {
@@ -87,7 +90,7 @@ async fn run(role: &str, store: impl EventStore, trouble: &str) -> Result {
 
 async fn fill(bus: &RelayBus, trouble: &str) -> Result {
     bus.store().setup().await?;
-    if trouble == SLOW {
+    if [SLOW, STEADY, FAILING_EVENTS].contains(&trouble) {
         return Ok(());
     }
     for _ in 0..BACKLOG / KEYS {
@@ -114,6 +117,7 @@ async fn work(bus: &RelayBus) -> Result {
             "order" => drop(bus.publish_detached(order).await?),
             "keyed" => drop(bus.publish_detached(order).key(id).await?),
             "backfill" => drop(tokio::spawn(backfill(bus.clone()))),
+            "invalid" => drop(tokio::spawn(publish_invalid_orders(bus.clone()))),
             _ => return Err(format!("unknown kind `{kind}`").into()),
         }
         println!("published {id}");
@@ -131,9 +135,60 @@ async fn backfill(bus: RelayBus) {
         .unwrap();
 }
 
+async fn publish_invalid_orders(bus: RelayBus) {
+    let mut ticks = tokio::time::interval(Duration::from_secs(1) / 40);
+    loop {
+        ticks.tick().await;
+        let id = INVALID.to_owned();
+        bus.publish_detached(Order { id }).await.unwrap();
+    }
+}
+
+fn handlers(trouble: &str) -> Vec<Handler> {
+    match trouble {
+        BESIDE_A_RETRY => vec![mail(trouble), charge()],
+        STEADY => (0..8).map(quick).chain([mail(trouble)]).collect(),
+        HALF_BUSY => vec![mail(trouble).concurrency(5), webhook(3)],
+        FULLY_BUSY => vec![mail(trouble), webhook(6)],
+        FAILING_EVENTS => vec![invoice()],
+        _ => vec![mail(trouble), invoice()],
+    }
+}
+
 fn invoice() -> Handler {
-    Handler::new("invoice", async |event: Envelope<Order>, _| {
+    Handler::new("invoice", async |event: Envelope<Order>, _| -> Result {
+        if event.payload.id == INVALID {
+            println!("failed");
+            return Err("the customer has no address".into());
+        }
         println!("handled {}", event.payload.id);
+        Ok(())
+    })
+}
+
+fn quick(number: usize) -> Handler {
+    Handler::new(format!("quick-{number}"), |_: Envelope<Order>, _| {
+        tokio::time::sleep(Duration::from_millis(150)) // sleep: this is the call's work
+    })
+}
+
+/// Fails every call on the worker that gets the first one. The workers share their working directory.
+fn webhook(attempts: u32) -> Handler {
+    static IS_BROKEN: LazyLock<bool> = LazyLock::new(|| File::create_new("broken").is_ok());
+    let call = async |event: Envelope<Order>, context: HandlerContext| -> Result {
+        if !*IS_BROKEN {
+            println!("handled {}", event.payload.id);
+            return Ok(());
+        }
+        println!("failed");
+        if context.is_last_attempt() {
+            println!("dead");
+        }
+        Err("this worker lacks the secret".into())
+    };
+    Handler::new("webhook", call).retry(RetryOverrides {
+        attempts: Some(Attempts::Limited(attempts)),
+        ..RetryOverrides::NONE
     })
 }
 
@@ -156,6 +211,13 @@ fn mail(trouble: &str) -> Handler {
     let (call, fails) = (Duration::from_millis(500), trouble == FAILING);
     match trouble {
         SLOW => Handler::new("mail", move |_: Envelope<Order>, _| send(20 * call, fails)),
+        STEADY => Handler::new("mail", move |event: Envelope<Order>, _| {
+            println!("handled {}", event.payload.id);
+            send(Duration::from_millis(800), fails)
+        }),
+        HALF_BUSY | FULLY_BUSY => {
+            Handler::new("mail", move |_: Envelope<Mail>, _| send(30 * call, fails))
+        }
         KEYED => Handler::new("mail", move |_: Envelope<Reply>, _| send(call, fails)),
         _ => Handler::new("mail", move |_: Envelope<Mail>, _| send(call, fails)),
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 
 use super::busy_service::{BACKFILLING, BACKLOGGED, BUSY_SLOTS, FAILING, KEYED, POLL, SLOW};
-use super::{fill, polls_between};
+use super::{MACHINE, fill, polls_between};
 use crate::database::Database;
 use crate::deployment::{Deployment, pause_until, until};
 use crate::{CANDIDATE, show};
@@ -47,6 +47,7 @@ async fn invoices_start_within_two_polls_on_sqlite() {
 }
 
 async fn check(store: &str) {
+    let _shared = MACHINE.read().await;
     let database = Database::create(store).await;
     let mut runs = Vec::new();
     for (number, trouble) in TROUBLES.into_iter().enumerate() {

@@ -1,18 +1,29 @@
 //! Waits that have an absolute bound, because a comparison cannot find a fault that the releases share. Only the candidate runs.
 
+mod broken_worker;
 #[expect(
     dead_code,
     reason = "a program of its own, included for its constants and for the lints"
 )]
 mod busy_service;
 mod bystander;
+mod failing_events;
+mod keeping_up;
 mod retry;
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
-use crate::deployment::Deployment;
+use tokio::sync::RwLock;
+
+use crate::deployment::{Deployment, pause_until, until};
 use crate::{CANDIDATE, compile};
+
+const STORES: [&str; 3] = ["PostgreSQL", "MongoDB", "SQLite"];
+
+/// A test that loads every core holds this lock exclusively, because it would lengthen the waits of the others.
+static MACHINE: RwLock<()> = RwLock::const_new(());
 
 static PROGRAM: LazyLock<PathBuf> =
     LazyLock::new(|| compile::program(&CANDIDATE, "tests/regressions/bounds/busy_service.rs"));
@@ -26,6 +37,37 @@ async fn fill(url: String, trouble: &str, workers: usize) -> Deployment {
         service.finish().await;
     }
     service
+}
+
+/// Publishes an event at each of these `times` from now, and then watches for at most `polls`. Returns the waits in polls, the shortest first.
+async fn sorted_waits(
+    service: &mut Deployment,
+    kind: &str,
+    times: impl Iterator<Item = Duration>,
+    polls: u32,
+) -> Vec<f64> {
+    let began = Instant::now();
+    let mut count: usize = 0;
+    for time in times {
+        pause_until(began + time).await;
+        service.publish(kind, &count.to_string()).await;
+        count += 1;
+    }
+    let deadline = Instant::now() + polls * busy_service::POLL;
+    let wait = |id| {
+        polls_between(
+            service,
+            &format!("published {id}"),
+            &format!("handled {id}"),
+        )
+    };
+    until("every event is handled or late", async || {
+        (0..count).map(wait).all(f64::is_finite) || Instant::now() > deadline
+    })
+    .await;
+    let mut waits: Vec<f64> = (0..count).map(wait).collect();
+    waits.sort_by(f64::total_cmp);
+    waits
 }
 
 /// The poll intervals between two lines, or infinity if one has not been printed.

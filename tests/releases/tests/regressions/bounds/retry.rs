@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::busy_service::{BESIDE_A_RETRY, POLL};
-use super::{fill, polls_between};
+use super::{MACHINE, fill, polls_between};
 use crate::database::Database;
 use crate::deployment::{pause_until, until};
 use crate::{CANDIDATE, show};
@@ -30,6 +30,7 @@ async fn busy_workers_retry_within_ten_polls_on_sqlite() {
 }
 
 async fn check(store: &str) {
+    let _shared = MACHINE.read().await;
     let database = Database::create(store).await;
     let mut service = fill(database.url(), BESIDE_A_RETRY, 2).await;
     service.start(&["work", "work"]).await;
