@@ -13,34 +13,27 @@
 //!
 //! - [`claim_timer`] decides when to claim.
 //! - [`planner`] alone decides which handlers and queues a claim reads, and how much it takes.
-//! - [`ahead`] lets a fast transactional handler claim more runs than it has slots.
-//! - [`turn`] makes one dispatch cycle: a single store call that completes, renews and claims.
+//! - `dispatch_loop::ahead` lets a fast transactional handler claim more runs than it has slots.
+//! - `dispatch_loop::turn` makes one dispatch cycle: a single store call that completes, renews and claims.
 //! - [`in_flight`] tracks the claimed runs.
 //! - [`lease_deadline`] computes how long the session's lease is certainly valid.
-//! - [`load`] tells the store which deliveries other workers should get.
+//! - `dispatch_loop::load` tells the store which deliveries other workers should get.
 //! - [`poison`] isolates a delivery that may have crashed its process.
-//! - [`election`] and [`rate_budget`] serve a handler with global limits.
+//! - `dispatch_loop::election` and [`rate_budget`] serve a handler with global limits.
 //! - [`overdue`] reports handlers that run for too long.
 //!
 //! A bus can have several dispatchers, and [`assignment`] divides the handlers and routes among them.
 
-mod ahead;
 mod assignment;
 mod backoff;
 mod bus_sessions;
 mod claim_timer;
-mod claiming;
 mod completions;
 mod dispatch_loop;
-mod election;
 mod failures;
 mod in_flight;
-mod key_order;
-mod lease;
 mod lease_deadline;
-mod load;
-mod manual;
-mod outcomes;
+mod manual_runs;
 mod overdue;
 mod pace;
 mod planner;
@@ -50,16 +43,14 @@ mod rate_budget;
 mod rate_limits;
 mod reports;
 mod session_list;
-mod settling;
 mod shared;
 mod slots;
-mod turn;
 mod work_queue;
 
 pub(crate) use assignment::Assignment;
-pub(crate) use dispatch_loop::DispatchLoop;
+pub(crate) use dispatch_loop::{DispatchLoop, Until, run_manually};
 pub(crate) use in_flight::Running;
-pub(crate) use manual::{ManualRuns, Until, run_manually};
+pub(crate) use manual_runs::ManualRuns;
 pub(crate) use process_dispatchers::ProcessDispatchers;
 pub(crate) use shared::Shared;
 

@@ -1,4 +1,4 @@
-//! The store's sessions as a bus last read them, which all its [elections](super::election) share.
+//! The store's sessions as a bus last read them, which all its elections share.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The state that all dispatchers of one bus share, including the temporary dispatchers of `run_once` and `drain`.
 
 use super::bus_sessions::BusSessions;
-use super::manual::ManualRuns;
+use super::manual_runs::ManualRuns;
 use super::overdue::Overdue;
 use super::process_dispatchers::ProcessDispatchers;
 use super::rate_limits::KnownLimits;

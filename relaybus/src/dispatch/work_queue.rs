@@ -1,4 +1,4 @@
-//! The work that waits for a slot. Normally a slot is free for it, but runs that were [claimed ahead](super::ahead) wait.
+//! The work that waits for a slot. Normally a slot is free for it, but runs that were claimed ahead wait.
 
 use std::collections::VecDeque;
 use std::pin::pin;

@@ -21,7 +21,7 @@ pub(in crate::dispatch) struct Capacity<'a> {
     /// The configured limits of an ordinary claim.
     pub(in crate::dispatch) claim_limit: usize,
     pub(in crate::dispatch) run_length: usize,
-    /// Whether handlers may [claim ahead](crate::dispatch::ahead).
+    /// Whether handlers may claim ahead.
     pub(in crate::dispatch) claims_ahead: bool,
     pub(in crate::dispatch) rate: Option<Allowance>,
     /// If set, the claim takes one run from where this suspected poison message is.

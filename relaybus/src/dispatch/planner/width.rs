@@ -2,7 +2,7 @@
 //!
 //! An ordinary claim asks for one run per free slot, because it cannot know which handlers will get the runs. That does not
 //! fill a batch. A claim for that handler alone is *wide*: it asks for a whole batch per free slot. A handler that
-//! [claims ahead](crate::dispatch::ahead) gets wide claims too.
+//! claims ahead gets wide claims too.
 
 use super::size::{Plan, UNCOUNTED_BYTES};
 use crate::handler_id::HandlerId;

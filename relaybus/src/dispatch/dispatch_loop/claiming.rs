@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::claim_timer::{Aim, Next};
-use super::dispatch_loop::DispatchLoop;
-use super::poison::Gate;
-use super::rate_budget::Gathered;
+use super::DispatchLoop;
+use crate::dispatch::claim_timer::{Aim, Next};
+use crate::dispatch::poison::Gate;
+use crate::dispatch::rate_budget::Gathered;
 
 const MAX_CLAIMS_PER_BATCH: usize = 8;
 

@@ -1,11 +1,11 @@
 //! Processes the attempt results that slots report, turning each into a pending completion or failure.
 
-use super::completions::PendingCompletion;
-use super::dispatch_loop::DispatchLoop;
-use super::failures::PendingFailure;
-use super::reports;
-use super::slots::Report;
+use super::DispatchLoop;
 use crate::attempt::{Decision, Ending, Judge, Judgement, Outcome, Trouble};
+use crate::dispatch::completions::PendingCompletion;
+use crate::dispatch::failures::PendingFailure;
+use crate::dispatch::reports;
+use crate::dispatch::slots::Report;
 use crate::engine::{Engine, HandlerSpec};
 use crate::event::OrderingKey;
 use crate::store::{Claimed, Completed, Lease, RunPart, Settlement, Verdict};

@@ -4,9 +4,7 @@
 //! in that future, its session would stay in the store until the lease expired and block other workers from its
 //! deliveries. The work therefore runs in a separate task. When the caller drops the future, the task cancels the
 //! handlers, waits for them to end, and closes the session. The bus's next manual run and its shutdown both wait for
-//! that; see `running`.
-
-mod running;
+//! that; see `manual_runs`.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,13 +13,12 @@ use std::task::{Context, Poll};
 
 use tokio::task::JoinHandle;
 
-use self::running::ManualRun;
-pub(crate) use self::running::ManualRuns;
-use super::assignment::Assignment;
-use super::claim_timer::{Aim, Left};
-use super::dispatch_loop::DispatchLoop;
-use super::process_dispatchers::ProcessDispatchers;
-use super::shared::Shared;
+use super::DispatchLoop;
+use crate::dispatch::assignment::Assignment;
+use crate::dispatch::claim_timer::{Aim, Left};
+use crate::dispatch::manual_runs::ManualRun;
+use crate::dispatch::process_dispatchers::ProcessDispatchers;
+use crate::dispatch::shared::Shared;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::registry::States;

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use tokio::sync::watch::Receiver;
 
-use super::Phase;
-use super::dispatch_loop::DispatchLoop;
-use super::session_list::SessionList;
+use super::DispatchLoop;
 use crate::clock::Timestamp;
+use crate::dispatch::Phase;
+use crate::dispatch::session_list::SessionList;
 use crate::escaped::Escaped;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
@@ -44,6 +44,7 @@ impl DispatchLoop {
             && self.stop_warning_at.take_if(|at| now >= *at).is_some()
         {
             tracing::warn!(
+                target: "relaybus::dispatch::election",
                 handler = %Escaped(&spec.id),
                 global_concurrency = spec.global.concurrency,
                 global_rate = spec.global.rate.map(Escaped).map(tracing::field::display),

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 
+use super::DispatchLoop;
 use super::ahead::is_fresh;
-use super::dispatch_loop::DispatchLoop;
-use super::failures::PendingFailure;
-use super::in_flight::{ActiveRun, SharedSlot, Subject};
-use super::poison::Suspect;
-use super::work_queue::Work;
 use crate::attempt::{Member, Standing, held_back};
+use crate::dispatch::failures::PendingFailure;
+use crate::dispatch::in_flight::{ActiveRun, SharedSlot, Subject};
+use crate::dispatch::poison::Suspect;
+use crate::dispatch::work_queue::Work;
 use crate::error::{Error, ErrorInfo};
 use crate::escaped::Escaped;
 use crate::store::{Claimed, Run, Settlement, Verdict};
@@ -236,6 +236,7 @@ impl DispatchLoop {
             let claims: usize = self.assignment.options.claim_limit();
             if self.poison.wait_for(Suspect::of(first), now, claims) {
                 tracing::warn!(
+                    target: "relaybus::dispatch::key_order",
                     handler = %Escaped(&first.lease.handler),
                     event = %Escaped(&first.lease.event_id),
                     attempts = first.attempts,

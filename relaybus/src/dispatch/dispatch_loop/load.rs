@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::dispatch_loop::DispatchLoop;
+use super::DispatchLoop;
 use crate::store::{HandlerLoad, Lease};
 
 /// Long enough for a postponed delivery to become due, and for the lane's new owner to claim it.

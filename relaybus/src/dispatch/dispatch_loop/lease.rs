@@ -15,11 +15,11 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::dispatch_loop::DispatchLoop;
-use super::planner::{Planner, Shares, wide_limits};
-use super::reports;
+use super::DispatchLoop;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
+use crate::dispatch::planner::{Planner, Shares, wide_limits};
+use crate::dispatch::reports;
 use crate::engine::DispatcherOptions;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;

@@ -1,10 +1,10 @@
 //! Writes the results of unsuccessful attempts to the store: retries, dead letters and releases. Each write is repeated
 //! until the store acknowledges it.
 
-use super::completions::PendingCompletion;
-use super::dispatch_loop::DispatchLoop;
-use super::failures::PendingFailure;
-use super::reports;
+use super::DispatchLoop;
+use crate::dispatch::completions::PendingCompletion;
+use crate::dispatch::failures::PendingFailure;
+use crate::dispatch::reports;
 use crate::error::Error;
 use crate::observe::Stage;
 use crate::store::{Completed, EventStore, RunPart, Settled, Verdict};

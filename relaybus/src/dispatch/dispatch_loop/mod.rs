@@ -22,12 +22,26 @@
 //! - *A lost session is never resumed*: its runs become orphans. They keep their slots and block their keys until they
 //!   end, and their results are discarded because their leases are gone.
 
+mod ahead;
+mod claiming;
+mod election;
+mod key_order;
+mod lease;
+mod load;
+mod manual;
+mod outcomes;
+mod settling;
+mod turn;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::load::Declined;
+use self::manual::Round;
+pub(crate) use self::manual::{Until, run_manually};
 use super::Phase;
 use super::assignment::Assignment;
 use super::backoff::{self, Backoff};
@@ -36,8 +50,6 @@ use super::completions::Completions;
 use super::failures::Failures;
 use super::in_flight::{Freed, InFlight, Running};
 use super::lease_deadline::LeaseDeadline;
-use super::load::Declined;
-use super::manual::Round;
 use super::overdue;
 use super::planner::{Offer, Planner};
 use super::poison::PoisonIsolation;
@@ -55,57 +67,57 @@ use crate::store::{AnySession, EventStore, HandlerSlots, Lease, Run};
 
 /// The state of a dispatcher.
 pub(crate) struct DispatchLoop {
-    pub(super) engine: Arc<Engine>,
-    pub(super) shared: Arc<Shared>,
-    pub(super) assignment: Arc<Assignment>,
-    pub(super) wake: Wake,
-    pub(super) slots: Slots,
+    engine: Arc<Engine>,
+    shared: Arc<Shared>,
+    assignment: Arc<Assignment>,
+    wake: Wake,
+    slots: Slots,
     /// The number of runs that the slots have not finished.
-    pub(super) in_slots: usize,
-    pub(super) session: Option<AnySession>,
-    pub(super) lease_deadline: LeaseDeadline,
+    in_slots: usize,
+    session: Option<AnySession>,
+    lease_deadline: LeaseDeadline,
     /// Cancels the handlers of the current session.
-    pub(super) cancel: Cancel,
-    pub(super) timer: ClaimTimer,
-    pub(super) planner: Planner,
-    pub(super) rate_budget: Option<RateBudget>,
+    cancel: Cancel,
+    timer: ClaimTimer,
+    planner: Planner,
+    rate_budget: Option<RateBudget>,
     /// Set only during [`Self::claim`].
-    pub(super) gathered: Option<Gathered>,
+    gathered: Option<Gathered>,
     /// When a dispatcher that is not its handler's owner next tries to become it.
-    pub(super) stands_by_until: Duration,
+    stands_by_until: Duration,
     /// When an owner that is still shutting down warns that its handler waits for it.
-    pub(super) stop_warning_at: Option<Duration>,
+    stop_warning_at: Option<Duration>,
     /// Whether the store keeps rate limits.
-    pub(super) stores_rate_limits: bool,
-    pub(super) poison: PoisonIsolation,
-    pub(super) in_flight: InFlight,
-    pub(super) completions: Completions,
-    pub(super) failures: Failures,
-    pub(super) declined: Declined,
+    stores_rate_limits: bool,
+    poison: PoisonIsolation,
+    in_flight: InFlight,
+    completions: Completions,
+    failures: Failures,
+    declined: Declined,
     /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
-    pub(super) finished: Vec<Lease>,
+    finished: Vec<Lease>,
     /// Claimed runs that are waiting for an orphan with the same key to end, or for suspects to be released.
-    pub(super) held: Vec<Run>,
+    held: Vec<Run>,
     /// The backoff after a failed store call.
-    pub(super) store: Backoff,
+    store: Backoff,
     /// The backoff after the store could not provide a handler's transaction.
-    pub(super) transactions: Backoff,
+    transactions: Backoff,
     /// When to sweep for the sessions of dead workers again.
-    pub(super) sweep_at: Duration,
+    sweep_at: Duration,
     /// Whether any delivery in flight is listed as overdue.
     is_overdue: bool,
     /// Whether the dispatcher claims and continues runs. It becomes false at shutdown.
-    pub(super) claiming: bool,
+    claiming: bool,
     /// The progress of a manual run. While it is set, the timer does not drive claiming.
-    pub(super) manual_run: Option<Round>,
+    manual_run: Option<Round>,
     flights: Option<watch::Sender<usize>>,
     /// Cancelled when a shutdown has waited long enough for the handlers.
-    pub(super) stop_now: CancellationToken,
+    stop_now: CancellationToken,
     // Buffers that are reused to avoid allocations.
-    pub(super) reports: Vec<Report>,
-    pub(super) offers: Vec<Offer>,
-    pub(super) claimable: Vec<HandlerSlots>,
-    pub(super) freed: Freed,
+    reports: Vec<Report>,
+    offers: Vec<Offer>,
+    claimable: Vec<HandlerSlots>,
+    freed: Freed,
 }
 
 impl DispatchLoop {
@@ -226,7 +238,7 @@ impl DispatchLoop {
     }
 
     /// Performs the next action that is due and returns `None`, or returns the time until which there is nothing to do.
-    pub(super) async fn step(&mut self) -> Option<Duration> {
+    async fn step(&mut self) -> Option<Duration> {
         let now = self.engine.clock.monotonic();
         self.look_around(now);
         if now < self.store.until() {
@@ -326,12 +338,12 @@ impl DispatchLoop {
     }
 
     /// The number of unfinished runs, completions and failures.
-    pub(super) fn unfinished(&self) -> usize {
+    fn unfinished(&self) -> usize {
         let unanswered = self.completions.len() + self.failures.len();
         unanswered + self.in_flight.active() + self.held.len()
     }
 
-    pub(super) fn store_failed(&mut self, stage: Stage, error: Error) {
+    fn store_failed(&mut self, stage: Stage, error: Error) {
         self.engine.observers.failure(stage, &error);
         self.engine.store_answers.failed();
         if let Some(round) = &mut self.manual_run {
@@ -345,7 +357,7 @@ impl DispatchLoop {
         }
     }
 
-    pub(super) fn store_answered(&mut self) {
+    fn store_answered(&mut self) {
         self.store.succeeded();
         self.engine.store_answers.dispatch_succeeded();
         self.engine
@@ -355,7 +367,7 @@ impl DispatchLoop {
 
     /// The maximum backoff after consecutive failures. It is short during an alarm, when there is little time left to
     /// renew the lease.
-    pub(super) fn max_backoff(&self) -> Duration {
+    fn max_backoff(&self) -> Duration {
         if self.lease_deadline.is_alarmed() {
             2 * backoff::FIRST
         } else {
@@ -363,7 +375,7 @@ impl DispatchLoop {
         }
     }
 
-    pub(super) fn stop_claiming(&mut self) {
+    fn stop_claiming(&mut self) {
         let now = self.engine.clock.monotonic();
         if std::mem::take(&mut self.claiming) {
             self.stop_warning_at = Some(now + self.assignment.options.poll_interval);
@@ -374,12 +386,12 @@ impl DispatchLoop {
         self.held.clear();
     }
 
-    pub(super) fn cancel_for_stop(&mut self) {
+    fn cancel_for_stop(&mut self) {
         self.cancel.stop();
     }
 
     /// Reports handlers that have run for long, and remembers which they are.
-    pub(super) fn report_overdue(&mut self, now: Duration) {
+    fn report_overdue(&mut self, now: Duration) {
         let overdue = overdue::report(&mut self.in_flight, &self.engine, now);
         // A manual run is not listed, because its caller is already waiting for it.
         if self.manual_run.is_none() {
@@ -389,14 +401,14 @@ impl DispatchLoop {
     }
 
     /// Removes a delivery that has ended from the overdue list, or all of this dispatcher's entries for `None`.
-    pub(super) fn forget_overdue(&mut self, ended: Option<&Running>) {
+    fn forget_overdue(&mut self, ended: Option<&Running>) {
         if self.is_overdue {
             self.shared.overdue.forget(self.assignment.number, ended);
         }
     }
 
     /// Publishes the number of deliveries in flight, for the result of a shutdown that times out.
-    pub(super) fn report_flights(&self) {
+    fn report_flights(&self) {
         if let Some(flights) = &self.flights {
             // A run that waits for a completion or settlement is still tracked as active. A chained run has already
             // ended, so its completions are counted separately.

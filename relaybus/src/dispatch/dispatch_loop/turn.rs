@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use super::claim_timer::{Aim, Left};
-use super::dispatch_loop::DispatchLoop;
-use super::in_flight::Freed;
+use super::DispatchLoop;
 use super::key_order::bytes_of;
-use super::planner::{Capacity, Plan};
-use super::reports;
 use crate::clock::Timestamp;
+use crate::dispatch::claim_timer::{Aim, Left};
+use crate::dispatch::in_flight::Freed;
+use crate::dispatch::planner::{Capacity, Plan};
+use crate::dispatch::reports;
 use crate::engine::DispatcherOptions;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;

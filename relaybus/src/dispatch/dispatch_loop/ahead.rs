@@ -15,11 +15,11 @@
 //! | A pause, a rate limit or a shutdown begins | The waiting runs are released when their turn comes. |
 //!
 //! [`AfterCrash::counts`]: crate::store::AfterCrash::counts
-//! [`WorkQueue`]: super::work_queue::WorkQueue
+//! [`WorkQueue`]: crate::dispatch::work_queue::WorkQueue
 
 use std::time::Duration;
 
-use super::dispatch_loop::DispatchLoop;
+use super::DispatchLoop;
 use crate::store::{Run, Verdict};
 
 const MAX_WAIT: Duration = Duration::from_millis(200);
