@@ -20,6 +20,7 @@ mod error_codes;
 mod errors;
 mod event_types;
 mod failing_workers;
+mod generated_services;
 mod global_limits;
 mod handlers;
 mod identity;

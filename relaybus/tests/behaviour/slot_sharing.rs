@@ -1,4 +1,4 @@
-//! How handlers share a dispatcher's slots, under virtual time. The simulation's bystander covers random mixes.
+//! How handlers share a dispatcher's slots, under virtual time. `generated_services` covers random mixes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -183,6 +183,43 @@ async fn many_handlers_with_little_work_keep_few_slots_between_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_handler_keeps_up_beside_many_quick_ones() {
+    let (mail, others) = (Calls::of(ms(800)), Calls::of(ms(150)));
+    let quick = (0..8).map(|number| others.plain::<Note>(&format!("quick{number}")));
+    let store = store();
+    store.always("turn", Fault::Delay(ms(10)));
+    let bus = bus(&store, quick.chain([mail.plain::<Note>("mail")]));
+    bus.start().await.unwrap();
+    for number in 1..=180 {
+        publish(&bus, 1, |_| note("n")).await;
+        pass(ms(333)).await;
+        assert_eq!((mail.started(), others.started()), (number, number * 8));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_of_long_calls_leaves_the_slots_that_regular_bursts_need() {
+    for (burst, takes) in [(30, 100), (15, 200), (6, 500)] {
+        let (mail, invoice) = (Calls::of(secs(10)), Calls::of(ms(takes)));
+        let handlers = [
+            mail.plain::<Note>("mail"),
+            invoice.plain::<Shipped>("invoice"),
+        ];
+        let bus = bus(&store(), handlers);
+        start_with_notes(&bus, 100).await;
+        for second in 0..70 {
+            publish(&bus, burst, |number| shipped(&format!("{second}-{number}"))).await;
+            pass(ms(1_007)).await;
+            // Until then, `invoice` works off the events that arrived during the first calls of `mail`.
+            if second >= 40 {
+                assert!(invoice.started() >= second * burst as usize, "{invoice:?}");
+            }
+        }
+        assert!(mail.running.load(SeqCst) >= 5, "{mail:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_later_backlog_grows_to_an_equal_share() {
     for takes in [
         [2_000, 2_000],
@@ -225,6 +262,26 @@ async fn one_busy_key_keeps_running_behind_an_older_backlog_of_quick_calls() {
     pass(secs(5)).await;
     assert_eq!(ledger.started(), 400);
     assert!((1_500..3_000).contains(&mail.started()), "{mail:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_with_a_limit_or_few_keys_keeps_no_share_that_it_cannot_use() {
+    let [mail, limited, keyed] = [500, 1, 300].map(|millis| Calls::of(ms(millis)));
+    let handlers = [
+        mail.plain::<Note>("mail"),
+        limited.plain::<Note>("limited").concurrency(1),
+        keyed.plain::<Placed>("keyed"),
+    ];
+    let store = store();
+    store.always("turn", Fault::Delay(ms(15)));
+    let bus = bus(&store, handlers);
+    publish(&bus, 100, |number| placed("hot", number)).await;
+    start_with_notes(&bus, 1_500).await;
+    pass(secs(20)).await;
+    assert!(
+        mail.started() >= 7 * 36 && keyed.started() >= 55,
+        "{mail:?} {keyed:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,6 +23,7 @@ mod shares;
 mod size;
 #[cfg(test)]
 mod tests;
+mod threshold;
 mod width;
 
 use std::sync::{Arc, Mutex};

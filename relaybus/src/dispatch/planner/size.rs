@@ -82,6 +82,10 @@ impl Offer {
         }
     }
 
+    pub(super) fn may_claim(&self) -> bool {
+        self.may_have_work && self.slots > 0
+    }
+
     /// Lets the handler take at most `slots` more.
     pub(super) fn cap(&mut self, slots: usize) {
         if slots < self.slots {

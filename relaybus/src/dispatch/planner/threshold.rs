@@ -1,0 +1,149 @@
+//! Limits slow handlers while another handler competes, because a running call cannot be interrupted.
+//!
+//! 1. A slow handler takes a further slot only while it holds fewer than [`HELD_PER_FREE`] times the *free* slots, which are
+//!    those that no slow handler holds. This is the dynamic threshold of Choudhury and Hahne (1998).
+//! 2. The handlers that are behind leave the others their load, and share the [`rest`] equally.
+//! 3. A handler may always reach the slots divided by the competitors, but the last slot is for one that holds none.
+
+use super::demand::Demand;
+use super::size::Offer;
+
+const HELD_PER_FREE: usize = 8;
+
+/// Lowers the offers of the members that share `size` slots or connections. Returns the limit of the whole claim.
+pub(super) fn leave_room(
+    demands: &[Demand],
+    offers: &mut [Offer],
+    size: usize,
+    is_member: fn(&Demand) -> bool,
+) -> usize {
+    let all = (demands.iter().zip(&*offers)).filter(|(one, _)| is_member(one) && one.competes);
+    let slow = all.clone().filter(|(one, _)| !one.is_quick);
+    let (competitors, slow_count) = (all.clone().count(), slow.clone().count());
+    let holders = slow.clone().filter(|(_, offer)| offer.used > 0).count();
+    let free = size.saturating_sub(slow.map(|(_, offer)| offer.used).sum());
+    let room = free.saturating_sub(usize::from(holders < competitors));
+
+    let behind = all.clone().filter(|(one, _)| one.is_behind);
+    let (rest, sharers) = (rest(all, size), behind.clone().count().max(1));
+    let quick = behind.clone().filter(|(one, _)| one.is_quick);
+    let quick = quick.map(|(_, offer)| rest.min(offer.limit.saturating_mul(sharers)));
+    let (equal, quick) = (rest / sharers, quick.sum::<usize>().div_ceil(sharers));
+    let held = behind.filter_map(|(one, offer)| (!one.is_quick).then_some(offer.used));
+    let rest_room = (rest - quick).saturating_sub(held.clone().sum());
+    let spare = (rest - quick).saturating_sub(held.clone().map(|held| held.max(equal)).sum());
+    // A limit on the whole claim holds back the quick handlers too, so where they may need the slots, the offers are divided.
+    let spare = spare / if quick > 0 { held.count().max(1) } else { 1 };
+
+    let (mut offered, mut offered_rest) = (0, 0);
+    for (demand, offer) in demands.iter().zip(offers) {
+        if !is_member(demand) || demand.is_quick || competitors == usize::from(demand.competes) {
+            continue;
+        }
+        let (held, is_behind) = (offer.used, demand.is_behind && demand.competes);
+        let share = match is_behind {
+            true => rest_room.min(equal.saturating_sub(held) + spare),
+            false => (room / slow_count.max(1)).max(1),
+        };
+        let headroom = (HELD_PER_FREE * free).saturating_sub(held);
+        let more = share.min(headroom.div_ceil(HELD_PER_FREE + 1));
+        let more = more.max((size / competitors).saturating_sub(held));
+        // As many backlogs as slots would always take the last one from the quick handlers.
+        let is_crowded = is_behind && room == 0 && (size.max(2)..competitors).contains(&slow_count);
+        offer.cap(more.min(room).max(usize::from(held == 0 && !is_crowded)));
+        if offer.may_have_work && demand.competes && (is_behind || held + offer.slots > 1) {
+            offered += offer.slots;
+            offered_rest += offer.slots * usize::from(is_behind && quick == 0);
+        }
+    }
+    let limits = [(offered, room), (offered_rest, rest_room)].into_iter();
+    let exceeded = limits.filter(|(offered, room)| offered > room);
+    exceeded.fold(usize::MAX, |limit, (_, room)| limit.min(room.max(1)))
+}
+
+/// The slots that the competitors which keep up do not need.
+fn rest<'a>(competitors: impl Iterator<Item = (&'a Demand, &'a Offer)>, size: usize) -> usize {
+    let (mut loads, mut held, mut growing) = ([0.0_f64; 2], 0, 0);
+    for (demand, offer) in competitors.filter(|(one, _)| !one.is_behind) {
+        loads[usize::from(demand.is_quick)] += demand.load.min(offer.limit as f64);
+        held += if demand.is_quick { 0 } else { offer.used };
+        let is_limited = demand.load.round() >= offer.limit as f64;
+        growing += usize::from(!is_limited && (demand.is_quick || offer.used == 0));
+    }
+    let released = (loads[0] as usize).saturating_sub(held);
+    let kept = released.min(size.div_ceil(HELD_PER_FREE)) + loads[1].round() as usize;
+    // An extra slot lets a handler's load vary.
+    let extra = growing.min((size / HELD_PER_FREE).max(usize::from(kept == 0)));
+    size.saturating_sub(held + kept + extra)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handler_id::HandlerId;
+
+    #[derive(Clone, Copy, Debug)]
+    enum Handler {
+        /// A slow handler with unlimited work, before and after it counts as behind.
+        Burst,
+        Backlog,
+        QuickBacklog,
+        /// A handler that keeps up and holds no slot now, with its load.
+        Quick(f64),
+        Slow(f64),
+        Dormant,
+    }
+    use Handler::{Backlog, Burst, Dormant, Quick, QuickBacklog, Slow};
+
+    /// The slots that the slow handlers end up with if no call ends. Earlier handlers have older deliveries.
+    fn held(size: usize, handlers: &[Handler]) -> Vec<usize> {
+        let demands = Vec::from_iter(handlers.iter().map(|handler| {
+            let mut demand = Demand::default();
+            demand.competes = !matches!(handler, Dormant);
+            demand.is_quick = matches!(handler, Quick(_) | QuickBacklog);
+            demand.is_behind = matches!(handler, Backlog | QuickBacklog);
+            if let Quick(load) | Slow(load) = handler {
+                demand.load = *load;
+            }
+            demand
+        }));
+        let takers = handlers.iter().filter(|one| matches!(one, Burst | Backlog));
+        let mut held = vec![0; takers.count()];
+        for _ in 0..size {
+            let mut offers = Vec::from_iter((0..handlers.len()).map(|index| Offer {
+                used: held.get(index).copied().unwrap_or(0),
+                ..Offer::new(HandlerId::from_static("any"), size)
+            }));
+            let limit = leave_room(&demands, &mut offers, size, |_| true);
+            let mut left = limit.min(size - held.iter().sum::<usize>());
+            for (held, offer) in held.iter_mut().zip(&offers) {
+                *held += offer.slots.min(left);
+                left -= offer.slots.min(left);
+            }
+        }
+        held
+    }
+
+    #[test]
+    fn slow_handlers_get_the_documented_slots() {
+        let cases: [(usize, &[Handler], &[usize]); 14] = [
+            (10, &[Backlog, Dormant], &[10]),
+            (1, &[Backlog, Quick(0.1)], &[1]),
+            (2, &[Backlog, Quick(0.1)], &[1]),
+            (4, &[Backlog, Quick(0.1)], &[3]),
+            (10, &[Backlog, Quick(0.1)], &[9]),
+            (50, &[Backlog, Quick(0.1)], &[45]),
+            (10, &[Burst, Quick(3.0)], &[9]),
+            (10, &[Backlog, Quick(3.0)], &[6]),
+            (10, &[Backlog, Slow(3.0)], &[7]),
+            (10, &[Backlog, Quick(8.0)], &[5]),
+            (10, &[Backlog, Backlog], &[5, 5]),
+            (50, &[Backlog, QuickBacklog, Quick(2.0)], &[23]),
+            (10, &[Backlog, Backlog, Quick(1.4)], &[4, 4]),
+            (10, &[Burst, Burst, Quick(0.1)], &[5, 4]),
+        ];
+        for (size, handlers, expected) in cases {
+            assert_eq!(held(size, handlers), expected, "{size} {handlers:?}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Runs generated services under virtual time, and checks what `docs/tuning.md` promises about sharing slots.
+//!
+//! `RELAYBUS_SERVICE_SEEDS=500` runs more seeds, and `RELAYBUS_SERVICE_SEED=7` runs one.
+
+mod oracle;
+mod price;
+mod service;
+mod worker;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use self::service::{Delivery, Service};
+use self::worker::Call;
+
+const SEEDS: u64 = 12;
+
+#[test]
+fn a_service_that_fits_keeps_up_and_few_slots_stay_idle() {
+    let (mut failures, mut fitting, mut overtaken) = (Vec::new(), 0, Vec::new());
+    for seed in seeds() {
+        let mut rng = Rng::with_seed(seed);
+        let run = Run::of(Service::draw(&mut rng), &mut rng);
+        let mut violations = run.price();
+        if run.service.slots >= 10 && run.service.load <= 0.75 {
+            let late = run.late_consumers();
+            fitting += 1;
+            overtaken.extend(late.first().map(|_| seed));
+            violations.extend(late.into_iter().filter_map(|one| run.unexplained_wait(one)));
+        }
+        failures.extend(run.report(seed, &violations));
+    }
+    let summary = format!(
+        "{} of {fitting} services needed the exception: {overtaken:?}",
+        overtaken.len()
+    );
+    println!("{summary}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(overtaken.len() <= 1 + fitting / 10, "{summary}");
+}
+
+#[test]
+fn a_bystander_starts_within_two_polls_in_an_overloaded_service() {
+    let mut failures = Vec::new();
+    for seed in seeds().step_by(4) {
+        let mut rng = Rng::with_seed(seed);
+        let run = Run::of(Service::draw_with_bystander(&mut rng), &mut rng);
+        let mut violations = run.price();
+        violations.extend(run.late_bystander());
+        failures.extend(run.report(seed, &violations));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn seeds() -> Range<u64> {
+    let number = |name: &str| Some(std::env::var(name).ok()?.parse::<u64>().expect(name));
+    let all = 0..number("RELAYBUS_SERVICE_SEEDS").unwrap_or(SEEDS);
+    number("RELAYBUS_SERVICE_SEED").map_or(all, |seed| seed..seed + 1)
+}
+
+/// What a bus did with a service's traffic. The vectors have one entry per delivery.
+struct Run {
+    service: Service,
+    traffic: Vec<Delivery>,
+    calls: Vec<Vec<Call>>,
+    starts: Vec<Duration>,
+}
+
+impl Run {
+    fn of(service: Service, rng: &mut Rng) -> Self {
+        let traffic = service.traffic(rng);
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let calls = runtime.block_on(worker::calls(&service, &traffic));
+        let starts = calls.iter().map(|calls| calls[0].start).collect();
+        Self {
+            service,
+            traffic,
+            calls,
+            starts,
+        }
+    }
+
+    fn price(&self) -> Vec<String> {
+        let of = |pool: usize| price::violation(&self.service, &self.traffic, &self.calls, pool);
+        (0..2).filter_map(of).collect()
+    }
+
+    /// The consumers whose p95 wait exceeds twice the oracle's plus two polls.
+    fn late_consumers(&self) -> Vec<usize> {
+        let oracle = oracle::starts(&self.service, &self.traffic, self.service.slots, None);
+        let is_late = |&one: &usize| self.p95(&self.starts, one) > self.bound(&oracle, one);
+        (0..self.service.consumers.len()).filter(is_late).collect()
+    }
+
+    /// The exception: when a burst needs every slot, the oracle makes later events wait for it, which the bystander's bound
+    /// forbids. The burst must then do as well as if it came after all other work, without the fifth that may be idle.
+    fn unexplained_wait(&self, consumer: usize) -> Option<String> {
+        let slots = self.service.slots - self.service.slots / 5;
+        let oracle = oracle::starts(&self.service, &self.traffic, slots, Some(consumer));
+        let (wait, bound) = (
+            self.p95(&self.starts, consumer),
+            self.bound(&oracle, consumer),
+        );
+        (wait > bound)
+            .then(|| format!("consumer {consumer} waited {wait:?} at p95, and may wait {bound:?}"))
+    }
+
+    /// The bystander is the last consumer. Until its first call, the others may use every slot. Afterwards, nine of ten events
+    /// must be prompt, as on the real stores: a slow handler that holds no slot may take the last one.
+    fn late_bystander(&self) -> Option<String> {
+        let own = self.waits(&self.starts, self.service.consumers.len() - 1);
+        let first_call = own.clone().map(|wait| wait.end).min().unwrap();
+        let checked = own.filter(|wait| wait.start > first_call);
+        let is_late = |wait: &Range<Duration>| wait.end - wait.start > 2 * self.service.poll;
+        let (all, late) = (checked.clone().count(), checked.filter(is_late).count());
+        (late * 10 >= all).then(|| format!("{late} of the bystander's {all} events were late"))
+    }
+
+    fn bound(&self, oracle: &[Duration], consumer: usize) -> Duration {
+        2 * (self.p95(oracle, consumer) + self.service.poll)
+    }
+
+    fn p95(&self, starts: &[Duration], consumer: usize) -> Duration {
+        let mut waits = Vec::from_iter(
+            self.waits(starts, consumer)
+                .map(|wait| wait.end - wait.start),
+        );
+        waits.sort_unstable();
+        waits
+            .get(waits.len() * 95 / 100)
+            .copied()
+            .unwrap_or_default()
+    }
+
+    fn waits(
+        &self,
+        starts: &[Duration],
+        consumer: usize,
+    ) -> impl Iterator<Item = Range<Duration>> + Clone {
+        let own = self
+            .traffic
+            .iter()
+            .zip(starts)
+            .filter(move |(one, _)| one.consumer == consumer);
+        own.map(|(one, start)| one.published..*start)
+    }
+
+    fn report(&self, seed: u64, violations: &[String]) -> Option<String> {
+        (!violations.is_empty())
+            .then(|| format!("seed {seed}: {}\n{:?}", violations.join("; "), self.service))
+    }
+}
