@@ -17,7 +17,8 @@
 //!    [`YIELD_DELAY`] and another worker has a slot to spare. It then gives away every lane without a delivery in
 //!    flight, and takes none.
 //! 4. A worker gives away the lanes in which it has postponed a delivery that it cannot handle, because another worker,
-//!    such as one with newer code, may be able to. It stops when the others have twice their shares.
+//!    such as one with newer code, may be able to. It stops when the others have twice their shares. Full workers count
+//!    only if one is known to be healthy, because workers that all decline lanes also report that they are full.
 //!
 //! # Why lanes do not bounce under a backlog
 //!
@@ -108,6 +109,8 @@ pub(crate) struct Load {
     /// The lanes in which this worker has recently postponed a delivery that it cannot handle. Another worker, such as
     /// one with newer code, may be able to handle the delivery, so this worker gives these lanes away.
     pub(crate) declined: LaneSet,
+    /// Whether the handler is failing on this worker, and not on some other one.
+    pub(crate) has_healthy_peer: bool,
 }
 
 impl Load {
@@ -124,6 +127,7 @@ impl Load {
             is_draining: request.draining,
             full_for: load.and_then(|load| load.full_for),
             declined: declined.copied().map(unit_of).collect(),
+            has_healthy_peer: load.is_some_and(|load| load.has_healthy_peer),
         }
     }
 }
@@ -179,7 +183,7 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         // Another worker's free slot normally counts as spare only once that worker owns its share of the lanes. If two
         // checks in a row have found the lane owners unchanged, no more lanes are moving to that worker, so its free
         // slot counts even below its share.
-        let totals: PeerTotals = PeerTotals::of(ownership, ALL, self.unchanged >= 2);
+        let totals: PeerTotals = PeerTotals::of(ownership, load, ALL, self.unchanged >= 2);
         let left: Option<Duration> = (totals.yield_delay().zip(load.full_for))
             .map(|(yield_delay, full_for)| yield_delay.saturating_sub(full_for));
         let yields: bool = load.is_draining || left == Some(Duration::ZERO);
@@ -203,9 +207,11 @@ impl<const ALL: usize> OwnedLanes<ALL> {
             .is_some_and(|time| was_occupied || time >= MIN_FULL);
         let has_slot: bool = !load.is_draining && !has_passed_on && !is_full;
         let active: usize = self.active.count();
+        // A full worker takes free lanes only at its second check, and must get there first.
+        let grace: u8 = 2 * u8::from(has_passed_on && load.has_healthy_peer);
         let take: usize = if yields || !self.releasing.is_empty() {
             0
-        } else if self.unchanged > 0 {
+        } else if self.unchanged > grace {
             ownership.free
         } else if is_stuck {
             0
@@ -298,7 +304,7 @@ struct PeerTotals {
     level: usize,
     /// The total number of lanes that the other workers which ask for lanes still need to reach an equal share.
     wanted: usize,
-    /// How many more lanes the other workers with a spare slot can accept in total, if each may own up to
+    /// How many more lanes the other workers can accept in total, if each may own up to
     /// `2 * share + 1`. It limits how many of its declined lanes (`Load::declined`) this worker gives away.
     room: usize,
     spare: usize,
@@ -318,7 +324,7 @@ fn share_of(all: usize, workers: usize, siblings: usize) -> usize {
 }
 
 impl PeerTotals {
-    fn of(ownership: &LaneOwnership, all: usize, is_settled: bool) -> Self {
+    fn of(ownership: &LaneOwnership, load: &Load, all: usize, is_settled: bool) -> Self {
         let workers: usize = ownership.peers.len().max(ownership.siblings) + 1;
         let share: usize = share_of(all, workers, ownership.siblings);
         let (mut totals, mut open) = (
@@ -335,8 +341,9 @@ impl PeerTotals {
             } else if peer.wants {
                 totals.wanted += share.saturating_sub(peer.lanes);
             }
-            if peer.slots == Slots::Free && (peer.lanes >= share || is_settled) {
-                totals.spare += 1;
+            let is_spare: bool = peer.slots == Slots::Free && (peer.lanes >= share || is_settled);
+            totals.spare += usize::from(is_spare);
+            if is_spare || load.has_healthy_peer {
                 totals.room += (2 * share + 1).saturating_sub(peer.lanes);
             }
         }
@@ -525,6 +532,30 @@ mod tests {
             reports,
             [false, false, false, true, true, true, true, false]
         );
+    }
+
+    #[test]
+    fn a_full_worker_gets_declined_lanes_only_if_a_worker_is_healthy() {
+        let full = [Peer {
+            slots: Slots::Full,
+            ..peer(128, false)
+        }];
+        let mut load = Load {
+            declined: lanes(0..3),
+            ..Load::default()
+        };
+        let (mut owned, before) = (owning(lanes(0..128)), ownership(lanes(0..128), &full));
+        for (has_healthy_peer, left) in [(false, 0..128), (true, 3..128)] {
+            load.has_healthy_peer = has_healthy_peer;
+            owned.rebalance(&before, &load, LaneSet::default);
+            assert_eq!(*owned.active(), lanes(left));
+        }
+        let after = LaneOwnership {
+            epoch: 2,
+            ..ownership(lanes(3..128), &full)
+        };
+        let takes = [(); 4].map(|()| owned.rebalance(&after, &load, LaneSet::default).take);
+        assert_eq!(takes, [0, 0, 0, 3], "it takes back what stays free");
     }
 
     #[test]

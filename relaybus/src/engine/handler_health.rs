@@ -2,14 +2,11 @@
 //! to other workers.
 //!
 //! A full disk or a missing secret breaks one worker, which would otherwise use up the attempts of its whole share of the
-//! events. The worker states in its report that the handler is failing, and reads the other workers' reports. A busy worker
-//! takes no lanes, so waiting for one needs more evidence:
+//! events. The worker states in its report that the handler is failing, and reads the other workers' reports. If one of them is
+//! not failing, the worker leaves to it:
 //!
-//! | Consecutive failures | Left to a worker with free slots | Left to a busy worker |
-//! | --- | --- | --- |
-//! | Fewer than [`STREAK`] | Last attempts | Nothing |
-//! | [`STREAK`] | Every retry | Last attempts |
-//! | [`LONG_STREAK`] | Every retry | Every retry |
+//! 1. Every last attempt, once a delivery is down to one or [`STREAK`] calls in a row have failed.
+//! 2. Every retry, once such a streak has lasted [`BROKEN_AFTER`]. Bad events among good ones cause long but brief streaks.
 //!
 //! | Case | Rule |
 //! | --- | --- |
@@ -26,7 +23,7 @@ use super::repeated_warning::RepeatedWarning;
 use crate::panics::lock;
 
 const STREAK: usize = 5;
-const LONG_STREAK: usize = 20;
+const BROKEN_AFTER: Duration = Duration::from_secs(5);
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 /// Failed first attempts cause no warning while a retry may end their streak within this time.
 const QUIET_FOR: Duration = Duration::from_secs(20);
@@ -41,21 +38,14 @@ pub(crate) struct HandlerHealth {
     pub(crate) conflict_warning: RepeatedWarning,
 }
 
-/// Another running worker on which the handler is not failing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Peer {
-    Busy,
-    Free,
-}
-
 #[derive(Debug, Default)]
 struct Streak {
     failures: usize,
     /// The first [`STREAK`] different keys that have failed.
     keys: Vec<String>,
-    first_retried_at: Option<Duration>,
+    began: Option<Duration>,
     is_failing: bool,
-    peer: Option<Peer>,
+    has_healthy_peer: bool,
     /// When the worker next runs a retry, to find out whether it has recovered.
     probes_at: Duration,
     /// When the worker began to leave retries without a long gap, and when it last left one.
@@ -78,6 +68,7 @@ impl HandlerHealth {
     pub(crate) fn failed(&self, key: &str, attempts_left: u32, now: Duration) -> bool {
         let mut streak = lock(&self.streak);
         self.is_well.store(false, Relaxed);
+        streak.began.get_or_insert(now);
         streak.failures = streak.failures.saturating_add(1);
         if streak.keys.len() < STREAK && !streak.keys.iter().any(|known| known == key) {
             streak.keys.push(key.to_owned());
@@ -92,7 +83,7 @@ impl HandlerHealth {
     pub(crate) fn warns_of_retry(&self, number: u32, delay: Duration, now: Duration) -> bool {
         let mut streak = lock(&self.streak);
         self.is_well.store(false, Relaxed);
-        let began = *streak.first_retried_at.get_or_insert(now);
+        let began = *streak.began.get_or_insert(now);
         (number > 1 || now.saturating_add(delay) > began + QUIET_FOR) && self.warning.is_due(now)
     }
 
@@ -100,15 +91,19 @@ impl HandlerHealth {
         !self.is_well.load(Relaxed) && lock(&self.streak).is_failing
     }
 
+    pub(crate) fn has_healthy_peer(&self) -> bool {
+        self.is_failing() && lock(&self.streak).has_healthy_peer
+    }
+
     /// Whether too many keys have failed for the events to be the likely cause. A key always goes to the same worker.
     pub(crate) fn fails_on_many_keys(&self) -> bool {
         lock(&self.streak).keys.len() == STREAK
     }
 
-    /// Records the best of the other workers, according to their reports.
-    pub(crate) fn compared(&self, peer: Option<Peer>) {
+    /// Records whether the reports show another running worker on which the handler is not failing.
+    pub(crate) fn compared(&self, has_healthy_peer: bool) {
         let mut streak = lock(&self.streak);
-        if std::mem::replace(&mut streak.peer, peer).is_none() {
+        if !std::mem::replace(&mut streak.has_healthy_peer, has_healthy_peer) {
             streak.probes_at = Duration::ZERO;
         }
     }
@@ -126,17 +121,12 @@ impl HandlerHealth {
             return false;
         }
         let mut streak = lock(&self.streak);
-        let is_last = attempts == limit - 1;
-        let needed = match (streak.peer, is_last) {
-            (None, _) => return false,
-            (Some(Peer::Free), true) => 0,
-            (Some(Peer::Free), false) | (Some(Peer::Busy), true) => STREAK,
-            (Some(Peer::Busy), false) => LONG_STREAK,
-        };
-        if !streak.is_failing || streak.failures < needed {
+        let (is_last, now) = (attempts == limit - 1, now());
+        let has_lasted = streak.began.is_some_and(|at| now >= at + BROKEN_AFTER);
+        let is_broken = streak.failures >= STREAK && has_lasted;
+        if !(streak.is_failing && streak.has_healthy_peer && (is_last || is_broken)) {
             return false;
         }
-        let now = now();
         let unbroken = streak.leaving.filter(|(_, last)| now < *last + PROBE_AFTER);
         let since = unbroken.map_or(now, |(since, _)| since);
         streak.leaving = Some((since, now));
@@ -169,16 +159,13 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_busy_worker_needs_a_longer_streak() {
+    fn only_last_attempts_are_left_until_five_failures_have_lasted_five_seconds() {
         let (none, last, all) = (0..0, 9..10, 1..10);
-        for (peer, failures, expected) in [
-            (None, 20, &none),
-            (Some(Peer::Free), 4, &last),
-            (Some(Peer::Free), 5, &all),
-            (Some(Peer::Busy), 4, &none),
-            (Some(Peer::Busy), 5, &last),
-            (Some(Peer::Busy), 19, &last),
-            (Some(Peer::Busy), 20, &all),
+        for (peer, failures, second, expected) in [
+            (false, 20, 9, &none),
+            (true, 4, 9, &last),
+            (true, 200, 4, &last),
+            (true, 5, 5, &all),
         ] {
             let health = HandlerHealth::default();
             health.compared(peer);
@@ -186,12 +173,12 @@ mod tests {
                 health.failed("a", 1, Duration::ZERO);
             }
             assert_eq!(
-                left(&health, 0),
+                left(&health, second),
                 Vec::from_iter(expected.clone()),
                 "{peer:?} {failures}"
             );
             health.succeeded();
-            assert!(left(&health, 0).is_empty());
+            assert!(left(&health, second).is_empty());
         }
     }
 
@@ -199,8 +186,8 @@ mod tests {
     fn one_retry_per_minute_runs_and_a_last_attempt_only_after_a_minute_of_waiting() {
         let health = HandlerHealth::default();
         while !health.failed("a", 9, Duration::ZERO) {}
-        health.compared(Some(Peer::Free));
-        for second in [0, 200] {
+        health.compared(true);
+        for second in [5, 200] {
             assert!(health.leaves(9, Some(10), || Duration::from_secs(second)));
             assert_eq!(left(&health, second), Vec::from_iter(2..10));
             assert_eq!(left(&health, second + 59), Vec::from_iter(1..10));

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use super::Engine;
-use super::handler_health::Peer;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventType;
@@ -90,22 +89,9 @@ impl Engine {
                     .any(|session| worker_of(&session.owner) == worker.id)
             });
         }
-        for spec in specs.clone() {
-            // A report is up to ten seconds old. A backlog reaches all workers, so this worker's own load shows it sooner.
-            let others = specs
-                .clone()
-                .filter(|one| one.id != spec.id && one.shares_retries());
-            let own: u64 = others.map(|one| one.meter.running()).sum();
-            let peers = workers.iter().filter_map(|worker| {
-                let report = worker
-                    .handlers
-                    .get(&spec.id)
-                    .filter(|one| !one.is_failing)?;
-                let is_busy =
-                    report.free == 0 || worker.running.max(own) >= worker.slots.div_ceil(2);
-                Some(if is_busy { Peer::Busy } else { Peer::Free })
-            });
-            spec.health.compared(peers.max());
+        for spec in specs {
+            let has_peer = workers.iter().any(|worker| is_healthy(worker, &spec.id));
+            spec.health.compared(has_peer);
         }
         Ok(())
     }

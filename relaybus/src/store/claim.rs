@@ -170,6 +170,9 @@ pub struct HandlerLoad {
     pub full_for: Option<Duration>,
     /// The [lanes](super::lane_of) in which the dispatcher has recently postponed a delivery for a newer worker.
     pub declined_lanes: Vec<u8>,
+    /// Not public API. Whether the handler fails here and not on some other worker, which should get those lanes even if it is busy.
+    #[doc(hidden)]
+    pub has_healthy_peer: bool,
 }
 
 impl HandlerLoad {
@@ -180,6 +183,7 @@ impl HandlerLoad {
             handler,
             full_for,
             declined_lanes: Vec::new(),
+            has_healthy_peer: false,
         }
     }
 }

@@ -33,10 +33,9 @@ fn flaky(handled: &Seen) -> Handler {
     )
 }
 
-/// Starts two workers. The second has a session and reports, but claims nothing, like one that owns other lanes.
-async fn pair(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
+fn workers(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
     let store = MemoryStore::new();
-    let workers = [1, 2].map(|seed| {
+    [1, 2].map(|seed| {
         let slow = Handler::new("slow", |_: Envelope<Note>, _| pass(ms(500))).concurrency(9);
         let options = relaybus::DispatcherOptions::default().lease("1h");
         builder(Probe::new(store.clone()))
@@ -46,7 +45,12 @@ async fn pair(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
             .handler(slow)
             .build()
             .unwrap()
-    });
+    })
+}
+
+/// Starts two workers. The second has a session and reports, but claims nothing, like one that owns other lanes.
+async fn pair(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
+    let workers = workers(orders);
     workers[1].start().await.unwrap();
     for number in 0..20 {
         workers[1]
@@ -66,21 +70,36 @@ async fn kinds(bus: &RelayBus<impl EventStore>) -> Vec<NeedKind> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_few_retries_do_not_wait_for_another_busy_worker() {
-    for (attempts, failures, keys, within) in [(3, 2, 1, 4), (3, 2, 2, 4), (10, 6, 1, 70)] {
-        let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
-        let [bus, _other] = pair(|| flaky(&handled).retry(limited(attempts))).await;
-        for _ in 0..within * 20 {
+async fn a_few_retries_are_prompt_on_busy_workers() {
+    for (attempts, failures, keys, within) in [(3, 2, 1, 8), (3, 2, 2, 8), (10, 6, 1, 70)] {
+        let handled = Seen::default();
+        let [bus, other] = workers(|| flaky(&handled).retry(limited(attempts)));
+        for _ in 0..within * 40 {
             bus.publish_detached(note("a")).await.unwrap();
         }
+        bus.start().await.unwrap();
+        other.start().await.unwrap();
         for key in 0..keys {
             bus.publish_detached(placed(&key.to_string(), failures))
                 .await
                 .unwrap();
         }
         pass(secs(within)).await;
-        assert_eq!((handled.count(), log.with(PASSED).len()), (20 + keys, 0));
+        assert_eq!(handled.count(), keys);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_failing_events_among_a_few_healthy_ones_are_retried_in_place() {
+    let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
+    let [bus, _other] = pair(|| flaky(&handled)).await;
+    for number in 0..400 {
+        let failures = if number % 80 == 0 { 0 } else { u32::MAX };
+        let event = placed(&number.to_string(), failures);
+        bus.publish_detached(event).await.unwrap();
+        pass(ms(25)).await;
+    }
+    assert_eq!((handled.count(), log.with(PASSED).len()), (25, 0));
 }
 
 #[tokio::test(start_paused = true)]

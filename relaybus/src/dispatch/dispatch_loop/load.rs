@@ -49,6 +49,7 @@ impl DispatchLoop {
                 .then(|| youngest.get(&index).copied().unwrap_or_default());
             let mut load: HandlerLoad = HandlerLoad::new(spec.id.clone(), all.max(own));
             spec.meter.was_full.store(load.full_for.is_some(), Relaxed);
+            load.has_healthy_peer = spec.health.has_healthy_peer();
             if spec.transactional && self.engine.transactions.is_rejected() {
                 load.declined_lanes.extend(0..=u8::MAX);
             } else {
