@@ -197,7 +197,9 @@ impl Admin {
     /// shared slots.
     async fn outside_cause(&self, head: &Delivery, why: &Why, facts: &Facts) -> Option<String> {
         let holder: Option<String> = match why {
-            Why::Busy { .. } => facts.holder_of_slots(head.id.handler()),
+            Why::Busy { .. } => facts
+                .share_of_slots(head.id.handler())
+                .or_else(|| facts.holder_of_slots(head.id.handler())),
             Why::NoWorker { .. }
             | Why::Next { is_late: true }
             | Why::Running { since: Some(_), .. } => None,
@@ -369,7 +371,16 @@ impl Facts {
             .all(|report| report.is_some_and(|report| report.free == 0))
         {
             Why::Busy {
-                slots: reports.flatten().map(|report| report.slots).sum(),
+                slots: reports
+                    .flatten()
+                    .map(|one| {
+                        if one.is_at_share {
+                            one.running
+                        } else {
+                            one.slots
+                        }
+                    })
+                    .sum(),
                 ahead: Count::default(),
             }
         } else {
@@ -403,6 +414,16 @@ impl Facts {
             since: long_run.map(|run| run.since),
             lease_until: session.map_or(self.now, |session| session.expires_at),
         }
+    }
+
+    /// Says so if the handler could have more slots, but leaves them to other handlers.
+    fn share_of_slots(&self, handler: &HandlerId) -> Option<String> {
+        let workers = claiming(&self.workers, handler);
+        let mut reports = workers.iter().filter_map(|one| one.report_of(handler));
+        let slots: u64 = reports.clone().map(|report| report.slots).sum();
+        reports.any(|report| report.is_at_share).then(|| {
+            format!(". The handler is slow, so it gets only a share of the {slots} slots while other handlers are active. To enlarge its share, raise the bus's concurrency or add a worker")
+        })
     }
 
     /// Names the other handler that uses the most slots on the workers of `handler`, unless `handler` is at its own limit.

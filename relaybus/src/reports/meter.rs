@@ -19,6 +19,8 @@ pub(crate) struct Meter {
     running: AtomicU64,
     /// Whether the handler could take no slot at the last sweep. Slots that run no call may be kept or awaiting a completion.
     pub(crate) was_full: AtomicBool,
+    /// Whether that was only because it had reached its share of the slots.
+    pub(crate) was_at_share: AtomicBool,
     starts: AtomicU64,
     handled: AtomicU64,
     wait: [AtomicU64; STEPS],

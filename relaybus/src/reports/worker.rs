@@ -83,6 +83,9 @@ pub struct HandlerReport {
     /// Set if the worker has found events of the handler's types that were stored without a delivery for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<MissedEvents>,
+    /// Whether `free` is zero because the handler leaves the worker's free slots to other handlers.
+    #[serde(rename = "atShare", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_at_share: bool,
     /// Whether all recent calls of the handler have failed on this worker.
     #[serde(rename = "failing", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_failing: bool,

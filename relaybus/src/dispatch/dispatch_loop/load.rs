@@ -44,11 +44,13 @@ impl DispatchLoop {
             && (self.poison.is_isolating() || bytes >= self.assignment.options.bytes_in_flight);
         let all: Option<Duration> = all.or(is_blocked.then_some(Duration::ZERO));
         let mut loads: Vec<HandlerLoad> = Vec::new();
-        for (index, (spec, _)) in self.assignment.handlers.iter().enumerate() {
+        for (index, (spec, limit)) in self.assignment.handlers.iter().enumerate() {
             let own = (self.in_flight.free_of(index) == 0)
                 .then(|| youngest.get(&index).copied().unwrap_or_default());
             let mut load: HandlerLoad = HandlerLoad::new(spec.id.clone(), all.max(own));
             spec.meter.was_full.store(load.full_for.is_some(), Relaxed);
+            let is_shared = all.is_none() && self.in_flight.used_by(index) < *limit;
+            (spec.meter.was_at_share).store(own.is_some() && is_shared, Relaxed);
             load.has_healthy_peer = spec.health.has_healthy_peer();
             if spec.transactional && self.engine.transactions.is_rejected() {
                 load.declined_lanes.extend(0..=u8::MAX);

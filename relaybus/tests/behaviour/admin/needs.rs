@@ -204,6 +204,24 @@ async fn a_handler_without_a_slot_names_the_handler_that_holds_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn explain_names_a_share_only_while_it_limits_the_handler() {
+    let shop = Shop::new();
+    let bus = shop.bus().handler(shop.handler("slow"));
+    let _worker = started(bus.handler(shop.handler("quick"))).await;
+    shop.publish("quick#q", "").await;
+    pass(secs(1)).await;
+    shop.publish_many("slow#e", 12, "takes 4000").await;
+    pass(secs(20)).await;
+    let sentence = shop.explain("slow#e0011").await.sentence;
+    says(&sentence, "are taken (9)");
+    says(&sentence, "only a share of the 10 slots");
+    pass(secs(30)).await;
+    let sentence = shop.explain("slow#e0011").await.sentence;
+    says(&sentence, "are taken (10)");
+    assert!(!sentence.contains("share"), "{sentence}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
     let shop = Shop::new();
     let billing = started(
