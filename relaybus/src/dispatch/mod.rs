@@ -9,18 +9,18 @@
 //!   +--- settling <--- failures: to be retried, dead-lettered or released <------+
 //! ```
 //!
-//! [`dispatch_loop`] is the only task of a dispatcher that uses its session, and it owns the other parts:
+//! [`dispatch_loop`] is the only task of a dispatcher that uses its session. That folder has all code that can reach the
+//! loop's fields. The modules beside it are the parts that the loop owns, each with its own rules.
 //!
-//! - [`claim_timer`] decides when to claim.
-//! - [`planner`] alone decides which handlers and queues a claim reads, and how much it takes.
-//! - `dispatch_loop::ahead` lets a fast transactional handler claim more runs than it has slots.
-//! - `dispatch_loop::turn` makes one dispatch cycle: a single store call that completes, renews and claims.
-//! - [`in_flight`] tracks the claimed runs.
-//! - [`lease_deadline`] computes how long the session's lease is certainly valid.
-//! - `dispatch_loop::load` tells the store which deliveries other workers should get.
-//! - [`poison`] isolates a delivery that may have crashed its process.
-//! - `dispatch_loop::election` and [`rate_budget`] serve a handler with global limits.
-//! - [`overdue`] reports handlers that run for too long.
+//! A claim is limited, in this order, by:
+//!
+//! 1. [`poison`], which isolates a delivery that may have crashed its process, and [`claim_timer`], which decides when to claim.
+//! 2. The free slots and each handler's own limit in [`in_flight`], and a global rate in [`rate_budget`].
+//! 3. The [`planner`]: the threshold for slow handlers, the turns of handlers that are behind, and the bytes in flight.
+//!
+//! The loop sleeps until a wake-up, a slot's report or the first of these deadlines: the next claim, sweep or election, the
+//! renewal or end of the lease ([`lease_deadline`]), the window of [`completions`], the end of a [`backoff`], the next call
+//! that a global rate allows, and the release of runs that were claimed ahead.
 //!
 //! A bus can have several dispatchers, and [`assignment`] divides the handlers and routes among them.
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::DispatchLoop;
 use crate::cancel::Cancel;
 use crate::clock::Timestamp;
-use crate::dispatch::planner::{Planner, Shares, wide_limits};
+use crate::dispatch::planner::{Planner, Shares, narrow_limits};
 use crate::dispatch::reports;
 use crate::engine::DispatcherOptions;
 use crate::handler_id::HandlerId;
@@ -39,7 +39,7 @@ impl DispatchLoop {
         };
         for spec in self.engine.handlers.by_id.values() {
             let (longest, room): (usize, usize) = match &spec.batch {
-                Some(batch) => wide_limits(batch.size, options.run_length, bytes),
+                Some(batch) => narrow_limits(batch.size, options.run_length, bytes),
                 // Only these start a delivery before the previous completion is durable.
                 None if spec.is_chained() && !spec.transactional => {
                     (options.run_length, usize::MAX)

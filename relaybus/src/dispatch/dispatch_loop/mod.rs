@@ -4,10 +4,6 @@
 //! reports, settles failures, and makes a dispatch cycle (a *turn*) if it has completions to write, a lease to renew or
 //! deliveries to claim. When it has nothing to do, it sleeps until its next deadline or a wake-up.
 //!
-//! Its state is split into parts that each enforce their own rules: [`Completions`], [`Failures`], [`LeaseDeadline`],
-//! [`Backoff`], [`ClaimTimer`], [`InFlight`] and [`PoisonIsolation`]. The methods that combine them are in `claiming`, `turn`,
-//! `ahead`, `key_order`, `outcomes`, `settling` and `lease`.
-//!
 //! # Invariants
 //!
 //! - *No result is dropped*: a completion or failure is kept until the store has acknowledged it. If the response is

@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex};
 
 pub(super) use self::shares::Shares;
 pub(super) use self::size::{Capacity, Offer, Plan};
-pub(super) use self::width::wide_limits;
+pub(super) use self::width::narrow_limits;
 use super::poison::Suspect;
 use crate::clock::Timestamp;
 use crate::handler_id::HandlerId;
@@ -230,8 +230,8 @@ impl Planner {
         if self.narrow_left == 0 {
             return None;
         }
-        // A claim that can only go to one handler is wide anyway.
-        let may_widen: bool = follows_ordinary && !sweeps && claimable.len() > 1;
+        // A claim that can only go to one handler fills its batches anyway.
+        let may_fill_batches: bool = follows_ordinary && !sweeps && claimable.len() > 1;
         let (place, queues) =
             self.candidates
                 .iter_mut()
@@ -248,11 +248,11 @@ impl Planner {
                             skipped_tenants,
                         })
                     });
-                    let widens: bool = may_widen
+                    let fills_batches: bool = may_fill_batches
                         && one.width.as_ref().is_some_and(|width| {
                             width.has_backlog && (width.size > 1 || runs > slots)
                         });
-                    (queues.is_some() || widens).then_some((place, queues))
+                    (queues.is_some() || fills_batches).then_some((place, queues))
                 })?;
         claimable.retain(|slots| slots.handler == self.candidates[place].id);
         self.candidates.rotate_left(place + 1);

@@ -10,7 +10,7 @@ use crate::handler_id::HandlerId;
 use crate::store::queues::{QueueClaim, QueueSearch};
 use crate::store::{ClaimRequest, HandlerSlots};
 
-/// A store need not count smaller events toward the limit of bytes, so a wide claim assumes this size.
+/// A store need not count smaller events toward the limit of bytes, so a narrow claim assumes this size.
 pub(super) const UNCOUNTED_BYTES: usize = 4_096;
 
 /// What the dispatcher has room for, once the runs that end with the next dispatch cycle have ended.

@@ -1,8 +1,8 @@
 //! Decides how much a claim takes for a handler with `batch`.
 //!
 //! An ordinary claim asks for one run per free slot, because it cannot know which handlers will get the runs. That does not
-//! fill a batch. A claim for that handler alone is *wide*: it asks for a whole batch per free slot. A handler that
-//! claims ahead gets wide claims too.
+//! fill a batch. A claim for that handler alone is *narrow*: it asks for a whole batch per free slot. A handler that
+//! claims ahead gets narrow claims too.
 
 use super::size::{Plan, UNCOUNTED_BYTES};
 use crate::handler_id::HandlerId;
@@ -12,8 +12,8 @@ use crate::store::{ClaimRequest, Turn};
 const BATCHES_PER_RUN: usize = 4;
 const RUN_GROWTH: usize = 4;
 
-/// The longest run that a wide claim asks for, and the number of events that all runs in `bytes` may have together.
-pub(in crate::dispatch) fn wide_limits(
+/// The longest run that a narrow claim asks for, and the number of events that all runs in `bytes` may have together.
+pub(in crate::dispatch) fn narrow_limits(
     size: usize,
     run_length: usize,
     bytes: usize,
@@ -48,13 +48,14 @@ impl Width {
         slots.max(events / self.run_length)
     }
 
-    /// Sets the limits of a wide claim for `runs` runs. Their product fits the room for events.
+    /// Sets the limits of a narrow claim for `runs` runs. Their product fits the room for events.
     pub(super) fn fit(&self, claim: &mut Plan, runs: usize) {
         if self.size == 1 {
             claim.limit = runs;
             return;
         }
-        let (longest, room): (usize, usize) = wide_limits(self.size, claim.run_length, claim.bytes);
+        let (longest, room): (usize, usize) =
+            narrow_limits(self.size, claim.run_length, claim.bytes);
         claim.limit = runs.min(room / self.run_length).max(1);
         claim.run_length = longest.min(room / claim.limit);
     }
