@@ -16,7 +16,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 30] = [
+const PARTS: [Part; 31] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -73,6 +73,7 @@ const PARTS: [Part; 30] = [
     ("fleet", in_large_fleets),
     ("sizes", at_full_size),
     ("older-release", beside_older_releases),
+    ("sharing", with_many_services),
     ("behaviour", compared_and_bounded),
 ];
 
@@ -256,6 +257,15 @@ fn at_full_size(tally: &mut Tally) -> Outcome {
         Suite::only(target, filter).with(variable, value)
     };
     Servers::start(&["mongodb"])?.run(FULL_SIZES.map(suite).into(), tally)
+}
+
+/// Reuses the build of plain `cargo test`, because the full suite does not build the core's tests.
+fn with_many_services(tally: &mut Tally) -> Outcome {
+    let mut command = workspace::cargo();
+    command.args(["test", "--test", "behaviour", "generated_services::"]);
+    command.env("RELAYBUS_SERVICE_SEEDS", "300");
+    let name = "generated services".to_owned();
+    Servers::start(&[])?.run(vec![Suite { name, command }], tally)
 }
 
 fn beside_older_releases(tally: &mut Tally) -> Outcome {
