@@ -19,7 +19,7 @@ use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::Scheduling;
 use crate::handler_id::HandlerId;
-use crate::reports::{HandlerPolicy, worker_of};
+use crate::reports::{HandlerPolicy, HandlerReport, worker_of};
 use crate::store::is_erased;
 use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, PauseTarget, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, RateLimits};
@@ -370,17 +370,12 @@ impl Facts {
             .clone()
             .all(|report| report.is_some_and(|report| report.free == 0))
         {
+            let usable = |one: &HandlerReport| match one.is_at_share {
+                true => one.running,
+                false => one.slots,
+            };
             Why::Busy {
-                slots: reports
-                    .flatten()
-                    .map(|one| {
-                        if one.is_at_share {
-                            one.running
-                        } else {
-                            one.slots
-                        }
-                    })
-                    .sum(),
+                slots: reports.flatten().map(usable).sum(),
                 ahead: Count::default(),
             }
         } else {
@@ -421,8 +416,9 @@ impl Facts {
         let workers = claiming(&self.workers, handler);
         let mut reports = workers.iter().filter_map(|one| one.report_of(handler));
         let slots: u64 = reports.clone().map(|report| report.slots).sum();
-        reports.any(|report| report.is_at_share).then(|| {
-            format!(". The handler is slow, so it gets only a share of the {slots} slots while other handlers are active. To enlarge its share, raise the bus's concurrency or add a worker")
+        reports.find(|report| report.is_at_share).map(|report| {
+            let pool = if report.policy.is_transactional { " and the size of its connection pool" } else { "" };
+            format!(". The handler is slow, so it gets only a share of the {slots} slots while other handlers are active. To enlarge its share, add a worker, or raise the bus's concurrency{pool}")
         })
     }
 

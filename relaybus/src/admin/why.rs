@@ -75,7 +75,7 @@ pub enum Why {
         /// A handler with a similar id, which may be the same handler after a rename.
         similar: Option<HandlerId>,
     },
-    /// Every worker that runs the handler was at its concurrency limit, according to its latest status report.
+    /// Every worker that runs the handler was at its concurrency limit or its share of the slots, according to its latest status report.
     Busy {
         /// How many deliveries the handler can process at once, summed over its workers.
         slots: u64,

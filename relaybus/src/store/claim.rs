@@ -168,7 +168,7 @@ pub struct HandlerLoad {
     pub handler: HandlerId,
     /// If the handler has no free slot, how long ago the last of its slots was filled.
     pub full_for: Option<Duration>,
-    /// The [lanes](super::lane_of) in which the dispatcher has recently postponed a delivery for a newer worker.
+    /// The [lanes](super::lane_of) in which the dispatcher has recently postponed a delivery for a newer or a healthy worker.
     pub declined_lanes: Vec<u8>,
     /// Not public API. Whether the handler fails here and not on some other worker, which should get those lanes even if it is busy.
     #[doc(hidden)]

@@ -103,6 +103,22 @@ async fn many_failing_events_among_a_few_healthy_ones_are_retried_in_place() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_worker_that_only_fails_passes_on_early_retries_after_five_seconds() {
+    let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
+    let [bus, _other] = pair(|| flaky(&handled)).await;
+    for key in 0..30 {
+        let event = placed(&key.to_string(), u32::MAX);
+        bus.publish_detached(event).await.unwrap();
+    }
+    let attempts = async || -> u32 { deliveries(&bus).await.iter().map(|one| one.attempts).sum() };
+    pass(ms(4_900)).await;
+    assert_eq!(log.with(PASSED).len(), 0);
+    let before = attempts().await;
+    pass(secs(30)).await;
+    assert!(attempts().await <= before + 1 && log.with(PASSED).len() > 30);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_that_is_passed_on_keeps_its_error_and_is_no_failure() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled).retry(limited(3))).await;

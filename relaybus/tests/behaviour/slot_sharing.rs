@@ -220,6 +220,28 @@ async fn a_backlog_of_long_calls_leaves_the_slots_that_regular_bursts_need() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_backlog_of_long_calls_leaves_a_busy_handler_its_slots() {
+    for takes in [100, 600] {
+        let (mail, invoice) = (Calls::of(secs(30)), Calls::of(ms(takes)));
+        let handlers = [
+            mail.plain::<Note>("mail"),
+            invoice.plain::<Shipped>("invoice"),
+        ];
+        let bus = bus(&store(), handlers);
+        bus.start().await.unwrap();
+        for number in 0..300 {
+            if number == 100 {
+                publish(&bus, 100, |_| note("n")).await;
+            }
+            publish(&bus, 1, |_| shipped(&number.to_string())).await;
+            pass(ms(takes * 35 / 100)).await;
+            assert!(invoice.started() + 3 >= number, "{number}: {invoice:?}");
+        }
+        assert!(mail.peak() >= 6);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_later_backlog_grows_to_an_equal_share() {
     for takes in [
         [2_000, 2_000],

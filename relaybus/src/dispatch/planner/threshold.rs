@@ -2,7 +2,7 @@
 //!
 //! 1. A slow handler takes a further slot only while it holds fewer than [`HELD_PER_FREE`] times the *free* slots, which are
 //!    those that no slow handler holds. This is the dynamic threshold of Choudhury and Hahne (1998).
-//! 2. The handlers that are behind leave the others their load, and share the [`rest`] equally.
+//! 2. It leaves the handlers that keep up their load. Handlers that are behind share the [`rest`] equally.
 //! 3. A handler may always reach the slots divided by the competitors, but the last slot is for one that holds none.
 
 use super::demand::Demand;
@@ -25,35 +25,41 @@ pub(super) fn leave_room(
     let room = free.saturating_sub(usize::from(holders < competitors));
 
     let behind = all.clone().filter(|(one, _)| one.is_behind);
-    let (rest, sharers) = (rest(all, size), behind.clone().count().max(1));
+    let ([rest, released], sharers) = (rest(all, size), behind.clone().count().max(1));
     let quick = behind.clone().filter(|(one, _)| one.is_quick);
-    let quick = quick.map(|(_, offer)| rest.min(offer.limit.saturating_mul(sharers)));
-    let (equal, quick) = (rest / sharers, quick.sum::<usize>().div_ceil(sharers));
-    let held = behind.filter_map(|(one, offer)| (!one.is_quick).then_some(offer.used));
-    let rest_room = (rest - quick).saturating_sub(held.clone().sum());
-    let spare = (rest - quick).saturating_sub(held.clone().map(|held| held.max(equal)).sum());
+    let limits = quick.map(|(_, offer)| rest.min(offer.limit.saturating_mul(sharers)));
+    let slow_rest = rest - limits.sum::<usize>().div_ceil(sharers);
+    let backlogs = behind.filter_map(|(one, offer)| (!one.is_quick).then_some(offer.used));
+    let (equal, count) = (rest / sharers, backlogs.clone().count());
+    let rest_room = slow_rest.saturating_sub(backlogs.clone().sum());
+    let spare = slow_rest.saturating_sub(backlogs.map(|held| held.max(equal)).sum());
     // A limit on the whole claim holds back the quick handlers too, so where they may need the slots, the offers are divided.
-    let spare = spare / if quick > 0 { held.count().max(1) } else { 1 };
+    let spare = spare / if slow_rest < rest { count.max(1) } else { 1 };
+    // As many backlogs as slots would always take the last one from the quick handlers.
+    let is_crowded = room == 0 && count >= size.max(2) && slow_count < competitors;
 
     let (mut offered, mut offered_rest) = (0, 0);
     for (demand, offer) in demands.iter().zip(offers) {
-        if !is_member(demand) || demand.is_quick || competitors == usize::from(demand.competes) {
+        let with_it = competitors + usize::from(!demand.competes);
+        if !is_member(demand) || demand.is_quick || with_it == 1 {
             continue;
         }
         let (held, is_behind) = (offer.used, demand.is_behind && demand.competes);
+        // A handler need not leave room for its own load.
+        let open = room.min(rest + released * usize::from(demand.load > held as f64));
         let share = match is_behind {
             true => rest_room.min(equal.saturating_sub(held) + spare),
-            false => (room / slow_count.max(1)).max(1),
+            false => (open / slow_count.max(1)).max(open.min(1)),
         };
         let headroom = (HELD_PER_FREE * free).saturating_sub(held);
         let more = share.min(headroom.div_ceil(HELD_PER_FREE + 1));
-        let more = more.max((size / competitors).saturating_sub(held));
-        // As many backlogs as slots would always take the last one from the quick handlers.
-        let is_crowded = is_behind && room == 0 && (size.max(2)..competitors).contains(&slow_count);
-        offer.cap(more.min(room).max(usize::from(held == 0 && !is_crowded)));
+        let more = more.max((size / with_it).saturating_sub(held));
+        let first = usize::from(held == 0 && !(is_behind && is_crowded));
+        offer.cap(more.min(room).max(first));
+        // Many idle handlers that are offered one slot each must not limit every claim.
         if offer.may_have_work && demand.competes && (is_behind || held + offer.slots > 1) {
             offered += offer.slots;
-            offered_rest += offer.slots * usize::from(is_behind && quick == 0);
+            offered_rest += offer.slots.min(share) * usize::from(is_behind && slow_rest == rest);
         }
     }
     let limits = [(offered, room), (offered_rest, rest_room)].into_iter();
@@ -61,20 +67,21 @@ pub(super) fn leave_room(
     exceeded.fold(usize::MAX, |limit, (_, room)| limit.min(room.max(1)))
 }
 
-/// The slots that the competitors which keep up do not need.
-fn rest<'a>(competitors: impl Iterator<Item = (&'a Demand, &'a Offer)>, size: usize) -> usize {
+/// The slots that the competitors which keep up do not need, and those that are kept because slow ones have just released them.
+fn rest<'a>(all: impl Iterator<Item = (&'a Demand, &'a Offer)>, size: usize) -> [usize; 2] {
     let (mut loads, mut held, mut growing) = ([0.0_f64; 2], 0, 0);
-    for (demand, offer) in competitors.filter(|(one, _)| !one.is_behind) {
+    for (demand, offer) in all.filter(|(one, _)| !one.is_behind) {
         loads[usize::from(demand.is_quick)] += demand.load.min(offer.limit as f64);
         held += if demand.is_quick { 0 } else { offer.used };
-        let is_limited = demand.load.round() >= offer.limit as f64;
-        growing += usize::from(!is_limited && (demand.is_quick || offer.used == 0));
+        let may_grow = demand.is_quick || offer.used == 0 || demand.load > offer.used as f64;
+        growing += usize::from(may_grow && demand.load.round() < offer.limit as f64);
     }
-    let released = (loads[0] as usize).saturating_sub(held);
-    let kept = released.min(size.div_ceil(HELD_PER_FREE)) + loads[1].round() as usize;
-    // An extra slot lets a handler's load vary.
+    let [slow_load, quick_load] = loads;
+    let released = (size.div_ceil(HELD_PER_FREE)).min((slow_load as usize).saturating_sub(held));
+    let kept = released + quick_load.round() as usize;
+    // An extra slot lets a load vary. Like the released slots, the extra ones cost about as much as the threshold at most.
     let extra = growing.min((size / HELD_PER_FREE).max(usize::from(kept == 0)));
-    size.saturating_sub(held + kept + extra)
+    [size.saturating_sub(held + kept + extra), released]
 }
 
 #[cfg(test)]
@@ -126,14 +133,16 @@ mod tests {
 
     #[test]
     fn slow_handlers_get_the_documented_slots() {
-        let cases: [(usize, &[Handler], &[usize]); 14] = [
+        let cases: [(usize, &[Handler], &[usize]); 16] = [
             (10, &[Backlog, Dormant], &[10]),
             (1, &[Backlog, Quick(0.1)], &[1]),
             (2, &[Backlog, Quick(0.1)], &[1]),
             (4, &[Backlog, Quick(0.1)], &[3]),
             (10, &[Backlog, Quick(0.1)], &[9]),
             (50, &[Backlog, Quick(0.1)], &[45]),
-            (10, &[Burst, Quick(3.0)], &[9]),
+            (10, &[Burst, Quick(3.0)], &[6]),
+            (2, &[Backlog, Backlog, Quick(0.1)], &[1, 0]),
+            (2, &[Backlog, Burst, Quick(0.1)], &[1, 1]),
             (10, &[Backlog, Quick(3.0)], &[6]),
             (10, &[Backlog, Slow(3.0)], &[7]),
             (10, &[Backlog, Quick(8.0)], &[5]),

@@ -13,7 +13,8 @@ const TICK: Duration = ms(10);
 const SEARCHING: f64 = 0.05;
 
 /// At most a fifth of the slots may be idle, or one slot. The slots of a burst stay free a little longer, for the next burst.
-/// The bound therefore applies to the mean over ten polls, and may not be exceeded for two polls in a row.
+/// The bound therefore applies to the mean over ten polls, and may not be exceeded for three polls in a row, in which
+/// the average load of a burst falls to a twentieth.
 pub(super) fn violation(
     service: &Service,
     traffic: &[Delivery],
@@ -25,7 +26,7 @@ pub(super) fn violation(
     let mean = |window: &[usize]| window.iter().sum::<usize>() as f64 / window.len() as f64;
     let lasts =
         |(_, window): &(usize, &[usize])| window.iter().all(|&slots| slots as f64 > allowed);
-    let short = idle.windows(2 * poll).enumerate().filter(lasts);
+    let short = idle.windows(3 * poll).enumerate().filter(lasts);
     let long = idle.windows(10 * poll).enumerate().step_by(poll);
     let (at, window) = short
         .chain(long)
