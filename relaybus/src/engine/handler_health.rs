@@ -95,6 +95,12 @@ impl HandlerHealth {
         self.is_failing() && lock(&self.streak).has_healthy_peer
     }
 
+    /// Whether the other worker may still be about to claim a retry, which is due within two polls and found within two more.
+    pub(crate) fn has_just_left(&self, poll: Duration, now: Duration) -> bool {
+        let is_recent = |(_, last)| now < last + (4 * poll).min(PROBE_AFTER / 4);
+        self.has_healthy_peer() && lock(&self.streak).leaving.is_some_and(is_recent)
+    }
+
     /// Whether too many keys have failed for the events to be the likely cause. A key always goes to the same worker.
     pub(crate) fn fails_on_many_keys(&self) -> bool {
         lock(&self.streak).keys.len() == STREAK

@@ -72,10 +72,7 @@ impl Engine {
         let mut workers: Vec<WorkerReport> = self.running_workers().await?;
         workers.retain(|worker| worker.id != self.worker_id());
         let is_healthy = |worker: &WorkerReport, id: &HandlerId| {
-            worker
-                .handlers
-                .get(id)
-                .is_some_and(|report| !report.is_failing)
+            worker.handlers.get(id).is_some_and(|one| !one.is_failing)
         };
         workers.retain(|worker| specs.clone().any(|spec| is_healthy(worker, &spec.id)));
         if !workers.is_empty() {

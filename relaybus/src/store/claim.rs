@@ -210,8 +210,8 @@ pub struct Turn {
     /// request did not ask for that.
     pub renewed: bool,
     /// The number of lanes that the store accessed while claiming deliveries. A lane is a hash partition of the
-    /// deliveries. This number applies only to stores that assign whole lanes to workers, and the bus uses it only for
-    /// reporting to observers.
+    /// deliveries. This number applies only to stores that assign whole lanes to workers, and the bus reports it to
+    /// observers. If it is always zero, a failing worker passes retries on by pausing its own claims.
     pub lanes: usize,
     /// The number of dead dispatchers whose claimed deliveries the store recovered in this dispatch cycle.
     pub taken_over: usize,

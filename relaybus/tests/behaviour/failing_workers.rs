@@ -36,7 +36,7 @@ fn flaky(handled: &Seen) -> Handler {
 fn workers(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
     let store = MemoryStore::new();
     [1, 2].map(|seed| {
-        let slow = Handler::new("slow", |_: Envelope<Note>, _| pass(ms(500))).concurrency(9);
+        let slow = Handler::new("slow", |_: Envelope<Note>, _| pass(ms(500)));
         let options = relaybus::DispatcherOptions::default().lease("1h");
         builder(Probe::new(store.clone()))
             .seed(seed)
@@ -90,6 +90,21 @@ async fn a_few_retries_are_prompt_on_busy_workers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_worker_does_not_claim_a_retry_again_while_the_other_may_find_it() {
+    let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
+    let [bus, _other] = pair(|| flaky(&handled).retry(limited(3))).await;
+    bus.publish_detached(placed("a", 2)).await.unwrap();
+    for _ in 0..400 {
+        bus.publish_detached(note("a")).await.unwrap();
+        pass(ms(100)).await;
+    }
+    assert!(
+        (5..=10).contains(&log.with(PASSED).len()),
+        "once in four polls"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn many_failing_events_among_a_few_healthy_ones_are_retried_in_place() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled)).await;
@@ -124,7 +139,7 @@ async fn a_retry_that_is_passed_on_keeps_its_error_and_is_no_failure() {
     let [bus, _other] = pair(|| flaky(&handled).retry(limited(3))).await;
     bus.publish_detached(placed("a", 2)).await.unwrap();
     pass(secs(45)).await;
-    assert!(log.with(PASSED).len() > 10);
+    assert!(log.with(PASSED).len() > 5);
     let record = deliveries(&bus).await.remove(0);
     assert_eq!(record.attempts, 2);
     assert!(

@@ -90,6 +90,7 @@ pub(crate) struct DispatchLoop {
     completions: Completions,
     failures: Failures,
     declined: Declined,
+    has_lanes: bool,
     /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
     finished: Vec<Lease>,
     /// Claimed runs that are waiting for an orphan with the same key to end, or for suspects to be released.
@@ -160,6 +161,7 @@ impl DispatchLoop {
             completions: Completions::new(options),
             failures: Failures::default(),
             declined: Declined::default(),
+            has_lanes: false,
             finished: Vec::new(),
             held: Vec::new(),
             store: Backoff::default(),

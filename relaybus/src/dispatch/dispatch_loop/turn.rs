@@ -168,11 +168,13 @@ impl DispatchLoop {
             let reused: Freed = std::mem::take(&mut self.freed);
             self.freed = self.in_flight.freed(self.completions.ending_runs(), reused);
             self.in_flight.offers(&self.freed, &mut self.offers);
-            if sent.at < self.transactions.until() && !self.poison.is_searching() {
-                for (offer, (spec, _)) in self.offers.iter_mut().zip(&self.assignment.handlers) {
-                    if spec.transactional {
-                        (offer.slots, offer.limit) = (0, offer.used);
-                    }
+            let poll = self.assignment.options.poll_interval;
+            for (offer, (spec, _)) in self.offers.iter_mut().zip(&self.assignment.handlers) {
+                // Without lanes, this worker would claim the retry again before a busy worker finds it.
+                let waits = !self.has_lanes && spec.health.has_just_left(poll, sent.at)
+                    || spec.transactional && sent.at < self.transactions.until();
+                if waits && !self.poison.is_searching() {
+                    (offer.slots, offer.limit) = (0, offer.used);
                 }
             }
             taken = taken.saturating_add(self.in_flight.bytes_after(&self.freed));
@@ -240,6 +242,7 @@ impl DispatchLoop {
             self.sweep_at = self.sweep_at.min(answered + wait);
         }
         self.store_answered();
+        self.has_lanes |= turn.lanes > 0;
         for failure in self.failures.resolved() {
             reports::failed(&self.engine, &failure);
             self.end_run(failure.run);

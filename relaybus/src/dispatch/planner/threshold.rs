@@ -40,8 +40,8 @@ pub(super) fn leave_room(
 
     let (mut offered, mut offered_rest) = (0, 0);
     for (demand, offer) in demands.iter().zip(offers) {
-        let with_it = competitors + usize::from(!demand.competes);
-        if !is_member(demand) || demand.is_quick || with_it == 1 {
+        let parties = competitors + usize::from(!demand.competes);
+        if !is_member(demand) || demand.is_quick || parties == 1 {
             continue;
         }
         let (held, is_behind) = (offer.used, demand.is_behind && demand.competes);
@@ -53,7 +53,7 @@ pub(super) fn leave_room(
         };
         let headroom = (HELD_PER_FREE * free).saturating_sub(held);
         let more = share.min(headroom.div_ceil(HELD_PER_FREE + 1));
-        let more = more.max((size / with_it).saturating_sub(held));
+        let more = more.max((size / parties).saturating_sub(held));
         let first = usize::from(held == 0 && !(is_behind && is_crowded));
         offer.cap(more.min(room).max(first));
         // Many idle handlers that are offered one slot each must not limit every claim.
