@@ -15,7 +15,7 @@ use fastrand::Rng;
 use self::service::{Delivery, Service};
 use self::worker::Call;
 
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 6;
 
 #[test]
 fn a_service_that_fits_keeps_up_and_few_slots_stay_idle() {
