@@ -23,6 +23,7 @@ mod clocks;
 #[path = "../shared/clones.rs"]
 mod clones;
 mod commits;
+mod compression;
 mod conflicts;
 mod contract;
 #[path = "../shared/crashes.rs"]
