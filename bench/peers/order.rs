@@ -20,6 +20,8 @@ pub(crate) struct Order {
     pub(crate) customer: String,
     pub(crate) amount: i64,
     pub(crate) note: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) webhook: Option<serde_json::Value>,
 }
 
 impl Order {
@@ -30,6 +32,7 @@ impl Order {
             customer: format!("customer-{}", number % keys),
             amount: number as i64 % 97 + 1,
             note: NOTE.to_owned(),
+            webhook: None,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
@@ -11,26 +11,58 @@ use super::order::{Order, PUBLISHERS};
 
 type Failure = Box<dyn Error + Send + Sync>;
 
+const STEADY_INTERVAL: Duration = Duration::from_millis(5);
+const WEBHOOKS: &str = include_str!("../../examples/quickstart/data/webhooks.jsonl");
+
+/// What the publishers send, and how fast.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Traffic {
+    /// Orders, as fast as possible.
+    Orders,
+    /// One order per [`STEADY_INTERVAL`].
+    Steady,
+    /// Orders that each carry one of the quickstart's webhooks, as fast as possible.
+    Webhooks,
+}
+
 /// Calls `publish` once for each of `events` orders, from [`PUBLISHERS`] tasks, and returns the seconds
 /// that this took.
-pub(crate) async fn run<P, F>(events: usize, keys: usize, publish: P) -> Result<f64, Failure>
+pub(crate) async fn run<P, F>(
+    events: usize,
+    keys: usize,
+    traffic: Traffic,
+    publish: P,
+) -> Result<f64, Failure>
 where
     P: Fn(Order) -> F + Clone + Send + 'static,
     F: Future<Output = Result<(), Failure>> + Send,
 {
     let next: Arc<AtomicUsize> = Arc::default();
     let mut tasks: JoinSet<Result<(), Failure>> = JoinSet::new();
+    let webhooks: Vec<&str> = WEBHOOKS.lines().collect();
     let started: Instant = Instant::now();
     for _ in 0..PUBLISHERS {
         let next: Arc<AtomicUsize> = Arc::clone(&next);
         let publish: P = publish.clone();
+        let webhooks: Vec<&str> = webhooks.clone();
         tasks.spawn(async move {
             loop {
                 let number: usize = next.fetch_add(1, Ordering::Relaxed);
                 if number >= events {
                     return Ok(());
                 }
-                let published: F = publish(Order::new(number, keys));
+                let mut order: Order = Order::new(number, keys);
+                match traffic {
+                    Traffic::Orders => {}
+                    Traffic::Steady => {
+                        let due: Instant = started + STEADY_INTERVAL * u32::try_from(number)?;
+                        tokio::time::sleep_until(due.into()).await;
+                    }
+                    Traffic::Webhooks => {
+                        order.webhook = serde_json::from_str(webhooks[number % webhooks.len()])?;
+                    }
+                }
+                let published: F = publish(order);
                 published.await?;
             }
         });

@@ -1,26 +1,31 @@
 //! How the benchmark starts a peer for the headline workload.
 //!
-//! The command is `<program> headline <url> publish|fill|handle <events> <keys>`. The peer prints `ready`
-//! when it has prepared its tables, and waits for a line on its standard input.
+//! The command is `<program> headline <url> <mode> <events> <keys> Orders|Steady|Webhooks`. The peer prints `ready`
+//! when it has prepared its tables, and waits for a line on its standard input. The modes are:
 //!
 //! - `publish` then publishes the events and prints the seconds that this took.
 //! - `fill` inserts the backlog before it prints `ready`, and does nothing afterwards.
 //! - `handle` then handles events until the benchmark ends the process.
+//! - `combined` is like `publish`, but also handles events from before `ready` until the benchmark ends the
+//!   process. Only riverqueue implements it.
 
 use std::error::Error;
+
+use super::publishers::Traffic;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The size of the connection pool, which is the default of relaybus.
 pub(crate) const POOL_SIZE: u32 = 16;
 
-const USAGE: &str = "usage: <program> headline <url> publish|fill|handle <events> <keys>";
+const USAGE: &str = "usage: <program> headline <url> publish|fill|handle|combined <events> <keys> Orders|Steady|Webhooks";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Mode {
     Publish,
     Fill,
     Handle,
+    Combined,
 }
 
 /// The command-line arguments.
@@ -29,18 +34,20 @@ pub(crate) struct Request {
     pub(crate) mode: Mode,
     pub(crate) events: usize,
     pub(crate) keys: usize,
+    pub(crate) traffic: Traffic,
 }
 
 impl Request {
     pub(crate) fn read() -> Result<Self, Failure> {
         let arguments: Vec<String> = std::env::args().skip(2).collect();
-        let [url, mode, events, keys] = arguments.as_slice() else {
+        let [url, mode, events, keys, traffic] = arguments.as_slice() else {
             return Err(USAGE.into());
         };
         let mode: Mode = match mode.as_str() {
             "publish" => Mode::Publish,
             "fill" => Mode::Fill,
             "handle" => Mode::Handle,
+            "combined" => Mode::Combined,
             _ => return Err(USAGE.into()),
         };
         Ok(Self {
@@ -48,6 +55,12 @@ impl Request {
             mode,
             events: events.parse()?,
             keys: keys.parse()?,
+            traffic: match traffic.as_str() {
+                "Orders" => Traffic::Orders,
+                "Steady" => Traffic::Steady,
+                "Webhooks" => Traffic::Webhooks,
+                _ => return Err(USAGE.into()),
+            },
         })
     }
 }

@@ -165,8 +165,11 @@ fn run_group(
         println!("{label:<90} {:>14.2} {}", figure.value, figure.unit);
         rounds = rounds.max(figure.samples.len());
     }
-    if smoke || (group.ends_with("-headline") && !Settings::read(smoke)?.is_full_run()) {
+    if smoke {
         return Ok(());
+    }
+    if group.ends_with("-headline") {
+        return Settings::read(smoke)?.save(&run, group, &figures, |figure| &figure.name, &[]);
     }
     run.save(group, rounds, &figures, &[])
 }

@@ -67,7 +67,9 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     if wants(PEERS) {
         command.env(peers::VARIABLE, peers::build()?);
     }
-    if wants("postgres-fleet") {
+    // The combined phase needs neither obix nor the other clients.
+    let only_combined = std::env::var("RELAYBUS_BENCH_PHASES").is_ok_and(|list| list == "combined");
+    if wants("postgres-fleet") || wants(HEADLINE) && only_combined {
         command.env(peers::VARIABLE, peers::build_crates(&["riverqueue"])?);
     }
     if wants("postgres-sustained") {
@@ -76,7 +78,7 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
             peers::build_crates(&peers::SUSTAINED_CRATES)?,
         );
     }
-    if wants(HEADLINE) {
+    if wants(HEADLINE) && !only_combined {
         command.env(
             peers::VARIABLE,
             peers::build_crates(&peers::HEADLINE_CRATES)?,

@@ -65,6 +65,7 @@ fn load(group: &str) -> Result<Value, Box<dyn Error>> {
         _ => format!("bench/results/{group}.json"),
     };
     let json: String = fs::read_to_string(workspace::root().join(&file)).map_err(|error| {
+        let group: &str = group.trim_end_matches("-combined");
         format!("cannot read `{file}` ({error}): run `cargo xtask bench {group}`")
     })?;
     let saved: Value = serde_json::from_str(&json)
@@ -277,14 +278,18 @@ mod tests {
     use crate::workspace;
 
     /// The phrases of the root README that repeat a result, and the group of each.
-    const HEADLINES: [(&str, &str); 10] = [
+    const HEADLINES: [(&str, &str); 11] = [
+        (
+            "postgres-headline-combined",
+            "{{plain webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{plain webhooks, combined: riverqueue, WAL bytes}}",
+        ),
         (
             "postgres-headline",
             "{{plain unique-keys-unanalyzed, handle: relaybus-supplied}} | {{factor unique-keys-unanalyzed, handle: relaybus-supplied / riverqueue}} times",
         ),
         (
-            "postgres-headline",
-            "{{plain unique-keys, publish: relaybus}} | {{factor unique-keys, publish: relaybus / riverqueue}} times",
+            "postgres-headline-combined",
+            "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / riverqueue}} times",
         ),
         (
             "postgres-headline",
@@ -303,12 +308,12 @@ mod tests {
             "{{plain unique-keys-unanalyzed, handle: obix}} | {{factor unique-keys-unanalyzed, handle: obix / riverqueue}} times",
         ),
         (
-            "mongodb-headline",
-            "{{plain unique-keys, handle: relaybus}} | {{factor unique-keys, handle: relaybus / hand-written-single}} times",
+            "mongodb-headline-combined",
+            "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / hand-written-single}} times",
         ),
         (
-            "sqlite-headline",
-            "{{plain unique-keys, handle: relaybus}} | {{factor unique-keys, handle: relaybus / hand-written-single}} times",
+            "sqlite-headline-combined",
+            "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / hand-written-single}} times",
         ),
         (
             "postgres-latency",

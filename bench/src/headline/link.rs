@@ -22,7 +22,12 @@ impl Link {
     /// Opens a link to the server at `url`, which must name one host and its port.
     pub(crate) fn open(url: &str, scenario: Scenario) -> Result<Self, BoxError> {
         let delay: Duration = match scenario {
-            Scenario::Unique | Scenario::Unanalyzed | Scenario::ThousandKeys | Scenario::HotKey => {
+            Scenario::Unique
+            | Scenario::Unanalyzed
+            | Scenario::ThousandKeys
+            | Scenario::HotKey
+            | Scenario::Steady
+            | Scenario::Webhooks => {
                 return Ok(Self {
                     url: url.to_owned(),
                     proxy: None,

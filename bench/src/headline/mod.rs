@@ -16,14 +16,16 @@ pub(crate) mod order;
 mod publishers;
 pub(crate) mod settings;
 pub(crate) mod sqlite;
-#[allow(dead_code, reason = "only the peers read the values")]
+#[allow(dead_code, reason = "only the peers and some stores read the values")]
 #[path = "../../peers/tuning.rs"]
-mod tuning;
+pub(crate) mod tuning;
 
 use relaybus::BoxError;
 
 use crate::effort::{Effort, Watch, rate_and_cpu, speedups};
 use crate::figures::{Figure, Outcome, alternating};
+use drain::TotalsReader;
+use publishers::Traffic;
 use settings::Settings;
 
 /// The number of events per transaction in the hand-written relays.
@@ -39,7 +41,7 @@ const BASELINES: &[&str] = &[
 /// The same for the contenders whose names start with `client-`.
 const CLIENT_BASELINES: &[&str] = &["relaybus"];
 /// The names of the scenarios, in the order in which they run.
-const SCENARIOS: [(Scenario, &str); 7] = [
+const SCENARIOS: [(Scenario, &str); 9] = [
     (Scenario::Unique, "unique-keys"),
     (Scenario::Unanalyzed, "unique-keys-unanalyzed"),
     (Scenario::UniqueLatency, "unique-keys-latency"),
@@ -47,9 +49,15 @@ const SCENARIOS: [(Scenario, &str); 7] = [
     (Scenario::HotKey, "hot-key"),
     (Scenario::HotKeyLatency, "hot-key-latency"),
     (Scenario::RoundTrips, "unique-keys-round-trips"),
+    (Scenario::Steady, "steady"),
+    (Scenario::Webhooks, "webhooks"),
 ];
 /// The names of the phases, in the order in which they run.
-const PHASES: [(Phase, &str); 2] = [(Phase::Publish, "publish"), (Phase::Handle, "handle")];
+const PHASES: [(Phase, &str); 3] = [
+    (Phase::Publish, "publish"),
+    (Phase::Handle, "handle"),
+    (Phase::Combined, "combined"),
+];
 
 /// The conditions of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -69,13 +77,19 @@ pub(crate) enum Scenario {
     /// Each event has its own ordering key, and a proxy counts round trips without a delay. This scenario
     /// runs only in the first round.
     RoundTrips,
+    /// Like `Unique`, at 200 events per second.
+    Steady,
+    /// Like `Unique`, but each published event also carries a GitHub webhook.
+    Webhooks,
 }
 
-/// The half of the workload that is timed.
+/// The part of the workload that is timed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Phase {
     Publish,
     Handle,
+    /// Publishers and handlers run at the same time.
+    Combined,
 }
 
 /// An implementation of the workload, with the default number of events for each scenario that it runs.
@@ -85,6 +99,7 @@ pub(crate) struct Contender<K: 'static> {
     pub(crate) kind: K,
     pub(crate) publish: &'static [(Scenario, usize)],
     pub(crate) handle: &'static [(Scenario, usize)],
+    pub(crate) combined: &'static [(Scenario, usize)],
 }
 
 /// What one measurement does.
@@ -102,19 +117,41 @@ impl Cell {
             Scenario::Unique
             | Scenario::Unanalyzed
             | Scenario::UniqueLatency
-            | Scenario::RoundTrips => self.events,
+            | Scenario::RoundTrips
+            | Scenario::Steady
+            | Scenario::Webhooks => self.events,
             Scenario::ThousandKeys => 1_000,
             Scenario::HotKey | Scenario::HotKeyLatency => 1,
+        }
+    }
+
+    pub(crate) fn traffic(self) -> Traffic {
+        match self.scenario {
+            Scenario::Steady => Traffic::Steady,
+            Scenario::Webhooks => Traffic::Webhooks,
+            _ => Traffic::Orders,
         }
     }
 }
 
 /// The result of one cell in one round.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Measurement {
     pub(crate) effort: Effort,
     /// The number of round trips, if the connections went through a proxy.
     pub(crate) round_trips: Option<u64>,
+    /// The results that only some scenarios have, in the same order in every round.
+    pub(crate) details: Vec<Figure>,
+}
+
+impl Measurement {
+    pub(crate) fn new(effort: Effort, round_trips: Option<u64>) -> Self {
+        Self {
+            effort,
+            round_trips,
+            details: Vec::new(),
+        }
+    }
 }
 
 /// Measures how long concurrent publishers take to call `publish` for each of the cell's orders.
@@ -124,8 +161,26 @@ where
     F: Future<Output = Result<(), BoxError>> + Send,
 {
     let watch = Watch::machine();
-    publishers::run(cell.events, cell.keys(), publish).await?;
+    publishers::run(cell.events, cell.keys(), cell.traffic(), publish).await?;
     Ok(watch.stop())
+}
+
+/// Measures until every event has taken effect. In the combined phase, it first publishes the events, while the
+/// caller's workers handle them.
+pub(crate) async fn time_effects<P, F>(
+    cell: Cell,
+    reader: &mut impl TotalsReader,
+    publish: P,
+) -> Result<Effort, BoxError>
+where
+    P: Fn(order::Order) -> F + Clone + Send + 'static,
+    F: Future<Output = Result<(), BoxError>> + Send,
+{
+    let watch = Watch::machine();
+    if cell.phase == Phase::Combined {
+        time_publishers(cell, publish).await?;
+    }
+    drain::wait(reader, cell, watch).await
 }
 
 /// Runs the selected cells in interleaved rounds. `measure` runs one cell on an empty database.
@@ -170,6 +225,7 @@ fn select<K: Copy>(contenders: &[&Contender<K>], settings: &Settings) -> Vec<Ser
                 let defaults: &[(Scenario, usize)] = match phase {
                     Phase::Publish => contender.publish,
                     Phase::Handle => contender.handle,
+                    Phase::Combined => contender.combined,
                 };
                 if let Some(&(_, default)) = defaults.iter().find(|entry| entry.0 == scenario)
                     && settings.selects(contender.name, scenario_name, phase_name)
@@ -224,6 +280,12 @@ impl<K> Series<K> {
             reads,
             "per event",
         ));
+        let details = self.rounds.iter().take(1).flat_map(|round| &round.details);
+        for (index, detail) in details.enumerate() {
+            let values = self.rounds.iter().map(|round| round.details[index].value);
+            let name = format!("{name}, {}", detail.name);
+            figures.push(Figure::median(&name, values, detail.unit));
+        }
         let is_client: bool = self.contender.starts_with("client-");
         let baselines: &[&str] = if is_client {
             CLIENT_BASELINES

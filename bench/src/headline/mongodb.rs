@@ -1,7 +1,6 @@
 //! The group `mongodb-headline`: relaybus and a hand-written outbox, both with a majority write concern.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
@@ -19,8 +18,10 @@ use super::drain::{self, TotalsReader};
 use super::link::Link;
 use super::order::{Order, Total};
 use super::settings::Settings;
-use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_publishers};
-use crate::effort::Watch;
+use super::tuning::RELAY_POLL;
+use super::{
+    Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_effects, time_publishers,
+};
 use crate::figures::Outcome;
 use crate::runtime::runtime;
 
@@ -58,6 +59,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
             (HotKey, 250),
             (RoundTrips, 600),
         ],
+        combined: &[(Unique, 1_000)],
     },
     &Contender {
         name: "hand-written-single",
@@ -72,12 +74,14 @@ const CONTENDERS: &[&Contender<Kind>] = &[
             (HotKey, 250),
             (RoundTrips, 600),
         ],
+        combined: &[(Unique, 1_000)],
     },
     &Contender {
         name: "hand-written-locked",
         kind: Kind::LockingPublishers,
         publish: &[(HotKey, 600)],
         handle: &[],
+        combined: &[],
     },
     &Contender {
         name: "hand-written",
@@ -92,18 +96,21 @@ const CONTENDERS: &[&Contender<Kind>] = &[
             (HotKey, 1_500),
             (RoundTrips, 1_000),
         ],
+        combined: &[],
     },
     &Contender {
         name: "relaybus-shared",
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
         handle: &[(Unique, 2_000), (HotKey, 1_500), (RoundTrips, 1_000)],
+        combined: &[],
     },
     &Contender {
         name: "relaybus-batch",
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
         handle: &[(Unique, 4_000), (HotKey, 4_000), (RoundTrips, 2_000)],
+        combined: &[],
     },
 ];
 
@@ -178,7 +185,7 @@ async fn measure(
         Kind::LockingPublishers => locking_publishers(&database, cell).await?,
     };
     database.client().clone().shutdown().immediate(true).await;
-    if cell.phase == Phase::Handle {
+    if cell.phase != Phase::Publish {
         drain::verify(direct, cell).await?;
     }
     Ok(measured)
@@ -202,24 +209,24 @@ async fn relaybus(
         HandlerForm::Batch => builder.handlers(handlers![add_batch]),
     }
     .build()?;
+    let shared: RelayBus<MongoStore> = bus.clone();
+    let publish = move |order: Order| publish(shared.clone(), order, cell.scenario == HotKey);
     if cell.phase == Phase::Publish {
-        let publish = move |order: Order| publish(bus.clone(), order, cell.scenario == HotKey);
         let effort = time_publishers(cell, publish).await?;
         store.close().await?;
-        return Ok(Measurement {
-            effort,
-            round_trips: None,
-        });
+        return Ok(Measurement::new(effort, None));
     }
-    bus::fill(&bus, cell).await?;
-    link.take_round_trips();
-    let effort = bus::drain(&bus, reader, cell).await?;
+    let effort = if cell.phase == Phase::Combined {
+        bus.start().await?;
+        time_effects(cell, reader, publish).await?
+    } else {
+        bus::fill(&bus, cell).await?;
+        link.take_round_trips();
+        bus::drain(&bus, reader, cell).await?
+    };
     let round_trips: Option<u64> = link.take_round_trips();
     bus::finish(&bus).await?;
-    Ok(Measurement {
-        effort,
-        round_trips,
-    })
+    Ok(Measurement::new(effort, round_trips))
 }
 
 async fn publish(
@@ -298,35 +305,32 @@ async fn hand_written(
     relays: usize,
     per_transaction: usize,
 ) -> Result<Measurement, BoxError> {
-    let database: Database = database.clone();
+    let shared: Database = database.clone();
+    let publish = move |order: Order| publish_by_hand(shared.clone(), order);
     if cell.phase == Phase::Publish {
-        let publish = move |order: Order| publish_by_hand(database.clone(), order);
         let effort = time_publishers(cell, publish).await?;
-        return Ok(Measurement {
-            effort,
-            round_trips: None,
-        });
+        return Ok(Measurement::new(effort, None));
     }
     let outbox: Collection<OutboxEntry> = database.collection(OUTBOX);
-    for orders in Order::batches(cell.events, cell.keys()) {
-        outbox
-            .insert_many(orders.into_iter().map(OutboxEntry::from))
-            .await?;
+    if cell.phase == Phase::Handle {
+        for orders in Order::batches(cell.events, cell.keys()) {
+            outbox
+                .insert_many(orders.into_iter().map(OutboxEntry::from))
+                .await?;
+        }
     }
     link.take_round_trips();
-    let watch = Watch::machine();
     // A hot key gets one relay, which keeps its order. Otherwise each event has its own key.
-    let share = cell.events.div_ceil(relays.min(cell.keys()));
-    let relays = (0..cell.events).step_by(share).map(|first| {
-        let ids = first as i64..(first + share) as i64;
-        let task = tokio::spawn(relay(database.clone(), ids, per_transaction));
-        async { task.await? }
+    let relays: usize = relays.min(cell.keys());
+    let tasks = (0..relays).map(|number| {
+        let filter: Document = doc! { "_id": { "$mod": [relays as i64, number as i64] } };
+        let events: usize = (number..cell.events).step_by(relays).len();
+        let task = relay(database.clone(), filter, events, per_transaction);
+        async move { tokio::spawn(task).await? }
     });
-    let (effort, _) = tokio::try_join!(drain::wait(reader, cell, watch), try_join_all(relays))?;
-    Ok(Measurement {
-        effort,
-        round_trips: link.take_round_trips(),
-    })
+    let timed = time_effects(cell, reader, publish);
+    let (effort, _) = tokio::try_join!(timed, try_join_all(tasks))?;
+    Ok(Measurement::new(effort, link.take_round_trips()))
 }
 
 async fn publish_by_hand(database: Database, order: Order) -> Result<(), BoxError> {
@@ -341,23 +345,25 @@ async fn publish_by_hand(database: Database, order: Order) -> Result<(), BoxErro
     Ok(session.commit_transaction().await?)
 }
 
-/// Handles the events with these ids, and reads [`RELAY_BATCH`] of them at a time.
+/// Handles the `remaining` events that match `filter`, and reads [`RELAY_BATCH`] of them at a time.
 async fn relay(
     database: Database,
-    ids: Range<i64>,
+    filter: Document,
+    mut remaining: usize,
     per_transaction: usize,
 ) -> Result<(), BoxError> {
     let outbox: Collection<OutboxEntry> = database.collection(OUTBOX);
     let mut session: ClientSession = database.client().start_session().await?;
-    loop {
+    while remaining > 0 {
         let oldest = outbox
-            .find(doc! { "_id": { "$gte": ids.start, "$lt": ids.end } })
+            .find(filter.clone())
             .sort(doc! { "_id": 1 })
             .limit(RELAY_BATCH as i64);
         let entries: Vec<OutboxEntry> = oldest.await?.try_collect().await?;
         if entries.is_empty() {
-            return Ok(());
+            tokio::time::sleep(RELAY_POLL.duration()?).await;
         }
+        remaining -= entries.len();
         for entries in entries.chunks(per_transaction) {
             session.start_transaction().await?;
             for entry in entries {
@@ -371,15 +377,16 @@ async fn relay(
             session.commit_transaction().await?;
         }
     }
+    Ok(())
 }
 
 async fn locking_publishers(database: &Database, cell: Cell) -> Result<Measurement, BoxError> {
     let database: Database = database.clone();
     let publish = move |order: Order| publish_with_counter(database.clone(), order);
-    Ok(Measurement {
-        effort: time_publishers(cell, publish).await?,
-        round_trips: None,
-    })
+    Ok(Measurement::new(
+        time_publishers(cell, publish).await?,
+        None,
+    ))
 }
 
 /// Publishers of one key conflict on its counter, and the driver reruns their transactions with its own backoff.

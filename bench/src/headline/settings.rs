@@ -1,8 +1,10 @@
 //! The environment variables that select and size the cells of the headline groups.
 
 use relaybus::BoxError;
+use serde::Serialize;
 
 use super::tuning::{self, number, text};
+use crate::results::Run;
 
 const DEFAULT_ROUNDS: usize = 5;
 /// The number of events per cell in a smoke run.
@@ -38,14 +40,31 @@ impl Settings {
         })
     }
 
-    /// Whether every cell runs at its default size and with its default settings. Only such a run replaces
-    /// the saved results.
-    pub(crate) fn is_full_run(&self) -> bool {
-        self.events.is_none()
+    /// Saves the results of the separate phases in one file and those of the combined phase in another, so that
+    /// either can be rerun alone. It replaces a file only if all its cells ran with default sizes and settings.
+    pub(crate) fn save<F: Serialize>(
+        &self,
+        run: &Run,
+        group: &str,
+        figures: &[F],
+        name: impl Fn(&F) -> &str,
+        notes: &[String],
+    ) -> Result<(), BoxError> {
+        let is_default: bool = self.events.is_none()
             && self.overrides.is_empty()
             && self.contenders.is_none()
-            && self.scenarios.is_none()
-            && self.phases.is_none()
+            && self.scenarios.is_none();
+        let is_complete = |phase: &str| is_default && allows(self.phases.as_deref(), phase);
+        let (combined, separate): (Vec<&F>, Vec<&F>) = figures
+            .iter()
+            .partition(|&figure| name(figure).contains(", combined: "));
+        if is_complete("publish") && is_complete("handle") {
+            run.save(group, self.rounds, &separate, notes)?;
+        }
+        if is_complete("combined") {
+            run.save(&format!("{group}-combined"), self.rounds, &combined, &[])?;
+        }
+        Ok(())
     }
 
     /// Whether the cell with these names passes the filters.

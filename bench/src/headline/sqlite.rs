@@ -16,8 +16,10 @@ use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::order::{Order, Total, totals};
 use super::settings::Settings;
-use super::{Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_publishers};
-use crate::effort::{Effort, Watch};
+use super::{
+    Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_effects, time_publishers,
+};
+use crate::effort::Effort;
 use crate::figures::Outcome;
 use crate::runtime::runtime;
 
@@ -40,30 +42,35 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         kind: Kind::HandWritten(1),
         publish: &[],
         handle: &[(Unique, 20_000), (HotKey, 20_000)],
+        combined: &[(Unique, 4_000)],
     },
     &Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
         publish: &[(Unique, 20_000)],
         handle: &[(Unique, 20_000), (HotKey, 20_000)],
+        combined: &[(Unique, 4_000)],
     },
     &Contender {
         name: "hand-written",
         kind: Kind::HandWritten(RELAY_BATCH),
         publish: &[(Unique, 20_000)],
         handle: &[(Unique, 20_000), (HotKey, 25_000)],
+        combined: &[],
     },
     &Contender {
         name: "relaybus-shared",
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
         handle: &[(Unique, 15_000), (HotKey, 15_000)],
+        combined: &[],
     },
     &Contender {
         name: "relaybus-batch",
         kind: Kind::Relaybus(HandlerForm::Batch),
         publish: &[],
         handle: &[(Unique, 20_000), (HotKey, 30_000)],
+        combined: &[],
     },
 ];
 
@@ -87,14 +94,11 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
         }
         Kind::HandWritten(batch) => hand_written(&path, batch, &mut reader, cell).await?,
     };
-    if cell.phase == Phase::Handle {
+    if cell.phase != Phase::Publish {
         drain::verify(&mut reader, cell).await?;
     }
     reader.close().await?;
-    Ok(Measurement {
-        effort,
-        round_trips: None,
-    })
+    Ok(Measurement::new(effort, None))
 }
 
 fn options(path: &Path) -> SqliteConnectOptions {
@@ -116,14 +120,20 @@ async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Effort, 
         HandlerForm::Batch => builder.handlers(handlers![add_batch]),
     }
     .build()?;
+    let shared: RelayBus<SqliteStore> = bus.clone();
+    let publish = move |order: Order| publish(shared.clone(), order);
     if cell.phase == Phase::Publish {
-        let publish = move |order: Order| publish(bus.clone(), order);
         let effort = time_publishers(cell, publish).await?;
         store.close().await?;
         return Ok(effort);
     }
-    bus::fill(&bus, cell).await?;
-    let effort = bus::drain(&bus, &mut *store.reader().await?, cell).await?;
+    let effort = if cell.phase == Phase::Combined {
+        bus.start().await?;
+        time_effects(cell, &mut *store.reader().await?, publish).await?
+    } else {
+        bus::fill(&bus, cell).await?;
+        bus::drain(&bus, &mut *store.reader().await?, cell).await?
+    };
     bus::finish(&bus).await?;
     Ok(effort)
 }
@@ -159,29 +169,30 @@ async fn hand_written(
     reader: &mut SqliteConnection,
     cell: Cell,
 ) -> Result<Effort, BoxError> {
+    // SQLite has one writer, so queueing for one connection is faster than competing for the lock.
+    let pool: SqlitePool = SqlitePoolOptions::new()
+        .max_connections(1)
+        .test_before_acquire(false)
+        .connect_with(options(path))
+        .await?;
+    let shared: SqlitePool = pool.clone();
+    let publish = move |order: Order| publish_by_hand(shared.clone(), order);
     if cell.phase == Phase::Publish {
-        // SQLite has one writer, so queueing for one connection is faster than competing for the lock.
-        let pool: SqlitePool = SqlitePoolOptions::new()
-            .max_connections(1)
-            .test_before_acquire(false)
-            .connect_with(options(path))
-            .await?;
-        let shared: SqlitePool = pool.clone();
-        let publish = move |order: Order| publish_by_hand(shared.clone(), order);
         let effort = time_publishers(cell, publish).await?;
         pool.close().await;
         return Ok(effort);
     }
-    let mut connection: SqliteConnection = options(path).connect().await?;
-    for orders in Order::batches(cell.events, cell.keys()) {
-        sqlx::query("INSERT INTO outbox (payload) SELECT value FROM json_each($1)")
-            .bind(serde_json::to_string(&orders)?)
-            .execute(&mut connection)
-            .await?;
+    if cell.phase == Phase::Handle {
+        for orders in Order::batches(cell.events, cell.keys()) {
+            sqlx::query("INSERT INTO outbox (payload) SELECT value FROM json_each($1)")
+                .bind(serde_json::to_string(&orders)?)
+                .execute(&pool)
+                .await?;
+        }
     }
-    let watch = Watch::machine();
-    let relay = async { tokio::spawn(relay(connection, batch)).await? };
-    let (effort, ()) = tokio::try_join!(drain::wait(reader, cell, watch), relay)?;
+    let relay = async { tokio::spawn(relay(pool.clone(), batch, cell.events)).await? };
+    let (effort, ()) = tokio::try_join!(time_effects(cell, reader, publish), relay)?;
+    pool.close().await;
     Ok(effort)
 }
 
@@ -195,8 +206,19 @@ async fn publish_by_hand(pool: SqlitePool, order: Order) -> Result<(), BoxError>
     Ok(tx.commit().await?)
 }
 
-/// Handles the outbox in transactions of `batch` events until it is empty.
-async fn relay(mut connection: SqliteConnection, batch: usize) -> Result<(), BoxError> {
+/// Handles the `remaining` events in transactions of `batch`. Whenever the outbox is empty, the relay queues
+/// for the connection behind the publishers.
+async fn relay(pool: SqlitePool, batch: usize, mut remaining: usize) -> Result<(), BoxError> {
+    while remaining > 0 {
+        let mut connection = pool.acquire().await?;
+        remaining -= empty_outbox(&mut connection, batch).await?;
+    }
+    Ok(())
+}
+
+/// Handles events until none is left, and returns their number.
+async fn empty_outbox(connection: &mut SqliteConnection, batch: usize) -> Result<usize, BoxError> {
+    let mut handled: usize = 0;
     loop {
         let mut tx = connection.begin_with("BEGIN IMMEDIATE").await?;
         let rows: Vec<(i64, String)> =
@@ -206,7 +228,8 @@ async fn relay(mut connection: SqliteConnection, batch: usize) -> Result<(), Box
                 .fetch_all(&mut *tx)
                 .await?;
         let Some(&(last, _)) = rows.last() else {
-            return Ok(tx.commit().await?);
+            tx.commit().await?;
+            return Ok(handled);
         };
         for (_, payload) in &rows {
             let order: Order = serde_json::from_str(payload)?;
@@ -217,6 +240,7 @@ async fn relay(mut connection: SqliteConnection, batch: usize) -> Result<(), Box
             .execute(&mut *tx)
             .await?;
         tx.commit().await?;
+        handled += rows.len();
     }
 }
 

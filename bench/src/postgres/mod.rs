@@ -94,14 +94,17 @@ pub(crate) fn run(group: &str, smoke: bool) -> Result<(), BoxError> {
         let mut server = Server::connect().await?;
         let run: Run = Run::start(format!("PostgreSQL {}", server.version().await?), smoke);
         println!("running {group}");
-        let (report, discard): (Report, bool) = if group == "postgres-headline" {
+        if group == "postgres-headline" {
             let settings: Settings = Settings::read(smoke)?;
             let report: Report = headline::run(&mut server, &settings).await?;
-            (report, smoke || !settings.is_full_run())
-        } else {
-            (group_of(group, &mut server, &run, extent).await?, smoke)
-        };
-        if discard { Ok(()) } else { report.keep(&run) }
+            return if smoke {
+                Ok(())
+            } else {
+                report.keep_headline(&run, &settings)
+            };
+        }
+        let report: Report = group_of(group, &mut server, &run, extent).await?;
+        if smoke { Ok(()) } else { report.keep(&run) }
     })
 }
 

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::cost::{Cost, rate};
 use super::plot;
 use crate::figures::Figure;
+use crate::headline::settings::Settings;
 use crate::labels::label;
 use crate::results::{self, Run};
 
@@ -145,6 +146,17 @@ impl Report {
             by(", processor of the server", |cost| cost.server),
             Goal::None,
         );
+    }
+
+    /// Saves the results of the headline group's phases that ran completely.
+    pub(crate) fn keep_headline(&self, run: &Run, settings: &Settings) -> Result<(), BoxError> {
+        settings.save(
+            run,
+            "postgres-headline",
+            &self.figures,
+            |entry| &entry.figure.name,
+            &self.notes,
+        )
     }
 
     /// Saves the results and the chart.

@@ -52,7 +52,8 @@ async fn main() -> Result<(), Failure> {
     }
     wait_for_start()?;
     let publish = move |order: Order| publish(outbox.clone(), order);
-    let seconds: f64 = publishers::run(request.events, request.keys, publish).await?;
+    let seconds: f64 =
+        publishers::run(request.events, request.keys, request.traffic, publish).await?;
     println!("{seconds}");
     Ok(())
 }

@@ -33,12 +33,17 @@ pub(crate) async fn run() -> Result<(), Failure> {
     }
     let client: Client = client(&pool)?;
     match request.mode {
-        Mode::Publish => {
+        Mode::Publish | Mode::Combined => {
+            let mut running = None;
+            if request.mode == Mode::Combined {
+                running.insert(client.start()?).wait_ready().await?;
+            }
             wait_for_start()?;
             let publish = move |order: Order| publish(client.clone(), pool.clone(), order);
-            let seconds: f64 = publishers::run(request.events, request.keys, publish).await?;
+            let seconds: f64 =
+                publishers::run(request.events, request.keys, request.traffic, publish).await?;
             println!("{seconds}");
-            Ok(())
+            std::future::pending().await
         }
         Mode::Fill => {
             for orders in Order::batches(request.events, request.keys) {

@@ -46,6 +46,7 @@ const fn contender(name: &'static str, client: Client) -> Contender<Kind> {
         kind: Kind::Client(client),
         publish: &[],
         handle: EVENTS,
+        combined: &[],
     }
 }
 

@@ -9,13 +9,13 @@ use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, PgPool};
 
 use super::statements;
 use super::testbed::Testbed;
-use crate::effort::Watch;
 use crate::headline::order::Order;
-use crate::headline::{Cell, Measurement, Phase, RELAY_BATCH, drain, time_publishers};
+use crate::headline::tuning::RELAY_POLL;
+use crate::headline::{Cell, Measurement, Phase, RELAY_BATCH, time_effects, time_publishers};
 
 const TABLE: &str = "CREATE TABLE outbox \
     (relay integer NOT NULL, id bigserial, payload jsonb NOT NULL, PRIMARY KEY (relay, id))";
-const INSERT: &str = "INSERT INTO outbox (relay, payload) VALUES (0, $1::text::jsonb)";
+const INSERT: &str = "INSERT INTO outbox (relay, payload) VALUES ($2, $1::text::jsonb)";
 /// The lock is in the `FROM` clause, so the row gets its id only after the lock is granted.
 const INSERT_LOCKED: &str = "INSERT INTO outbox (relay, payload) \
     SELECT 0, $1::text::jsonb FROM pg_advisory_xact_lock(hashtextextended($2, 0))";
@@ -53,18 +53,26 @@ pub(super) async fn measure(
         return measure_publishers(testbed, KeyLock::None).await;
     }
     testbed.connection.execute(TABLE).await?;
-    fill(&mut testbed.connection, cell, relays).await?;
+    if cell.phase == Phase::Handle {
+        fill(&mut testbed.connection, cell, relays).await?;
+    }
+    let mut tasks = Vec::new();
+    for number in 0..relays {
+        let connection: PgConnection = PgConnection::connect(&testbed.link.url).await?;
+        let is_own = |id: &usize| (id % cell.keys()) as i32 % relays == number;
+        let events: usize = (0..cell.events).filter(is_own).count();
+        let task = relay(connection, number, events, strategy);
+        tasks.push(async move { tokio::spawn(task).await? });
+    }
+    let pool: PgPool = testbed.pool().await?;
     testbed.settle().await?;
-    let watch = Watch::machine();
-    let tasks = (0..relays).map(|number| {
-        let url: String = testbed.link.url.clone();
-        async move { tokio::spawn(relay(url, number, strategy)).await? }
-    });
-    let (effort, _) = tokio::try_join!(
-        drain::wait(&mut testbed.connection, cell, watch),
-        try_join_all(tasks)
-    )?;
-    Ok(testbed.measurement(effort))
+    let shared: PgPool = pool.clone();
+    let publish = move |order: Order| publish(shared.clone(), order, KeyLock::None, relays);
+    let timed = time_effects(cell, &mut testbed.connection, publish);
+    let (effort, _) = tokio::try_join!(timed, try_join_all(tasks))?;
+    let measured: Measurement = testbed.measurement(effort);
+    pool.close().await;
+    Ok(measured)
 }
 
 /// Runs the testbed's cell, which must be in the publish phase.
@@ -77,19 +85,22 @@ pub(super) async fn measure_publishers(
     let pool = testbed.pool().await?;
     testbed.settle().await?;
     let shared: PgPool = pool.clone();
-    let publish = move |order: Order| publish(shared.clone(), order, lock);
+    let publish = move |order: Order| publish(shared.clone(), order, lock, 1);
     let effort = time_publishers(cell, publish).await?;
     let measured: Measurement = testbed.measurement(effort);
     pool.close().await;
     Ok(measured)
 }
 
-async fn publish(pool: PgPool, order: Order, lock: KeyLock) -> Result<(), BoxError> {
+/// Assigns events to relays by id, so several relays require one key per event.
+async fn publish(pool: PgPool, order: Order, lock: KeyLock, relays: i32) -> Result<(), BoxError> {
     let mut tx = pool.begin().await?;
     statements::insert_order(&order, &mut tx).await?;
     let payload: String = serde_json::to_string(&order)?;
     let insert = match lock {
-        KeyLock::None => sqlx::query(INSERT).bind(payload),
+        KeyLock::None => sqlx::query(INSERT)
+            .bind(payload)
+            .bind(order.id as i32 % relays),
         KeyLock::Advisory => sqlx::query(INSERT_LOCKED)
             .bind(payload)
             .bind(&order.customer),
@@ -113,22 +124,34 @@ async fn fill(connection: &mut PgConnection, cell: Cell, relays: i32) -> Result<
     Ok(())
 }
 
-/// Handles the events of one relay until none is left.
-async fn relay(url: String, number: i32, strategy: Strategy) -> Result<(), BoxError> {
-    let mut connection: PgConnection = PgConnection::connect(&url).await?;
-    if strategy == Strategy::TransactionPerEvent {
+/// Handles the `remaining` events of one relay, and polls for those that have not been published yet.
+async fn relay(
+    mut connection: PgConnection,
+    number: i32,
+    mut remaining: usize,
+    strategy: Strategy,
+) -> Result<(), BoxError> {
+    let is_separate: bool = strategy == Strategy::TransactionPerEvent;
+    if is_separate {
         connection.execute("BEGIN").await?;
-        while handle_separately(&mut connection, number).await? {}
-        connection.execute("COMMIT").await?;
-    } else {
-        while handle_together(&mut connection, number, strategy).await? {}
+    }
+    while remaining > 0 {
+        let handled: usize = if is_separate {
+            handle_separately(&mut connection, number).await?
+        } else {
+            handle_together(&mut connection, number, strategy).await?
+        };
+        if handled == 0 {
+            tokio::time::sleep(RELAY_POLL.duration()?).await;
+        }
+        remaining -= handled;
     }
     Ok(connection.close().await?)
 }
 
-/// Commits each of the next events separately, and returns whether there were any. A transaction is open
+/// Commits each of the next events separately, and returns their number. A transaction is open
 /// before and after the call.
-async fn handle_separately(connection: &mut PgConnection, relay: i32) -> Result<bool, BoxError> {
+async fn handle_separately(connection: &mut PgConnection, relay: i32) -> Result<usize, BoxError> {
     let events: Vec<(i64, Order)> = oldest(connection, relay, PREFETCH).await?;
     for (id, order) in &events {
         statements::add_one(order, connection).await?;
@@ -138,18 +161,18 @@ async fn handle_separately(connection: &mut PgConnection, relay: i32) -> Result<
             .execute(sqlx::raw_sql(AssertSqlSafe(complete)))
             .await?;
     }
-    Ok(!events.is_empty())
+    Ok(events.len())
 }
 
-/// Commits the next events in one transaction, and returns whether there were any.
+/// Commits the next events in one transaction, and returns their number.
 async fn handle_together(
     connection: &mut PgConnection,
     relay: i32,
     strategy: Strategy,
-) -> Result<bool, BoxError> {
+) -> Result<usize, BoxError> {
     let events: Vec<(i64, Order)> = oldest(connection, relay, RELAY_BATCH).await?;
     if events.is_empty() {
-        return Ok(false);
+        return Ok(0);
     }
     let (ids, orders): (Vec<i64>, Vec<&Order>) =
         events.iter().map(|(id, order)| (*id, order)).unzip();
@@ -167,7 +190,7 @@ async fn handle_together(
         .execute(&mut *tx)
         .await?;
     tx.commit().await?;
-    Ok(true)
+    Ok(events.len())
 }
 
 async fn oldest(

@@ -3,13 +3,13 @@
 use relaybus::store::{EventStore, StoreTransaction, TransactionOptions};
 use relaybus::{BoxError, RelayBus, consumer, handlers};
 use relaybus_stores::PostgresStore;
-use sqlx::PgConnection;
+use sqlx::{Executor as _, PgConnection};
 
 use super::statements;
 use super::testbed::{POOL_SIZE, Testbed};
 use crate::headline::bus::{self, HandlerForm, OrderPlaced};
 use crate::headline::order::Order;
-use crate::headline::{Cell, Measurement, Phase, time_publishers};
+use crate::headline::{Cell, Measurement, Phase, time_effects, time_publishers};
 
 /// Runs the testbed's cell.
 pub(super) async fn measure(
@@ -24,13 +24,30 @@ pub(super) async fn measure(
     let cell: Cell = testbed.cell;
     let bus: RelayBus<PostgresStore> = open(&testbed.link.url, form).await?;
     warm(bus.store()).await?;
-    testbed.settle().await?;
     let shared: RelayBus<PostgresStore> = bus.clone();
     let publish = move |order: Order| publish(shared.clone(), order);
+    if cell.phase == Phase::Combined {
+        bus.start().await?;
+        testbed.settle().await?;
+        let effort = time_effects(cell, &mut testbed.connection, publish).await?;
+        let measured: Measurement = testbed.measurement(effort);
+        bus::finish(&bus).await?;
+        return Ok(measured);
+    }
+    testbed.settle().await?;
     let effort = time_publishers(cell, publish).await?;
     let measured: Measurement = testbed.measurement(effort);
     bus.store().close().await?;
     Ok(measured)
+}
+
+/// Runs the testbed's cell after the tuning guide's statement for LZ4.
+pub(super) async fn measure_lz4(testbed: &mut Testbed) -> Result<Measurement, BoxError> {
+    let bus: RelayBus<PostgresStore> = open(&testbed.url, HandlerForm::Single).await?;
+    bus.store().close().await?;
+    let alter = "ALTER TABLE relaybus_events ALTER COLUMN payload SET COMPRESSION lz4";
+    testbed.connection.execute(alter).await?;
+    measure(testbed, HandlerForm::Single).await
 }
 
 /// Drains the backlog with the default handler on a supplied pool, where transactions are not chained by default.

@@ -19,7 +19,8 @@ use super::report::{Goal, Report};
 use super::server::Server;
 use crate::figures::{Figure, Outcome, median};
 use crate::headline::Scenario::{
-    HotKey, HotKeyLatency, RoundTrips, ThousandKeys, Unanalyzed, Unique, UniqueLatency,
+    HotKey, HotKeyLatency, RoundTrips, Steady, ThousandKeys, Unanalyzed, Unique, UniqueLatency,
+    Webhooks,
 };
 use crate::headline::bus::HandlerForm;
 use crate::headline::link::Link;
@@ -30,14 +31,18 @@ use testbed::{DATABASE, Testbed};
 
 /// The number of `SELECT 1` queries whose median is reported as the round-trip time.
 const ROUND_TRIP_SAMPLES: usize = 101;
-/// The number of events behind each result that the project's README quotes.
+/// The number of events behind each drain that the project's README quotes.
 const HEADLINE: usize = 20_000;
+/// Publishes each of the quickstart's 91 webhooks ten times.
+const WEBHOOKS: (Scenario, usize) = (Webhooks, 910);
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Relaybus(HandlerForm),
     /// relaybus on the application's own sqlx pool.
     SuppliedPool,
+    /// relaybus with LZ4 compression of its payloads.
+    Lz4,
     /// relaybus with its transactions on another client.
     #[cfg(feature = "clients")]
     Client(clients::Client),
@@ -56,6 +61,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
         kind: Kind::Relays(10, Strategy::TransactionPerEvent),
         publish: &[],
         handle: &[(Unique, 5_000), (UniqueLatency, 4_000), (RoundTrips, 2_000)],
+        combined: &[],
     },
     Contender {
         name: "relaybus-supplied",
@@ -66,6 +72,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (Unanalyzed, HEADLINE),
             (RoundTrips, 2_000),
         ],
+        combined: &[],
     },
     Contender {
         name: "riverqueue",
@@ -77,6 +84,12 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (UniqueLatency, 4_000),
             (HotKey, 1_500),
             (RoundTrips, 2_000),
+        ],
+        combined: &[
+            (Unique, 4_000),
+            (UniqueLatency, 1_500),
+            (Steady, 600),
+            WEBHOOKS,
         ],
     },
     Contender {
@@ -95,12 +108,33 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (HotKey, 1_500),
             (RoundTrips, 2_000),
         ],
+        combined: &[
+            (Unique, 4_000),
+            (UniqueLatency, 1_500),
+            (Steady, 600),
+            WEBHOOKS,
+        ],
+    },
+    Contender {
+        name: "relaybus-lz4",
+        kind: Kind::Lz4,
+        publish: &[],
+        handle: &[],
+        combined: &[WEBHOOKS],
+    },
+    Contender {
+        name: "hand-written-single",
+        kind: Kind::Relays(10, Strategy::TransactionPerEvent),
+        publish: &[],
+        handle: &[],
+        combined: &[(Unique, 4_000), (UniqueLatency, 1_500), (Steady, 600)],
     },
     Contender {
         name: "hand-written-locked",
         kind: Kind::LockingPublishers,
         publish: &[(HotKey, 1_500), (HotKeyLatency, 500)],
         handle: &[],
+        combined: &[],
     },
     Contender {
         name: "hand-written",
@@ -112,6 +146,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (HotKey, 4_000),
             (RoundTrips, 2_000),
         ],
+        combined: &[],
     },
     Contender {
         name: "relaybus-shared",
@@ -124,6 +159,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (HotKey, 4_000),
             (RoundTrips, 5_000),
         ],
+        combined: &[],
     },
     Contender {
         name: "relaybus-batch",
@@ -137,6 +173,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (HotKey, 15_000),
             (RoundTrips, 10_000),
         ],
+        combined: &[],
     },
     Contender {
         name: "obix",
@@ -150,18 +187,21 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (HotKey, 20_000),
             (RoundTrips, 10_000),
         ],
+        combined: &[],
     },
     Contender {
         name: "limit-batch",
         kind: Kind::Relays(10, Strategy::BulkStatement),
         publish: &[],
         handle: &[(ThousandKeys, 60_000)],
+        combined: &[],
     },
     Contender {
         name: "limit-shared",
         kind: Kind::Relays(10, Strategy::SharedTransaction),
         publish: &[],
         handle: &[(Unique, 15_000), (RoundTrips, 5_000)],
+        combined: &[],
     },
 ];
 
@@ -169,6 +209,14 @@ const CONTENDERS: &[Contender<Kind>] = &[
 const CLIENT_TARGET: Goal = Goal::AtLeast(0.7);
 /// The targets, by the name of their result.
 const TARGETS: &[(&str, Goal)] = &[
+    (
+        "unique-keys, combined: relaybus / riverqueue",
+        Goal::AtLeast(1.5),
+    ),
+    (
+        "unique-keys-latency, combined: relaybus, round trips",
+        Goal::AtMost(7.5),
+    ),
     (
         "unique-keys, publish: relaybus / riverqueue",
         Goal::AtLeast(1.25),
@@ -281,8 +329,9 @@ async fn round_trip_time(server: &Server, scenario: Scenario) -> Result<f64, Box
 
 async fn measure(server: &Server, kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
     let mut testbed: Testbed = Testbed::empty(server.url(DATABASE), cell).await?;
-    let measured: Measurement = match kind {
+    let mut measured: Measurement = match kind {
         Kind::Relaybus(form) => library::measure(&mut testbed, form).await?,
+        Kind::Lz4 => library::measure_lz4(&mut testbed).await?,
         Kind::SuppliedPool => library::measure_supplied(&mut testbed).await?,
         #[cfg(feature = "clients")]
         Kind::Client(client) => clients::measure(&mut testbed, client).await?,
@@ -294,6 +343,7 @@ async fn measure(server: &Server, kind: Kind, cell: Cell) -> Result<Measurement,
             hand_written::measure_publishers(&mut testbed, KeyLock::Advisory).await?
         }
     };
+    measured.details = testbed.details(measured.round_trips).await?;
     testbed.verify().await?;
     Ok(measured)
 }

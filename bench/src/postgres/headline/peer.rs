@@ -27,6 +27,14 @@ pub(super) async fn measure(testbed: &mut Testbed, name: &str) -> Result<Measure
         publisher.ask::<f64>(&"go")?;
         return Ok(testbed.measurement(watch.stop()));
     }
+    if cell.phase == Phase::Combined {
+        let mut service: Started = start(name, &testbed.link.url, "combined", cell)?;
+        testbed.settle().await?;
+        let watch = Watch::machine();
+        service.ask::<f64>(&"go")?;
+        let effort = drain::wait(&mut testbed.connection, cell, watch).await?;
+        return Ok(testbed.measurement(effort));
+    }
     drop(start(name, &testbed.url, "fill", cell)?);
     let mut worker: Started = start(name, &testbed.link.url, "handle", cell)?;
     testbed.settle().await?;
@@ -41,5 +49,6 @@ fn start(name: &str, url: &str, mode: &str, cell: Cell) -> Result<Started, BoxEr
     let mut command: Command = Command::new(program(name));
     command.args(["headline", url, mode]);
     command.args([cell.events.to_string(), cell.keys().to_string()]);
+    command.arg(format!("{:?}", cell.traffic()));
     Started::of(command)
 }

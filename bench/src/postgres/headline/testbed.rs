@@ -7,6 +7,7 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, PgPool};
 
 use crate::effort::Effort;
+use crate::figures::Figure;
 use crate::headline::drain::{self, TotalsReader};
 use crate::headline::link::Link;
 use crate::headline::order::Total;
@@ -25,6 +26,20 @@ const RESET: &str = "\
     CREATE SCHEMA public;
     CREATE TABLE orders (id bigint PRIMARY KEY, customer text NOT NULL, amount bigint NOT NULL);
     CREATE TABLE totals (customer text PRIMARY KEY, amount bigint NOT NULL, events bigint NOT NULL);";
+/// The server records the time of each write, so every contender's latency is measured in the same way.
+const TIMESTAMPS: &str = "\
+    ALTER TABLE orders ADD written timestamptz DEFAULT clock_timestamp();
+    ALTER TABLE totals ADD written timestamptz DEFAULT clock_timestamp();";
+/// The p50 and p99 in milliseconds. The first 100 events prepare each connection's statements, and do not count.
+const LATENCY: &str = "\
+    SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY ms), percentile_cont(0.99) WITHIN GROUP (ORDER BY ms)
+    FROM (SELECT extract(epoch FROM totals.written - orders.written)::float8 * 1000 AS ms
+        FROM orders JOIN totals USING (customer) WHERE id >= least(100, (SELECT max(id) FROM orders))) AS waits";
+/// The position in the WAL, and the size of the contender's tables with their indexes and TOAST data.
+const BYTES: &str = "\
+    SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::float8, sum(pg_total_relation_size(oid))::float8
+    FROM pg_class
+    WHERE relnamespace = 'public'::regnamespace AND relkind = 'r' AND relname NOT IN ('orders', 'totals')";
 
 /// An empty database and the connections to it.
 pub(super) struct Testbed {
@@ -35,6 +50,8 @@ pub(super) struct Testbed {
     pub(super) link: Link,
     /// A direct connection that no contender uses while it is measured.
     pub(super) connection: PgConnection,
+    /// The result of [`BYTES`] before a measurement with webhooks.
+    bytes_before: (f64, f64),
 }
 
 impl Testbed {
@@ -45,12 +62,16 @@ impl Testbed {
             configure(&mut connection, "ALTER SYSTEM SET autovacuum = off").await?;
         }
         connection.execute(RESET).await?;
+        if cell.scenario == Scenario::Steady {
+            connection.execute(TIMESTAMPS).await?;
+        }
         let link: Link = Link::open(&url, cell.scenario)?;
         Ok(Self {
             cell,
             url,
             link,
             connection,
+            bytes_before: (0.0, 0.0),
         })
     }
 
@@ -83,21 +104,48 @@ impl Testbed {
                 .await?;
         }
         self.connection.execute("CHECKPOINT").await?;
+        if self.cell.scenario == Scenario::Webhooks {
+            self.bytes_before = self.pair(BYTES).await?;
+        }
         self.link.take_round_trips();
         Ok(())
     }
 
     /// The result of a measurement that has just ended.
     pub(super) fn measurement(&self, effort: Effort) -> Measurement {
-        Measurement {
-            effort,
-            round_trips: self.link.take_round_trips(),
-        }
+        Measurement::new(effort, self.link.take_round_trips())
     }
 
-    /// Checks the totals after a drain, and closes the connection.
+    /// The results that only this scenario has. Call it after the measurement.
+    pub(super) async fn details(
+        &mut self,
+        round_trips: Option<u64>,
+    ) -> Result<Vec<Figure>, BoxError> {
+        let events: f64 = self.cell.events as f64;
+        let per_event = |name: &str, total: f64| Figure::new(name, total / events, "per event");
+        Ok(match self.cell.scenario {
+            Scenario::Steady => {
+                let (p50, p99) = self.pair(LATENCY).await?;
+                vec![Figure::new("p50", p50, "ms"), Figure::new("p99", p99, "ms")]
+            }
+            Scenario::Webhooks => {
+                let (wal, disk) = self.pair(BYTES).await?;
+                vec![
+                    per_event("WAL bytes", wal - self.bytes_before.0),
+                    per_event("disk bytes", disk - self.bytes_before.1),
+                ]
+            }
+            _ => Vec::from_iter(round_trips.map(|count| per_event("round trips", count as f64))),
+        })
+    }
+
+    async fn pair(&mut self, query: &'static str) -> Result<(f64, f64), sqlx::Error> {
+        sqlx::query_as(query).fetch_one(&mut self.connection).await
+    }
+
+    /// Checks the totals if handlers ran, and closes the connection.
     pub(super) async fn verify(mut self) -> Result<(), BoxError> {
-        if self.cell.phase == Phase::Handle {
+        if self.cell.phase != Phase::Publish {
             drain::verify(&mut self.connection, self.cell).await?;
         }
         if self.cell.scenario == Scenario::Unanalyzed {
