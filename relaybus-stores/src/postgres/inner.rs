@@ -1,7 +1,7 @@
 //! The state that all clones of a store share: SQL statements, connections and in-process caches.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock, RwLock};
+use std::sync::{Arc, Mutex, Once, OnceLock, RwLock};
 
 use relaybus::Result;
 use relaybus::store::Share;
@@ -51,6 +51,7 @@ pub(super) struct Inner {
     pub(super) can_complete_by_id: AtomicBool,
     /// Whether the store may call the variants of all these functions that compare the timeline.
     pub(super) has_timeline_functions: AtomicBool,
+    pub(super) slow_completion_warning: Once,
     /// The names of the sessions that a failover has ended, until they are released.
     pub(super) failed_over: Mutex<Vec<String>>,
     pub(super) login: CurrentOptions,
@@ -111,6 +112,7 @@ impl Inner {
             has_complete_function: AtomicBool::new(false),
             can_complete_by_id: AtomicBool::new(false),
             has_timeline_functions: AtomicBool::new(false),
+            slow_completion_warning: Once::new(),
             failed_over: Mutex::default(),
             admin_query_permits: Arc::new(Semaphore::new(INTERNAL_CONNECTIONS as usize / 2)),
             admin_step_permits: Arc::new(Semaphore::new(2)),

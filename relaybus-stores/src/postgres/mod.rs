@@ -228,6 +228,7 @@ impl PostgresStoreBuilder {
             ));
         }
         let inner: Arc<Inner> = Arc::new(Inner::open(self)?);
+        inner.start_watchdog();
         inner.watch_supplied_pool();
         Ok(PostgresStore { inner })
     }

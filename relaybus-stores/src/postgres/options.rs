@@ -1,13 +1,19 @@
 //! The options of the store: the URL or pool, the schema, the table prefix and the wake-up mode.
 
+use std::pin::pin;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use relaybus::{Error, Result};
-use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
+use sqlx::Connection;
+use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 
+use super::background::{instant, timed_out, timeout};
+use super::connection::pooled::PING_TIMEOUT;
 use super::connection::pooler::ServerLink;
+use super::connection::silence::Origin;
 use super::encoding::args::cache_tid_types;
 use super::schema::{
     DEFAULT_SCHEMA, OPTIONAL_FUNCTIONS, REVISIONS, Revision, SCHEDULING, Step, TIMERS, UpgradeStep,
@@ -330,7 +336,7 @@ impl PostgresStoreBuilder {
         link: &Arc<ServerLink>,
         opened: fn(&ServerLink),
     ) -> PgPool {
-        let [link, checked, released] = [(); 3].map(|()| Arc::clone(link));
+        let [link, released] = [(); 2].map(|()| Arc::clone(link));
         PgPoolOptions::new()
             .after_connect(move |connection, _| {
                 opened(&link);
@@ -349,22 +355,35 @@ impl PostgresStoreBuilder {
             .acquire_timeout(CONNECTION_WAIT)
             // A ping costs a round trip, so `before_acquire` pings only connections that have been idle for a while.
             .test_before_acquire(false)
-            .before_acquire(move |connection, idle| {
-                let is_retired = checked.read_only.is_retired(idle.age);
+            .before_acquire(|connection, idle| {
                 Box::pin(async move {
                     if idle.idle_for > TEST_AFTER {
-                        sqlx::Connection::ping(connection).await?;
+                        timeout(PING_TIMEOUT, connection.ping()).await.unwrap_or_else(timed_out)?;
                     }
-                    Ok(!is_retired)
+                    Ok(true)
                 })
             })
-            .after_release(move |_, used| {
-                let closes: bool = released.closes_on_release.load(std::sync::atomic::Ordering::SeqCst)
-                    || released.read_only.is_retired(used.age);
-                Box::pin(std::future::ready(Ok(!closes)))
-            })
+            .after_release(move |connection, used| Box::pin(keeps(Arc::clone(&released), connection, used.age)))
             .connect_lazy_with(options)
     }
+}
+
+/// Whether the store's pool takes a connection back. It first awaits the responses to any statements that the application
+/// has dropped, for which sqlx would wait forever on a silent connection.
+async fn keeps(
+    link: Arc<ServerLink>,
+    connection: &mut PgConnection,
+    age: Duration,
+) -> sqlx::Result<bool> {
+    if link.closes_on_release.load(Ordering::SeqCst) {
+        return Ok(false);
+    }
+    let origin = Origin {
+        since: instant().checked_sub(age),
+        ..Origin::now()
+    };
+    let flushed = link.watchdog.watch(origin, pin!(connection.flush())).await;
+    flushed.unwrap_or_else(timed_out).map(|()| true)
 }
 
 /// Parses the URL. The error leaves out the parser's message, which may quote the URL and so reveal a password.

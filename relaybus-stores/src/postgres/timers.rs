@@ -16,12 +16,11 @@ use relaybus::clock::Timestamp;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{AppendBatch, NewEvent};
 use relaybus::{Error, Result};
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::Row;
 
 use super::append::atomicity::{Required, explain_rejection};
 use super::append::limits::check;
 use super::append::rows::MAX_DELAY;
-use super::background::{timed_out, timeout};
 use super::connection::handle::{PgColumn, PgHandle, number};
 use super::connection::transaction::unusable;
 use super::connection::values::{PgValue, Values};
@@ -32,8 +31,6 @@ use crate::statements::Statement;
 use crate::timer_errors::require_enabled;
 
 const LISTING: &str = "list timers";
-/// Limits how long a server that has stopped responding can delay the timers.
-const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Rows = Vec<Vec<PgValue<'static>>>;
 
@@ -143,11 +140,17 @@ impl Inner {
             let required: Required = self.require_open(handle, call.event).await?;
             call.values.push("required", PgValue::Int2(required as i16));
             let prepared: bool = call.prepares && self.prepared();
-            let result = handle.run(call.statement, &call.values, call.columns, prepared);
+            let result = handle.run_as(
+                call.statement,
+                &call.values,
+                call.columns,
+                prepared,
+                &self.link,
+            );
             match result.await.map_err(|error| error.into_error(call.what)) {
                 Ok(result) => Ok(result.rows),
                 Err(error) if required == Required::Mark => {
-                    Err(explain_rejection(handle, error).await)
+                    Err(explain_rejection(handle, &self.link, error).await)
                 }
                 Err(error) => Err(error),
             }
@@ -182,13 +185,7 @@ impl Inner {
             .replace("$3", &format!("'{}'", Time::from(query.due_by)))
             .replace("$4", &query.limit.min(i32::MAX as usize).to_string());
         let failed = |error| self.failed(LISTING, Some(error));
-        let pool = self.internal_pool().await?;
-        let mut connection = pool.acquire().await.map_err(failed)?;
-        let reading = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(&mut *connection);
-        let rows = timeout(LIST_TIMEOUT, reading).await.unwrap_or_else(|| {
-            drop(connection.detach());
-            timed_out()
-        });
+        let rows = self.internal(LISTING).await?.send(&text).await;
         each_row(LISTING, &rows.map_err(failed)?, |row| {
             let due_at: Timestamp = Time(row.try_get(1)?).into();
             Ok(StoredTimer::new(row.try_get(0)?, due_at, row.try_get(2)?))

@@ -86,6 +86,10 @@ impl<T: StoreTransaction> StoreTransaction for FaultyTransaction<T> {
         self.inner.lend(wanted)
     }
 
+    fn __until_lost(&self) -> Option<futures_util::future::BoxFuture<'static, relaybus::Error>> {
+        self.inner.__until_lost()
+    }
+
     fn is_lost(&self) -> bool {
         self.inner.is_lost()
     }

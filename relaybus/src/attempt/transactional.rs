@@ -10,6 +10,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
 use smallvec::SmallVec;
 use tracing::Instrument;
 
@@ -286,9 +287,14 @@ impl Call<'_> {
         let around = transaction.database().or(store.database()).cloned();
         let database = around.as_ref();
         self.spend_permit();
+        let lost = OptionFuture::from(transaction.__until_lost());
         let answer = if let Some(layers) = layers {
             let (call, travelling) = self.layered_call(Some(transaction));
-            let answer = inside(database, self.guard(layers.call(call))).await;
+            let answer = tokio::select! {
+                biased;
+                answer = inside(database, self.guard(layers.call(call))) => answer,
+                Some(error) = lost => return Err(self.disconnected(error)),
+            };
             let Some(back) = travelling
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
@@ -311,7 +317,11 @@ impl Call<'_> {
                 self.states,
                 lent,
             );
-            inside(database, self.guard(future)).await
+            tokio::select! {
+                biased;
+                answer = inside(database, self.guard(future)) => answer,
+                Some(error) = lost => return Err(self.disconnected(error)),
+            }
         };
         match ending_of(answer, &self.context, self.cancel) {
             Ending::Succeeded => Ok(transaction),
@@ -325,6 +335,11 @@ impl Call<'_> {
                 Err(ending)
             }
         }
+    }
+
+    fn disconnected(&self, error: Error) -> Ending<Error> {
+        self.context.cancel();
+        Ending::Broken(error)
     }
 
     /// Adds to a handler's error that its transaction had ended, which the database's message often does not reveal.

@@ -7,6 +7,8 @@ use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, OptionFuture};
+
 use super::RelayBus;
 use crate::engine::{self, Engine, Isolated};
 use crate::error::{Error, Result, Steering, causes};
@@ -252,13 +254,14 @@ where
         Err(error) => return Err(Unfinished::RolledBack(error.into())),
     };
     let marks = Marks::of(store, level, &mut transaction);
+    let lost = transaction.__until_lost();
     // The initial value is never returned: either `work` replaces it, or `ran` is an error.
     let mut answer = Err(Error::TransactionEnded { source: None });
     let ran = match lend(&mut transaction) {
         Ok(handle) => {
             let answer = &mut answer;
             let work = pin!(async move { *answer = Ok(work(handle).await) });
-            marks.run(engine, work).await
+            marks.run(engine, work, lost).await
         }
         Err(error) => Err(error),
     };
@@ -307,11 +310,14 @@ impl Marks {
         &self,
         engine: &Engine,
         work: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
+        lost: Option<BoxFuture<'static, Error>>,
     ) -> Result {
         let work = engine::within(self.isolated.clone(), work);
-        engine
-            .within_transaction_timeout(inside(self.database.as_ref(), work))
-            .await
+        tokio::select! {
+            biased;
+            ran = engine.within_transaction_timeout(inside(self.database.as_ref(), work)) => ran,
+            Some(error) = OptionFuture::from(lost) => Err(error),
+        }
     }
 
     fn committed(&self, engine: &Arc<Engine>) {

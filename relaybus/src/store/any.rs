@@ -130,6 +130,10 @@ impl StoreTransaction for AnyTransaction {
         self.0.is_lost()
     }
 
+    fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {
+        self.0.until_lost()
+    }
+
     fn contended_keys(&self) -> Vec<u64> {
         self.0.contended_keys()
     }
@@ -161,6 +165,7 @@ trait DynTransaction: Send {
     fn rollback_boxed(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
     fn is_lost(&self) -> bool;
+    fn until_lost(&self) -> Option<BoxFuture<'static, Error>>;
     fn contended_keys(&self) -> Vec<u64>;
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
@@ -185,6 +190,10 @@ impl<T: StoreTransaction> DynTransaction for T {
 
     fn is_lost(&self) -> bool {
         StoreTransaction::is_lost(self)
+    }
+
+    fn until_lost(&self) -> Option<BoxFuture<'static, Error>> {
+        self.__until_lost()
     }
 
     fn contended_keys(&self) -> Vec<u64> {

@@ -4,6 +4,8 @@ use std::any::{Any, TypeId};
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::Database;
 use crate::error::{Error, Result};
 
@@ -122,6 +124,13 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// The default returns `false`, which suits stores whose transactions need no connection.
     fn is_lost(&self) -> bool {
         false
+    }
+
+    /// Not public API. Returns a future that resolves if the database reports that the transaction is gone. The bus then
+    /// drops the application's code, which could wait forever for its query on a silent connection.
+    #[doc(hidden)]
+    fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {
+        None
     }
 
     /// Returns the store's own numbers for the keys over which a publish has conflicted with other transactions. If the bus

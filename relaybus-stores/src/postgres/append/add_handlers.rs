@@ -48,7 +48,7 @@ impl Inner {
             PgColumn::Int8,
         ];
         let result = handle
-            .run(&self.sql.lock_known, &values, &columns, self.prepared())
+            .run(&self.sql.lock_known, &values, &columns, &self.link)
             .await
             .map_err(failed)?;
         let existing = result.rows.into_iter().filter_map(ExistingEvent::read);
@@ -91,7 +91,7 @@ impl Inner {
                 &self.sql.add_handlers,
                 &added.values(),
                 &[PgColumn::Bytes],
-                self.prepared(),
+                &self.link,
             )
             .await;
         let result = added.map_err(failed)?;

@@ -17,14 +17,15 @@
 
 use relaybus::store::NewEvent;
 use relaybus::{Error, Result};
-use sqlx::{AssertSqlSafe, Connection, Executor};
+use sqlx::Connection;
 
 use crate::lent::is_store_transaction;
 use crate::postgres::connection::commit::CHECK_MARKER;
-use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
+use crate::postgres::connection::handle::{Kind, PgHandle};
+use crate::postgres::connection::pooler::ServerLink;
 use crate::postgres::connection::read_only::is_read_only_error;
 use crate::postgres::connection::transaction::MARK;
-use crate::postgres::error::{STORING, store_error};
+use crate::postgres::error::STORING;
 use crate::postgres::inner::Inner;
 use crate::rejections::without_transaction;
 
@@ -83,7 +84,7 @@ impl Inner {
             _ if is_direct => return Ok(Required::Mark),
             _ => (Required::Mark, CHECK_MARKER),
         };
-        match run_in_one_exchange(handle, probe).await {
+        match handle.run_in_one_exchange(probe, &self.link).await {
             Ok(()) => Ok(required),
             Err(error) if error.code().as_deref() == Some("25P01") => {
                 Err(first.map_or_else(cancel_without_transaction, without_transaction))
@@ -99,33 +100,24 @@ fn cancel_without_transaction() -> Error {
     }
 }
 
-async fn run_in_one_exchange(handle: &mut PgHandle<'_>, text: &str) -> Result<(), RunError> {
-    match &mut handle.0 {
-        Kind::AppSqlx(connection) | Kind::Detached(connection) | Kind::StoreSqlx(connection, _) => {
-            let done = connection.execute(AssertSqlSafe(text)).await;
-            done.map(drop).map_err(RunError::Sqlx)
-        }
-        Kind::AppClient(client) | Kind::StoreClient(client, _) => {
-            let done = client.query_unprepared(text, &[], &[]).await;
-            done.map(drop).map_err(RunError::Foreign)
-        }
-    }
-}
-
 /// Replaces a misleading "read-only" error with `TransactionEnded`, if that is the real cause.
 ///
 /// The store makes the connections of its own pool read-only outside its transactions (see
 /// `connection/pooled_transaction`). If the application has ended such a transaction, the server rejects a publish as
 /// read-only before the statement can check for an open transaction. This function makes that check separately.
-pub(crate) async fn explain_rejection(handle: &mut PgHandle<'_>, error: Error) -> Error {
+pub(crate) async fn explain_rejection(
+    handle: &mut PgHandle<'_>,
+    link: &ServerLink,
+    error: Error,
+) -> Error {
     if let Error::Store {
         source: Some(source),
         ..
     } = &error
         && source.downcast_ref().is_some_and(is_read_only_error)
-        && let Kind::StoreSqlx(connection, _) | Kind::AppSqlx(connection) = &mut handle.0
-        && let Err(checked) = sqlx::raw_sql(CHECK_MARKER).execute(&mut **connection).await
-        && let ended @ Error::TransactionEnded { .. } = store_error(STORING, checked)
+        && matches!(handle.0, Kind::StoreSqlx(..) | Kind::AppSqlx(_))
+        && let Err(checked) = handle.run_in_one_exchange(CHECK_MARKER, link).await
+        && let ended @ Error::TransactionEnded { .. } = checked.into_error(STORING)
     {
         return ended;
     }

@@ -27,6 +27,8 @@ use super::shared_connections::{
 };
 use crate::postgres::background::sleep;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
+use crate::postgres::connection::pooled::Pooled;
+use crate::postgres::connection::silence::upload_time;
 use crate::postgres::error::{STORING, is_conflict, store_error};
 use crate::postgres::inner::Inner;
 use crate::waking::WakeTargets;
@@ -35,6 +37,7 @@ use crate::waking::WakeTargets;
 /// `CONFLICT_BACKOFF` is the delay after the first try, and the delay grows linearly.
 const MAX_CONFLICT_TRIES: u32 = 10;
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_IDLE: Duration = Duration::from_secs(30);
 
 /// Whether the batch needs a lock that another transaction may hold for a long time: that of an ordering key, or of a
 /// caller-supplied event id.
@@ -107,7 +110,10 @@ impl Inner {
         // an event that was committed after its snapshot.
         let mut options = TransactionOptions::default();
         options.isolation = Some(IsolationLevel::ReadCommitted);
-        let mut tx = self.begin(&options).await?;
+        // The timeout releases the keys' locks if this process vanishes. It also runs while the server receives the events.
+        let idle = (MAX_IDLE + upload_time(bytes_of(batch))).as_millis();
+        let settings = format!("; SET LOCAL idle_in_transaction_session_timeout = {idle}");
+        let mut tx = self.begin_with(&options, &settings).await?;
         let mut handle = PgHandle(Kind::Detached(&mut tx));
         let names = self.stored_ids_of(&events, Some(&mut handle)).await?;
         let stored = self
@@ -239,12 +245,12 @@ impl Inner {
         }
         let events: Vec<&NewEvent> = batch.events.iter().collect();
         for again in [false, true] {
-            let acquired = self.pool.acquire().await;
+            let acquired = Pooled::acquire(&self.pool, &self.link.watchdog).await;
             let mut connection = acquired.map_err(|error| store_error(STORING, error))?;
             let names = self.stored_ids_of(&events, None).await?;
             let rows = Row::all(batch, &names);
             match self
-                .insert_rows(&mut PgHandle(Kind::Detached(&mut connection)), &rows, fresh)
+                .insert_rows(&mut PgHandle::pooled(&mut connection), &rows, fresh)
                 .await
             {
                 Ok(stored) if stored.len() == rows.len() => {
@@ -260,11 +266,13 @@ impl Inner {
                 }
                 // A pooler has lost the prepared statement. Resending is safe, because events are deduplicated by id.
                 Err(error) if self.lost_statements(&error) => {
-                    connection.close_on_drop();
+                    connection.is_reusable = false;
                     return Ok(Sent::InDoubt);
                 }
                 // The connection may have died unnoticed while it was idle, so retry once on another.
-                Err(error) if error.needs_new_connection() && !again => connection.close_on_drop(),
+                Err(error) if error.needs_new_connection() && !again => {
+                    connection.is_reusable = false
+                }
                 Err(error) => return Err(error.into_error(STORING)),
             }
         }

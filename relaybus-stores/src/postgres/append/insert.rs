@@ -102,7 +102,7 @@ impl Inner {
         values: &Values<'_>,
         events: usize,
     ) -> std::result::Result<Stored, RunError> {
-        let result = handle.run(text, values, &[], self.prepared()).await?;
+        let result = handle.run(text, values, &[], &self.link).await?;
         Ok(Stored::All(if result.affected > 0 { events } else { 0 }))
     }
 
@@ -113,7 +113,7 @@ impl Inner {
         text: &Statement,
         values: &Values<'_>,
     ) -> std::result::Result<Stored, RunError> {
-        let result = handle.run(text, values, &[PgColumn::Int8], self.prepared());
+        let result = handle.run(text, values, &[PgColumn::Int8], &self.link);
         Ok(Stored::indexes(result.await?))
     }
 }

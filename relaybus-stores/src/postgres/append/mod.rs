@@ -106,7 +106,9 @@ impl Inner {
             (row.required, row.wake) = (required, wake.as_deref());
         }
         let stored = match self.append_atomically(handle, &rows).await {
-            Err(error) if required == Required::Mark => Err(explain_rejection(handle, error).await),
+            Err(error) if required == Required::Mark => {
+                Err(explain_rejection(handle, &self.link, error).await)
+            }
             stored => stored,
         };
         let due = stored.as_ref().map_or_else(
@@ -133,12 +135,7 @@ impl Inner {
     async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
         let values = Values::one("wake", PgValue::text(payload));
         let result = handle
-            .run(
-                &self.sql.notify,
-                &values,
-                &[PgColumn::Int8],
-                self.prepared(),
-            )
+            .run(&self.sql.notify, &values, &[PgColumn::Int8], &self.link)
             .await
             .map_err(|error| error.into_error(STORING))?;
         let count = result.rows.first().and_then(|row| row.first());
@@ -206,10 +203,9 @@ impl Inner {
         if rows.len() < 2 || rows.iter().all(|row| row.event.fresh_id) {
             return self.insert_or_extend(handle, rows, true).await;
         }
-        let prepared = self.prepared();
         let failed = |error: RunError| error.into_error(STORING);
         handle
-            .run(&self.sql.begin_batch, &Values::default(), &[], prepared)
+            .run(&self.sql.begin_batch, &Values::default(), &[], &self.link)
             .await
             .map_err(failed)?;
         let stored = self.insert_or_extend(handle, rows, true).await;
@@ -217,7 +213,7 @@ impl Inner {
             Ok(_) => {}
             Err(error) if is_rejected_append(error) => {
                 handle
-                    .run(&self.sql.undo_batch, &Values::default(), &[], prepared)
+                    .run(&self.sql.undo_batch, &Values::default(), &[], &self.link)
                     .await
                     .map_err(failed)?;
             }
@@ -225,7 +221,7 @@ impl Inner {
             Err(_) => return stored,
         }
         handle
-            .run(&self.sql.end_batch, &Values::default(), &[], prepared)
+            .run(&self.sql.end_batch, &Values::default(), &[], &self.link)
             .await
             .map_err(failed)?;
         stored

@@ -176,7 +176,7 @@ impl Inner {
         columns: &[PgColumn],
     ) -> Result<Rows> {
         let result = handle
-            .run(statement, &Values::default(), columns, self.prepared())
+            .run(statement, &Values::default(), columns, &self.link)
             .await;
         Ok(result.map_err(|error| error.into_error(STORING))?.rows)
     }

@@ -11,7 +11,8 @@ use tokio_postgres::error::DbError;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::client::{Object, Pool, PoolError, StatementCache, Transaction};
-use crate::postgres::clients::pool::{ClientResult, PgClientPool};
+use crate::background::timeout;
+use crate::postgres::clients::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
 use crate::postgres::clients::tokio_postgres::{
     Parameter, failed, parameter, read, run_unprepared, send_ahead, sqlstate,
 };
@@ -112,9 +113,10 @@ impl PgClientPool for Pool {
             error => PgClientError::new(Some(PgClientError::NO_CONNECTION), error),
         })?;
         let client = Checkout::new(client, |client| drop(Object::take(client)));
-        let begun = client
-            .batch_execute(&format!("BEGIN {modes}; {settings}"))
-            .await;
+        let text = format!("BEGIN {modes}; {settings}");
+        let begun = timeout(BEGIN_TIMEOUT, client.batch_execute(&text))
+            .await
+            .ok_or_else(unanswered)?;
         begun.map(|()| DeadpoolTransaction(client)).map_err(failed)
     }
 

@@ -15,7 +15,8 @@ use relaybus::store::{HandleOf, Lends};
 
 use super::diesel_query::{Sql, UntypedRow, answer, depth, failed, require_outermost};
 use super::diesel_sqlstate::sqlstate;
-use super::pool::{ClientResult, PgClientPool};
+use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
+use crate::background::timeout;
 use crate::postgres::connection::checkout::Checkout;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
 
@@ -107,7 +108,8 @@ impl PgClientPool for Pool<AsyncPgConnection> {
         let connection = self.get().await.map_err(not_connected)?;
         let mut open: Open = Checkout::new(connection, |pooled| drop(Object::take(pooled)));
         let text: String = format!("BEGIN {modes}; {settings}");
-        let begun = Manager::begin_transaction_sql::<AsyncPgConnection>(&mut open, &text).await;
+        let begin = Manager::begin_transaction_sql::<AsyncPgConnection>(&mut open, &text);
+        let begun = timeout(BEGIN_TIMEOUT, begin).await.ok_or_else(unanswered)?;
         begun.map(|()| open).map_err(failed)
     }
 

@@ -140,6 +140,10 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
         self.max_size()
     }
 
+    fn __acquire_timeout(&self) -> Option<std::time::Duration> {
+        Some(self.connection_timeout())
+    }
+
     async fn begin_transaction(
         &self,
         modes: &str,

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::borrow::BorrowMut;
 use std::error::Error;
+use std::time::Duration;
 
 use relaybus::store::HandleOf;
 
@@ -42,6 +43,13 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// Returns the maximum number of connections in the pool.
     fn max_connections(&self) -> u32;
 
+    /// Not public API. How long `begin_transaction` can wait for a free connection, if that is limited. The store then
+    /// limits the whole call.
+    #[doc(hidden)]
+    fn __acquire_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// Begins a transaction as `BEGIN {modes}; {settings}` would. `modes` is empty or an `ISOLATION LEVEL` clause, and
     /// `settings` are `SET LOCAL` statements.
     fn begin_transaction(
@@ -73,4 +81,14 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
 
     /// Returns the SQLSTATE of `error` if it is one of this client's errors. See [`PgClientError::sqlstate`].
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String>;
+}
+
+/// How long another client's `BEGIN` may take. It is slow only in a pooler's queue, which the server cannot show.
+pub(super) const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) fn unanswered() -> PgClientError {
+    PgClientError::new(
+        Some(PgClientError::LOST),
+        "the server did not respond in time",
+    )
 }

@@ -117,6 +117,11 @@ impl PgClientPool for DatabaseConnection {
         pool.map_or(1, |pool| pool.options().get_max_connections())
     }
 
+    fn __acquire_timeout(&self) -> Option<std::time::Duration> {
+        let pool = is_postgres(self).then(|| self.get_postgres_connection_pool());
+        pool.map(|pool| pool.options().get_acquire_timeout())
+    }
+
     async fn begin_transaction(
         &self,
         modes: &str,

@@ -137,6 +137,10 @@ impl PgClientPool for PgPool {
         self.options().get_max_connections()
     }
 
+    fn __acquire_timeout(&self) -> Option<std::time::Duration> {
+        Some(self.options().get_acquire_timeout())
+    }
+
     async fn begin_transaction(&self, modes: &str, settings: &str) -> ClientResult<Open> {
         let begun = self.begin_with(format!("BEGIN {modes}; {settings}")).await;
         begun.map(Open).map_err(failed)

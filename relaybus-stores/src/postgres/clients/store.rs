@@ -12,9 +12,9 @@ use relaybus::store::{
 };
 use sqlx::Row;
 
-use super::pool::PgClientPool;
+use super::pool::{PgClientPool, unanswered};
 use super::transaction::ClientTransaction;
-use crate::postgres::connection::commit::may_complete;
+use crate::postgres::connection::commit::{Commits, may_complete};
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::PoolQuotas;
 use crate::postgres::encoding::decode::each_row;
@@ -79,15 +79,26 @@ impl<P: PgClientPool> ClientStore<P> {
             Ok(vec![PgValue::owned_text(row.try_get(0)?)])
         })?;
         let mut theirs = self.begin(&TransactionOptions::default()).await?;
+        let (watchdog, origin) = theirs.state().watchdog();
         let connection: &mut P::Handle = theirs.connection();
-        let result = connection
-            .query_unprepared(identity.text(), &[], &[PgColumn::Text])
-            .await;
-        let result = result.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
-        let schema = connection
-            .query_unprepared(CURRENT_SCHEMA, &[], &[PgColumn::Text])
-            .await;
-        let schema = schema.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
+        let both = async {
+            let columns = &[PgColumn::Text];
+            let identity = connection
+                .query_unprepared(identity.text(), &[], columns)
+                .await?;
+            Ok((
+                identity,
+                connection
+                    .query_unprepared(CURRENT_SCHEMA, &[], columns)
+                    .await?,
+            ))
+        };
+        let both = watchdog
+            .watch(origin, std::pin::pin!(both))
+            .await
+            .unwrap_or_else(|| Err(unanswered()));
+        let (result, schema) =
+            both.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
         if let Some([PgValue::Text(current)]) = schema.rows.first().map(Vec::as_slice) {
             self.store.inner.warn_about_search_path(current.as_deref());
         }

@@ -11,20 +11,24 @@ use std::any::{Any, TypeId};
 use std::borrow::{Borrow, BorrowMut};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::pin::pin;
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use relaybus::store::{
     CommitError, Database, HandleOf, Lends, StoreTransaction, TransactionOptions,
 };
 use relaybus::{Error, Result};
 
-use super::pool::PgClientPool;
+use super::pool::{BEGIN_TIMEOUT, PgClientPool, unanswered};
 use crate::lent::Registered;
-use crate::postgres::background::run_to_completion;
+use crate::postgres::background::{run_to_completion, timeout};
 use crate::postgres::connection::commit::{
     CHECK_MARKER, Chain, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
 };
 use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
 use crate::postgres::connection::shares::PoolPermit;
+use crate::postgres::connection::silence::Origin;
 use crate::postgres::connection::transaction::{isolation_text, runtime_ended, settings_text};
 use crate::postgres::error::ends_connection;
 use crate::postgres::inner::Inner;
@@ -52,15 +56,24 @@ impl<P: PgClientPool> ClientTransaction<P> {
         let modes = isolation_text(options).trim();
         let chain = (inner.builder.chains == Some(true))
             .then(|| Chain::new(format!("BEGIN {modes}; {settings}"), None));
-        let begun =
-            run_to_completion(async move { pool.begin_transaction(modes, &settings).await }).await;
+        let origin = Origin {
+            is_foreign: true,
+            ..Origin::now()
+        };
+        let limit = pool.__acquire_timeout().unwrap_or(Duration::MAX);
+        let limit = limit.saturating_add(BEGIN_TIMEOUT / 2).max(BEGIN_TIMEOUT);
+        let begin =
+            run_to_completion(async move { pool.begin_transaction(modes, &settings).await });
+        let begun = timeout(limit, begin)
+            .await
+            .unwrap_or_else(|| Some(Err(unanswered())));
         let begun = begun.ok_or_else(runtime_ended)?;
         let mut open: P::Transaction =
             begun.map_err(|error| RunError::Foreign(error).into_error("open a transaction"))?;
         Ok(Self {
             is_tracked: BorrowMut::<P::Handle>::borrow_mut(&mut open).knows_transaction_is_open(),
             open: Registered::new(open, Borrow::<P::Handle>::borrow),
-            state: CommitState::new(inner, options, chain, false, share),
+            state: CommitState::new(inner, options, chain, false, share, origin),
         })
     }
 
@@ -102,8 +115,11 @@ impl<P: PgClientPool> Commits for ClientTransaction<P> {
     }
 
     async fn release(self, _is_usable: bool) {
+        let (watchdog, origin) = self.state.watchdog();
         drop(self.state.flags);
-        P::end_empty(self.open.into_inner()).await;
+        watchdog
+            .watch(origin, pin!(P::end_empty(self.open.into_inner())))
+            .await;
     }
 }
 
@@ -155,7 +171,12 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     }
 
     async fn rollback(self) -> Result<()> {
-        outlined!(P::roll_back(self.open.into_inner())).await;
+        if !self.state.flags.lost {
+            let (watchdog, origin) = self.state.watchdog();
+            let rollback = pin!(P::roll_back(self.open.into_inner()));
+            let limit = self.state.rollback_timeout();
+            outlined!(timeout(limit, watchdog.watch(origin, rollback))).await;
+        }
         Ok(())
     }
 
@@ -167,6 +188,10 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
             return Some(self.connection());
         }
         None
+    }
+
+    fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {
+        self.state.until_lost()
     }
 
     fn is_lost(&self) -> bool {

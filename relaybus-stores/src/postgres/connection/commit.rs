@@ -22,9 +22,11 @@
 //! | [`FORBID_COMMIT`] | From the first shared event to the commit message | A handler's own `COMMIT` |
 //! | A guarded session (see `pooled_transaction`), or else [`CHECK_MARKER`] after each shared event | Throughout | Later events whose writes would commit by themselves after an early end |
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use relaybus::Error;
 use relaybus::store::{CommitError, Lease, LeftSavepoint, StoreTransaction, TransactionOptions};
 
@@ -33,8 +35,9 @@ use super::pooled_transaction::UNGUARD;
 use super::pooler::ServerLink;
 use super::read_only::Uncommitted;
 use super::shares::PoolPermit;
+use super::silence::{Origin, PATIENCE, Watchdog};
 use super::timeline::{self, Timeline};
-use crate::postgres::background::{elapsed_since, instant};
+use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant};
 use crate::postgres::error::COMPLETING;
 use crate::postgres::inner::Inner;
 use crate::postgres::wakeups::Wakeups;
@@ -117,16 +120,42 @@ impl CommitState {
         chain: Option<Chain>,
         is_guarded: bool,
         share: Option<PoolPermit>,
+        origin: Origin,
     ) -> Self {
         Self {
             chain,
             is_guarded,
             is_shared: false,
-            flags: TransactionState::new(&store.own_locks, options.budget),
+            flags: TransactionState::new(&store.own_locks, options.budget, origin),
             wakeups: Arc::clone(&store.wakeups),
             link: Arc::clone(&store.link),
             end: Uncommitted(Some(Arc::clone(&store.link))),
             share,
+        }
+    }
+
+    /// The arguments for watching a call in this transaction.
+    pub(crate) fn watchdog(&self) -> (Arc<Watchdog>, Origin) {
+        (Arc::clone(&self.link.watchdog), self.flags.origin)
+    }
+
+    /// Implements [`StoreTransaction::__until_lost`]. A short timeout would always expire first.
+    pub(crate) fn until_lost(&self) -> Option<BoxFuture<'static, Error>> {
+        let flags = &self.flags;
+        let may_last = flags.budget.is_none_or(|budget| budget > PATIENCE);
+        may_last.then(|| {
+            self.link
+                .watchdog
+                .transaction_lost(flags.origin, flags.begun)
+        })
+    }
+
+    /// How long a caller waits for a rollback. The application expects a transaction with a timeout to return in time. A
+    /// handler keeps waiting, so that its retry does not overlap with a statement that is still running.
+    pub(crate) fn rollback_timeout(&self) -> Duration {
+        match (self.flags.budget, &self.share) {
+            (Some(_), None) => SERVER_TIMEOUT,
+            _ => Duration::MAX,
         }
     }
 }
@@ -204,7 +233,9 @@ pub(crate) async fn may_complete<T: Commits>(
 
 /// Runs SQL checks of the transaction in a round trip of their own, and records whether the connection was lost.
 pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), Error> {
-    transaction.run(checks).await.map_err(|error| {
+    let (watchdog, origin) = transaction.state().watchdog();
+    let checked = watchdog.watch(origin, pin!(transaction.run(checks))).await;
+    checked.unwrap_or_else(RunError::silent).map_err(|error| {
         let state = transaction.state();
         state.flags.lost |= error.is_connection_lost();
         failure(error, "use a transaction", state)
@@ -243,7 +274,8 @@ pub(crate) async fn commit_after<T: Commits>(
         None if state.is_guarded => &["COMMIT", "BEGIN"],
         None => &["COMMIT AND CHAIN"],
     };
-    let sent = transaction.send(&before, from_commit).await;
+    let sent_at = instant();
+    let sent = send(&mut transaction, &before, from_commit).await;
     let state = transaction.state();
     let is_usable = match sent {
         CommitOutcome::Committed { is_usable } => is_usable,
@@ -264,12 +296,31 @@ pub(crate) async fn commit_after<T: Commits>(
     };
     state.wakeups.committed(&state.flags.published);
     if chain.is_some() && is_usable {
-        (state.chain, state.flags, state.is_shared) = (chain, state.flags.next(), false);
+        (state.chain, state.flags, state.is_shared) = (chain, state.flags.next(sent_at), false);
         return Ok(Some(transaction));
     }
     state.end.committed();
     transaction.release(is_usable).await;
     Ok(None)
+}
+
+async fn send<T: Commits>(
+    transaction: &mut T,
+    before: &[&str],
+    from_commit: &[&str],
+) -> CommitOutcome {
+    let (watchdog, origin) = transaction.state().watchdog();
+    let sent = watchdog
+        .watch(origin, pin!(transaction.send(before, from_commit)))
+        .await;
+    sent.map_or_else(RunError::silent, Ok)
+        .unwrap_or_else(|error| {
+            transaction.state().flags.lost = true;
+            CommitOutcome::Failed {
+                error,
+                is_in_doubt: true,
+            }
+        })
 }
 
 fn failure(error: RunError, what: &str, state: &CommitState) -> Error {

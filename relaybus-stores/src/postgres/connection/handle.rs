@@ -4,19 +4,20 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use relaybus::store::{Family, HandleOf, StoreFault};
 use relaybus::{BoxError, Error, Result};
+use sqlx::Postgres;
 use sqlx::pool::PoolConnection;
-use sqlx::postgres::{PgConnection, PgRow};
-use sqlx::{AssertSqlSafe, Postgres, Row};
+use sqlx::postgres::PgConnection;
 
-use super::values::{PgValue, Values};
+use super::silence::Origin;
+use super::values::PgValue;
 use crate::postgres::append::own_locks::{OwnLocks, TransactionLocks};
+use crate::postgres::background::{instant, timed_out};
 use crate::postgres::error::{self, coded_error, store_error};
-use crate::statements::Statement;
 use crate::waking::WakeTargets;
 
 /// A marker type for the PostgreSQL store. It tells the compiler which connection and transaction types you can use to
@@ -62,11 +63,16 @@ pub(crate) struct TransactionState {
     /// The transaction's timeout.
     pub(crate) budget: Option<Duration>,
     pub(crate) holder: TransactionLocks,
+    /// The transaction began between `origin.since` and `begun`.
+    pub(crate) origin: Origin,
+    pub(crate) begun: Instant,
 }
 
 impl TransactionState {
-    pub(crate) fn new(locks: &Arc<OwnLocks>, budget: Option<Duration>) -> Self {
+    pub(crate) fn new(locks: &Arc<OwnLocks>, budget: Option<Duration>, origin: Origin) -> Self {
         Self {
+            origin,
+            begun: instant(),
             published: WakeTargets::default(),
             call_in_progress: false,
             lost: false,
@@ -76,9 +82,17 @@ impl TransactionState {
         }
     }
 
-    /// Creates the initial state for the next transaction on the same connection.
-    pub(crate) fn next(&self) -> Self {
-        Self::new(&self.holder.locks, self.budget)
+    /// Creates the initial state for the next transaction on the same connection, whose `BEGIN` was `sent` then.
+    pub(crate) fn next(&self, sent: Instant) -> Self {
+        let since = Some(sent);
+        Self::new(
+            &self.holder.locks,
+            self.budget,
+            Origin {
+                since,
+                ..self.origin
+            },
+        )
     }
 }
 
@@ -223,52 +237,12 @@ pub enum PgColumn {
 }
 
 impl PgHandle<'_> {
-    /// Runs one of the store's statements through the handle's client. With `prepared`, the connection caches it as a
-    /// prepared statement.
-    pub(crate) async fn run(
-        &mut self,
-        statement: &Statement,
-        values: &Values<'_>,
-        columns: &[PgColumn],
-        prepared: bool,
-    ) -> std::result::Result<PgAnswer, RunError> {
-        let text = statement.checked_sql(&values.names);
-        let connection = match &mut self.0 {
-            Kind::AppSqlx(connection)
-            | Kind::Detached(connection)
-            | Kind::StoreSqlx(connection, _) => &mut **connection,
-            Kind::AppClient(client) | Kind::StoreClient(client, _) => {
-                let running = match prepared {
-                    true => client.query(&text, &values.all, columns),
-                    false => client.query_unprepared(&text, &values.all, columns),
-                };
-                return running.await.map_err(RunError::Foreign);
-            }
-        };
-        let query = sqlx::query_with(AssertSqlSafe(text), values.encode()).persistent(prepared);
-        if columns.is_empty() {
-            let done = query.execute(connection).await.map_err(RunError::Sqlx)?;
-            return Ok(PgAnswer::affecting(done.rows_affected()));
-        }
-        let rows = query.fetch_all(connection).await.map_err(RunError::Sqlx)?;
-        PgAnswer::read(&rows, columns, read_column).map_err(RunError::Sqlx)
-    }
-
     pub(crate) fn state(&mut self) -> Option<&mut TransactionState> {
         match &mut self.0 {
             Kind::StoreSqlx(_, state) | Kind::StoreClient(_, state) => Some(state),
             Kind::AppSqlx(_) | Kind::Detached(_) | Kind::AppClient(_) => None,
         }
     }
-}
-
-fn read_column(row: &PgRow, index: usize, column: PgColumn) -> sqlx::Result<PgValue<'static>> {
-    Ok(match column {
-        PgColumn::Int8 => PgValue::Int8(row.try_get_unchecked(index)?),
-        PgColumn::Bytes => PgValue::owned_bytes(row.try_get_unchecked(index)?),
-        PgColumn::Text => PgValue::owned_text(row.try_get_unchecked(index)?),
-        PgColumn::Int2s => PgValue::Int2s(row.try_get_unchecked(index)?),
-    })
 }
 
 /// The error of a statement that ran through a [`PgHandle`], from sqlx or from another client.
@@ -279,6 +253,11 @@ pub(crate) enum RunError {
 }
 
 impl RunError {
+    /// The result of a call whose connection has gone silent.
+    pub(crate) fn silent<T>() -> Result<T, Self> {
+        timed_out().map_err(Self::Sqlx)
+    }
+
     pub(crate) fn code(&self) -> Option<String> {
         match self {
             Self::Sqlx(error) => error::sqlstate(error),

@@ -9,13 +9,19 @@
 //! | Two | Notifications: one listens, one sends | `wakeups` |
 //!
 //! The store's internal work never waits for the pool. All connections use the pool's credentials (`login`).
+//!
+//! Every wait for the server has a bound. Sessions and notifications have timeouts. All other statements may be slow, and
+//! pass the watchdog of `silence` in `pooled`, `handle_statements` or `commit`.
 
+mod activity;
 pub(super) mod checkout;
 mod closing;
 pub(super) mod commit;
 pub(super) mod handle;
+mod handle_statements;
 pub(super) mod login;
 pub(super) mod own_statements;
+pub(super) mod pooled;
 mod pooled_transaction;
 pub(super) mod pooler;
 pub(super) mod read_only;
@@ -23,6 +29,7 @@ pub(super) mod reuse;
 pub(super) mod second_connection;
 pub(super) mod session_connection;
 pub(super) mod shares;
+pub(super) mod silence;
 pub(super) mod spare;
 pub(super) mod timeline;
 mod tls;

@@ -10,16 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::{Error, Result, clock::Timestamp};
-use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::postgres::{PgArguments, PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Connection, PgPool, Row};
 
+use super::activity::Route;
+use super::pooled::Pooled;
 use super::pooler::adapt_options;
 use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, sleep, timeout};
 use crate::postgres::encoding::args::{Binds, Time, query};
 use crate::postgres::error::{is_connection_lost, is_stale_plan, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::options::INTERNAL_CONNECTIONS;
-use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
 
 const SETTINGS: [(&str, &str); 2] = [
@@ -33,9 +34,31 @@ const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const TRIM_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Inner {
+    pub(crate) fn start_watchdog(self: &Arc<Self>) {
+        let store = Arc::downgrade(self);
+        let router = move || {
+            let store = store.upgrade()?;
+            let features = store.link.features();
+            // A pooler in session mode queues only new connections, and the question must wait in that queue too.
+            let pools_sessions = features.listens && !features.settings;
+            Some(Route {
+                pool: (!pools_sessions).then(|| store.internal_pool.clone()),
+                options: adapt_options(store.login.options(), features, &[]),
+            })
+        };
+        let role = self.login.options().get_username().to_owned();
+        self.link.watchdog.start(role, Box::new(router));
+    }
+
+    /// Returns a connection for internal statements. `what` names the operation in error messages.
+    pub(crate) async fn internal(&self, what: &str) -> Result<Pooled> {
+        let acquired = Pooled::acquire(self.internal_pool().await?, &self.link.watchdog).await;
+        acquired.map_err(|error| store_error(what, error))
+    }
+
     /// Returns the pool for internal statements, after giving it the transaction pool's current connect options. It
     /// waits briefly for an idle connection, so that the pool does not grow needlessly.
-    pub(crate) async fn internal_pool(&self) -> Result<&PgPool> {
+    async fn internal_pool(&self) -> Result<&PgPool> {
         self.detect_pooler().await?;
         self.login.if_changed(|options| {
             self.internal_pool.set_connect_options(adapt_options(
@@ -54,15 +77,18 @@ impl Inner {
         Ok(pool)
     }
 
-    /// Returns a pool on which to check how the application's connections are configured, such as TLS and
+    /// Runs a query that checks how the application's connections are configured, such as TLS and
     /// `search_path`. If the store has created the transaction pool itself, the internal pool has the same options and
     /// is used instead, so that the transaction pool opens no connection until it is needed.
-    pub(crate) async fn pool_for_checks(&self) -> Result<&PgPool> {
-        if self.owns_pool {
-            self.internal_pool().await
-        } else {
-            Ok(&self.pool)
-        }
+    pub(crate) async fn check_connection(&self, what: &str, text: &str) -> Result<Vec<PgRow>> {
+        let failed = |error| store_error(what, error);
+        let mut connection = match self.owns_pool {
+            true => self.internal(what).await?,
+            false => Pooled::acquire(&self.pool, &self.link.watchdog)
+                .await
+                .map_err(failed)?,
+        };
+        connection.send(text).await.map_err(failed)
     }
 
     /// Probes for a pooler between the store and the server, unless that has already been done.
@@ -110,17 +136,17 @@ impl Inner {
         statement: &Statement,
         binds: Binds,
     ) -> std::result::Result<Vec<PgRow>, Option<sqlx::Error>> {
-        let (pool, features) = (self.internal_pool.clone(), self.link.features());
+        let features = self.link.features();
+        let mut connection = Pooled::acquire(&self.internal_pool, &self.link.watchdog).await?;
         if features.settings {
-            return fetch_from(&pool, statement, binds, features.prepared)
-                .await
-                .map_err(Some);
+            let rows = connection.run(|on| fetch_from(on, statement, binds, features.prepared));
+            return rows.await.map_err(Some);
         }
         let query = query(statement, binds).persistent(features.prepared);
         let ended = run_to_completion(async move {
-            let mut tx = pool.begin_with(BEGIN).await?;
-            let rows = query.fetch_all(&mut *tx).await?;
-            tx.commit().await.map(|()| rows)
+            connection.begin("").await?;
+            let rows = connection.run(|on| query.fetch_all(on)).await?;
+            connection.commit().await.map(|()| rows)
         });
         ended.await.ok_or(None)?.map_err(Some)
     }
@@ -185,12 +211,11 @@ pub(crate) async fn trim(pool: PgPool) {
 /// Runs a statement and returns its rows. A prepared statement that a schema change has invalidated fails without any
 /// effect, so this function prepares it again and retries once.
 async fn fetch_from(
-    pool: &PgPool,
+    connection: &mut PgConnection,
     statement: &Statement,
     binds: Binds,
     prepare: bool,
 ) -> sqlx::Result<Vec<PgRow>> {
-    let mut connection = pool.acquire().await?;
     let text = statement.checked_sql(&binds.1);
     let query = |binds: PgArguments| {
         sqlx::query_with(AssertSqlSafe(Arc::clone(&text)), binds).persistent(prepare)

@@ -11,24 +11,22 @@
 //! | --- | --- |
 //! | A commit | The message that commits |
 //! | A rollback, a failed commit, or a future that is dropped at any point | [`PooledTransaction::end`], in a task of its own |
-//! | That task fails, or the message with `BEGIN` fails halfway | The pool replaces all its connections |
-//! | The runtime ends, or the connection is lost | sqlx closes a connection that it could not test |
-//!
-//! One race remains. When `begin` fails, sqlx starts to return the connection before it reports the error. If this
-//! thread is then suspended for a whole round trip, the pool can hand out the connection while it is still read-only.
-//! The module `read_only` finds and closes such connections.
+//! | That task or `BEGIN` fails, the connection is silent, or the runtime ends | Nothing, because the connection is closed |
 
-use std::ops::Deref;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use sqlx::postgres::{PgDatabaseError, PgSeverity};
-use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Postgres, Transaction};
+use sqlx::postgres::PgTransactionManager;
+use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, SqlSafeStr};
+use sqlx_core::transaction::TransactionManager;
 
 use super::checkout::Checkout;
-use super::pooler::ServerLink;
+use super::pooled::{Pooled, test_idle};
+use super::silence::{Origin, Watchdog};
 use crate::lent::Registered;
 use crate::postgres::background::{detach, instant};
+use crate::postgres::error::is_connection_lost;
 
 /// Makes the connection read-only outside the store's transaction, so that writes fail instead of autocommitting if the
 /// application ends that transaction early. The `COMMIT` makes the setting permanent, so these statements must run in
@@ -43,7 +41,8 @@ const MAX_ROLLBACK_TRIES: usize = 8;
 /// A pool connection with an open transaction.
 #[derive(Debug)]
 pub(crate) struct PooledTransaction {
-    pub(super) transaction: Registered<Transaction<'static, Postgres>>,
+    /// Not a sqlx `Transaction`, which offers no way to close a silent connection.
+    pub(super) open: Registered<Pooled>,
     /// When the connection was taken from the pool.
     pub(super) since: Instant,
     /// Whether this is the empty transaction that the store begins after each commit, because sqlx expects one to be
@@ -51,58 +50,56 @@ pub(crate) struct PooledTransaction {
     /// undo.
     pub(super) is_empty: bool,
     pool: PgPool,
-    /// Present if the connection is guarded, that is, read-only outside its transaction. If the store fails to remove
-    /// the guard, it calls `retire_connections` through this value, so that the pool does not reuse the read-only
-    /// connection.
-    guard: Option<Arc<ServerLink>>,
+    is_guarded: bool,
 }
 
 impl PooledTransaction {
-    /// Takes a pool connection and sends `begin`. The caller must not drop this future, because the connection could
-    /// then return to the pool with an open transaction.
+    /// Takes a pool connection and sends `begin`. Dropping the future closes the connection.
     pub(super) async fn begin(
         pool: PgPool,
+        watchdog: Arc<Watchdog>,
         begin: String,
-        guard: Option<Arc<ServerLink>>,
+        is_guarded: bool,
     ) -> sqlx::Result<Checkout<Self>> {
-        let begun = pool.begin_with(AssertSqlSafe(begin)).await;
-        if let (Err(error), Some(link)) = (&begun, &guard)
-            && session_survives(error)
-        {
-            link.read_only.retire_connections();
+        let mut open = Pooled::acquire(&pool, &watchdog).await?;
+        open.is_reusable = false;
+        let begin = Some(AssertSqlSafe(begin).into_sql_str());
+        let begun = open.run(|on| PgTransactionManager::begin(on, begin)).await;
+        if begun.as_ref().is_err_and(is_connection_lost) {
+            test_idle(&pool);
         }
+        begun?;
         let pooled = Self {
-            transaction: Registered::new(begun?, Deref::deref),
+            open: Registered::new(open, |open| &*open.connection),
             since: instant(),
             is_empty: false,
             pool,
-            guard,
+            is_guarded,
         };
         Ok(Checkout::new(pooled, |pooled| detach(pooled.end())))
     }
 
-    /// Undoes any uncommitted work, and returns the connection to the pool. The caller must not drop this future,
-    /// because the connection could then return while the store's settings still make it read-only.
-    pub(super) async fn end(mut self) {
-        if !self.is_empty {
-            let mut closed = self.pool.close_event();
-            let emptied = roll_back(&mut self.transaction, self.guard.is_some());
-            match (closed.do_until(emptied).await, &self.guard) {
-                (Ok(Ok(())), _) => {}
-                (Err(_) | Ok(Err(sqlx::Error::Io(_))), _) | (_, None) => return,
-                (Ok(Err(_)), Some(link)) => return link.read_only.retire_connections(),
+    /// Undoes any uncommitted work, and returns the connection to the pool. Dropping the future closes the connection.
+    pub(super) async fn end(self) {
+        let mut open = self.open.into_inner();
+        let origin = Origin {
+            since: Some(self.since),
+            ..Origin::now()
+        };
+        let ending = async {
+            if !self.is_empty {
+                let mut closed = self.pool.close_event();
+                closed
+                    .do_until(roll_back(&mut open.connection, self.is_guarded))
+                    .await??;
             }
-        }
-        // Only an empty transaction is left, which sqlx still has to end. Commit it, because a rollback would appear as
-        // a failure in the server's statistics.
-        drop(self.transaction.into_inner().commit().await);
+            // Only an empty transaction is left, which sqlx still has to end. Commit it, because a rollback would appear
+            // as a failure in the server's statistics.
+            PgTransactionManager::commit(&mut open.connection).await
+        };
+        let ended = open.watchdog.watch(origin, pin!(ending)).await;
+        open.is_reusable = matches!(ended, Some(Ok(())));
     }
-}
-
-fn session_survives(error: &sqlx::Error) -> bool {
-    let error = error.as_database_error();
-    let error = error.and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
-    error.is_some_and(|error| error.severity() == PgSeverity::Error)
 }
 
 /// Rolls back whichever transaction is open on the server. With `is_guarded`, also undoes the setting with which the

@@ -16,6 +16,7 @@
 //! If a pooler is introduced later, the first prepared statement that reaches the wrong session fails once. The
 //! store then stops preparing statements.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection};
@@ -23,6 +24,7 @@ use sqlx::{ConnectOptions, Connection, Row};
 use tokio::sync::OnceCell;
 
 use super::read_only::ReadOnly;
+use super::silence::Watchdog;
 use super::timeline::TimelineChecks;
 use crate::postgres::background::{SERVER_TIMEOUT, timed_out, timeout};
 use crate::postgres::error::sqlstate;
@@ -65,13 +67,19 @@ pub(crate) struct Server {
     pub(crate) version: u32,
     /// Whether it accepts `client_connection_check_interval`, which depends on its version and its operating system.
     pub(crate) checks_client: bool,
+    /// Whether it runs on Linux. Other systems log a message whenever `tcp_user_timeout` is set.
+    pub(crate) has_user_timeout: bool,
 }
 
 impl Server {
     async fn behind(connection: &mut PgConnection) -> Self {
         let check = "SELECT set_config(name, '250ms', true) FROM pg_settings WHERE name = 'client_connection_check_interval'";
         let accepted = sqlx::raw_sql(check).fetch_all(&mut *connection).await;
+        let on_linux = sqlx::raw_sql("SELECT 1 WHERE version() ILIKE '%linux%'")
+            .fetch_all(&mut *connection)
+            .await;
         Self {
+            has_user_timeout: on_linux.is_ok_and(|rows| !rows.is_empty()),
             version: connection.server_version_num().unwrap_or(0) / 10_000,
             checks_client: accepted.is_ok_and(|rows| !rows.is_empty()),
         }
@@ -94,6 +102,7 @@ pub(crate) struct ServerLink {
     /// Whether row-level security applied to the store's tables at the last check.
     has_row_security: AtomicBool,
     pub(crate) read_only: ReadOnly,
+    pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) timelines: TimelineChecks,
     /// Whether the store's own pools close each connection after its use. Set once the application has closed the pool
     /// that it supplied, so that the store leaves no connection open.
@@ -109,6 +118,7 @@ impl ServerLink {
             opened: AtomicU64::new(0),
             has_row_security: AtomicBool::new(false),
             read_only: ReadOnly::default(),
+            watchdog: Arc::default(),
             timelines: TimelineChecks::default(),
             closes_on_release: AtomicBool::new(false),
         }
@@ -182,7 +192,7 @@ impl ServerLink {
         found: impl FnOnce(SessionFeatures),
     ) -> sqlx::Result<()> {
         let probe = async {
-            let (mut features, server) = probe(options).await?;
+            let (mut features, server) = self.watchdog.run(Box::pin(probe(options))).await?;
             if self.wants_prepared && !features.prepared {
                 warn();
             }
@@ -223,7 +233,7 @@ fn rejects_settings(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "08P01" | "0A000"))
 }
 
-async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
+pub(crate) async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
     timeout(SERVER_TIMEOUT, options.connect())
         .await
         .unwrap_or_else(timed_out)

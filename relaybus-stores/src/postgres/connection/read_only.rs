@@ -19,9 +19,9 @@
 //! Transactions therefore recover within [`CHECK_INTERVAL`] plus one check after the server becomes writable. Behind a
 //! pooler in transaction mode, the server sessions belong to the pooler, so closing a connection would not help.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use relaybus::store::StoreFault;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool};
@@ -29,8 +29,9 @@ use sqlx::{ConnectOptions, Connection, Row};
 use tokio::sync::Notify;
 
 use super::login::CurrentOptions;
+use super::pooled::Pooled;
 use super::pooler::ServerLink;
-use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, lock, sleep, timeout};
+use crate::postgres::background::{SERVER_TIMEOUT, sleep, timeout};
 use crate::postgres::error::{fault_of_code, sqlstate};
 
 /// The minimum interval between two checks for read-only connections.
@@ -50,22 +51,9 @@ pub(crate) struct ReadOnly {
     was_rejected: AtomicBool,
     /// Whether even a new connection could not write. It stays set until the connections of that time are replaced.
     is_server: AtomicBool,
-    retired_at: Mutex<Option<Instant>>,
 }
 
 impl ReadOnly {
-    /// Makes the store's own pools replace their present connections, because one of them may have been left read-only.
-    pub(crate) fn retire_connections(&self) {
-        *lock(&self.retired_at) = Some(instant());
-        self.request_check();
-    }
-
-    /// Whether a connection of this age was opened before the last `retire_connections`, and so must be replaced.
-    pub(crate) fn is_retired(&self, age: Duration) -> bool {
-        let retired_at = lock(&self.retired_at);
-        retired_at.is_some_and(|at| age >= elapsed_since(at))
-    }
-
     /// Asks the background task to check the pools for read-only connections and replace them, because a statement may
     /// have run on one.
     fn request_check(&self) {
@@ -141,11 +129,11 @@ pub(crate) async fn replace(link: Arc<ServerLink>, pools: Vec<PgPool>, login: Cu
             checks -= 1;
             if link.read_only.was_rejected.swap(false, Ordering::Relaxed)
                 || link.read_only.server_is_read_only()
-                || count_read_only(&pools, false).await > 0
+                || count_read_only(&link, &pools, false).await > 0
             {
                 match can_write(&login.options()).await {
                     Some(true) => {
-                        let closed = count_read_only(&pools, true).await;
+                        let closed = count_read_only(&link, &pools, true).await;
                         if closed > 0 {
                             tracing::info!(
                                 closed,
@@ -170,18 +158,17 @@ pub(crate) async fn replace(link: Arc<ServerLink>, pools: Vec<PgPool>, login: Cu
 }
 
 /// Counts the pools' idle connections that are read-only, and closes them if `close` is set.
-async fn count_read_only(pools: &[PgPool], close: bool) -> usize {
+async fn count_read_only(link: &ServerLink, pools: &[PgPool], close: bool) -> usize {
     let mut found = 0;
     for pool in pools {
         for _ in 0..pool.num_idle() {
-            let Some(mut connection) = pool.try_acquire() else {
+            let Some(connection) = pool.try_acquire() else {
                 break;
             };
-            if timeout(SERVER_TIMEOUT, is_read_only(&mut connection)).await == Some(true) {
+            let mut pooled = Pooled::new(connection, &link.watchdog);
+            if timeout(SERVER_TIMEOUT, is_read_only(&mut pooled.connection)).await == Some(true) {
                 found += 1;
-                if close {
-                    connection.close_on_drop();
-                }
+                pooled.is_reusable = !close;
             }
         }
     }

@@ -106,15 +106,32 @@ impl SessionConnection {
         self.statement_timeout + SERVER_TIMEOUT
     }
 
+    /// The server's timeouts. They end the transaction of a worker that vanishes before its commit or while it receives
+    /// a large claim. That transaction locks the session's row, which would prevent a takeover.
+    fn server_timeouts(&self) -> Vec<(&'static str, String)> {
+        let silence = self.client_timeout().as_millis().to_string();
+        let mut timeouts = vec![
+            (
+                "statement_timeout",
+                self.statement_timeout.as_millis().to_string(),
+            ),
+            ("idle_in_transaction_session_timeout", silence.clone()),
+        ];
+        if self.link.server().has_user_timeout {
+            timeouts.push(("tcp_user_timeout", silence));
+        }
+        timeouts
+    }
+
     /// The connect options, with settings that make the planner use generic plans and index scans. If the plans
     /// depended on table statistics, a dispatch cycle could sort an entire backlog.
     fn options(&self) -> PgConnectOptions {
-        let timeout = self.statement_timeout.as_millis().to_string();
+        let timeouts = self.server_timeouts();
         let mut settings = vec![
             ("default_transaction_isolation", "read committed"),
-            ("statement_timeout", &*timeout),
             ("row_security", self.link.row_security()),
         ];
+        settings.extend(timeouts.iter().map(|(name, millis)| (*name, &**millis)));
         settings.extend(SETTINGS);
         adapt_options(self.login.options(), self.link.features(), &settings)
     }
@@ -123,11 +140,12 @@ impl SessionConnection {
     /// connection pooler, which does not pass on settings that are sent at connection startup.
     fn begin(&self) -> String {
         let mut text = format!(
-            "{BEGIN}; SET LOCAL statement_timeout = {}; SET LOCAL row_security = {}",
-            self.statement_timeout.as_millis(),
+            "{BEGIN}; SET LOCAL row_security = {}",
             self.link.row_security()
         );
-        for (name, value) in SETTINGS {
+        let timeouts = self.server_timeouts();
+        let timeouts = timeouts.iter().map(|(name, millis)| (*name, &**millis));
+        for (name, value) in timeouts.chain(SETTINGS) {
             text.push_str(&format!("; SET LOCAL {name} = {value}"));
         }
         text

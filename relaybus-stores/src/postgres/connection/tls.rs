@@ -6,7 +6,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{ConnectOptions, Connection};
 
 use crate::postgres::background::{SERVER_TIMEOUT, timeout};
-use crate::postgres::error::{ENABLE_TLS, is_built_without_tls, store_error};
+use crate::postgres::error::{ENABLE_TLS, is_built_without_tls};
 use crate::postgres::inner::Inner;
 
 /// Returns a row if the server offers TLS.
@@ -24,10 +24,9 @@ impl Inner {
             PgSslMode::Allow => "replace `sslmode=allow` with `sslmode=require`",
             _ => return Ok(()),
         };
-        let rows = sqlx::raw_sql(OFFERS_TLS)
-            .fetch_all(self.pool_for_checks().await?)
-            .await;
-        let rows = rows.map_err(|error| store_error("ask whether the server offers TLS", error))?;
+        let rows = self
+            .check_connection("ask whether the server offers TLS", OFFERS_TLS)
+            .await?;
         if !rows.is_empty() && (fix != ENABLE_TLS || Box::pin(lacks_tls(&options)).await) {
             tracing::warn!(
                 "the store's connections, which carry the payloads, are not encrypted although the server offers TLS: {fix}; if that is intended, set `sslmode=disable`",

@@ -3,8 +3,8 @@
 //! Invariant: a transaction commits or rolls back as a whole. The module `commit` lists the checks that ensure this,
 //! and the module `pooled_transaction` returns the connection to the pool.
 //!
-//! - *The `begin` future is dropped.* sqlx 0.9.0 forgets a transaction whose `BEGIN` is in flight, so `BEGIN` runs to
-//!   completion in its own task. If the caller has gone by then, the transaction is rolled back.
+//! - *The `begin` future is dropped.* That would close the connection, so `BEGIN` runs to completion in its own task. If
+//!   the caller has gone by then, the transaction is rolled back.
 //! - *The transaction ends early*, through a cancelled or failed nested `begin` or the application's own `COMMIT` or
 //!   `ROLLBACK`, and another one may begin. So `BEGIN` sets a marker, a setting that is local to the transaction, and
 //!   the statements that store events, complete a delivery and commit all check it.
@@ -18,6 +18,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use relaybus::store::{
     CommitError, Database, HandleOf, IsolationLevel, Lends, StoreTransaction, TransactionOptions,
 };
@@ -33,11 +34,12 @@ use super::commit::{
 use super::handle::{Kind, PgHandle, PostgreSql, RunError};
 use super::pooled_transaction::{GUARD, PooledTransaction};
 use super::reuse::ReusableConnections;
-use crate::postgres::background::run_to_completion;
+use super::silence::Origin;
+use crate::postgres::background::{run_to_completion, timeout};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
 use crate::postgres::options::CHECK_CLIENT;
-use crate::precompile::outlined;
+use crate::precompile::{boxed, outlined};
 
 /// Sets a marker at the start of a transaction, with which later statements check that the application has not ended
 /// that transaction. The setting is transaction-local, so it disappears however the transaction ends. No rollback to a
@@ -75,7 +77,7 @@ impl Deref for PgTransaction {
     type Target = PgConnection;
 
     fn deref(&self) -> &PgConnection {
-        &self.pooled.transaction
+        &self.pooled.open.connection
     }
 }
 
@@ -89,7 +91,7 @@ impl HandleOf<PostgreSql> for PgTransaction {
     fn handle(&mut self) -> PgHandle<'_> {
         self.state.flags.is_verified = false;
         PgHandle(Kind::StoreSqlx(
-            &mut self.pooled.transaction,
+            &mut self.pooled.open.connection,
             &mut self.state.flags,
         ))
     }
@@ -101,6 +103,15 @@ impl Lends<PgTransaction> for PostgreSql {}
 
 impl Inner {
     pub(crate) async fn begin(&self, options: &TransactionOptions) -> Result<PgTransaction> {
+        self.begin_with(options, "").await
+    }
+
+    /// Begins a transaction with `more` settings, each preceded by a semicolon.
+    pub(crate) async fn begin_with(
+        &self,
+        options: &TransactionOptions,
+        more: &str,
+    ) -> Result<PgTransaction> {
         self.detect_pooler().await?;
         let share = self.shares.transaction(options).await?;
         // A *guarded* connection is read-only outside this transaction, so that writes fail instead of autocommitting
@@ -108,7 +119,8 @@ impl Inner {
         // itself: on its own pool, and not behind a connection pooler.
         let is_guarded = self.owns_pool && self.link.features().settings;
         let modes = isolation_text(options);
-        let settings = settings_text(options, self.link.server().version);
+        let settings = settings_text(options, self.link.server().version) + more;
+        let origin = Origin::now();
         let (pooled, chain) = if is_guarded {
             let text = match modes {
                 "" => format!("{GUARD}; {settings}"),
@@ -135,17 +147,18 @@ impl Inner {
         Ok(PgTransaction {
             pooled,
             kept: Arc::clone(&self.kept),
-            state: CommitState::new(self, options, chain, is_guarded, share),
+            state: CommitState::new(self, options, chain, is_guarded, share, origin),
         })
     }
 
     async fn begin_guarded(&self, text: &str) -> Result<Checkout<PooledTransaction>> {
         if let Some(mut pooled) = self.kept.take() {
             pooled.is_empty = false;
-            let sent = sqlx::raw_sql(AssertSqlSafe(text));
-            if sent.execute(&mut **pooled.transaction).await.is_ok() {
+            if pooled.open.send(text).await.is_ok() {
                 return Ok(pooled);
             }
+            // Close the connection, which may be silent.
+            drop(pooled.release());
         }
         let text = format!("BEGIN{}; {text}", self.liveness_settings("SESSION"));
         self.begin_on_pool(text, true).await
@@ -156,9 +169,9 @@ impl Inner {
         text: String,
         is_guarded: bool,
     ) -> Result<Checkout<PooledTransaction>> {
-        let guard = is_guarded.then(|| Arc::clone(&self.link));
+        let (pool, watchdog) = (self.pool.clone(), Arc::clone(&self.link.watchdog));
         let begun =
-            run_to_completion(PooledTransaction::begin(self.pool.clone(), text, guard)).await;
+            run_to_completion(PooledTransaction::begin(pool, watchdog, text, is_guarded)).await;
         let begun = begun.ok_or_else(runtime_ended)?;
         begun.map_err(|error| store_error("open a transaction", error))
     }
@@ -218,7 +231,7 @@ impl PgTransaction {
     /// The store manages the transaction, so do not run `COMMIT` or `ROLLBACK` on this connection.
     pub fn connection(&mut self) -> &mut PgConnection {
         self.state.flags.is_verified = false;
-        &mut self.pooled.transaction
+        &mut self.pooled.open.connection
     }
 }
 
@@ -276,7 +289,11 @@ impl StoreTransaction for PgTransaction {
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
             );
         }
-        outlined!(run_to_completion(self.pooled.release().end())).await;
+        let pooled = self.pooled.release();
+        if !self.state.flags.lost {
+            let limit = self.state.rollback_timeout();
+            boxed(timeout(limit, run_to_completion(Box::pin(pooled.end())))).await;
+        }
         Ok(())
     }
 
@@ -288,6 +305,10 @@ impl StoreTransaction for PgTransaction {
             return Some(self.connection());
         }
         None
+    }
+
+    fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {
+        self.state.until_lost()
     }
 
     fn is_lost(&self) -> bool {

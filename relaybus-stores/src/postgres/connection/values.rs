@@ -37,12 +37,16 @@ impl<'v> Values<'v> {
         self.all.push(value);
     }
 
+    /// Estimates the encoded size in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.all.iter().map(PgValue::size).sum()
+    }
+
     /// Encodes the values as sqlx arguments.
     pub(super) fn encode(&self) -> PgArguments {
         let mut binds = Binds::default();
         // Reserve the whole buffer first, because growing it step by step would copy its contents repeatedly.
-        let bytes = self.all.iter().map(PgValue::size).sum();
-        binds.0.reserve(self.all.len(), bytes);
+        binds.0.reserve(self.all.len(), self.size());
         for value in &self.all {
             value.encode(&mut binds);
         }

@@ -172,26 +172,19 @@ impl Inner {
         // between two of them is always resolved in the same way.
         wanted.sort_unstable();
         wanted.dedup();
-        let (pool, names) = (
-            self.internal_pool().await?.clone(),
-            self.sql.known_handlers.clone(),
-        );
+        let mut tx = self.internal("register handlers").await?;
+        let names = self.sql.known_handlers.clone();
         let text = self.sql.add_handler_names.clone();
         let class =
             self.names.lock_class() ^ super::args::key_lock_id(key_hash("relaybus handlers"));
         let prepared = self.prepared();
         let added = run_to_completion(async move {
-            let mut tx = pool.begin_with(crate::postgres::sql::BEGIN).await?;
-            sqlx::query("SELECT pg_advisory_xact_lock($1, $2)")
-                .persistent(prepared)
-                .bind(class)
-                .bind(REGISTRATION)
-                .execute(&mut *tx)
-                .await?;
-            let rows = query(&names, Binds::default())
-                .persistent(prepared)
-                .fetch_all(&mut *tx)
-                .await?;
+            tx.begin(&format!(
+                "SELECT pg_advisory_xact_lock({class}, {REGISTRATION})"
+            ))
+            .await?;
+            let known = query(&names, Binds::default()).persistent(prepared);
+            let rows = tx.run(|on| known.fetch_all(on)).await?;
             let taken = rows
                 .iter()
                 .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
@@ -199,7 +192,7 @@ impl Inner {
             let (numbers, names) = assign_numbers(taken, wanted);
             let add = Binds::default().bind("ids", numbers).bind("names", names);
             let add = query(&text, add).persistent(prepared);
-            add.execute(&mut *tx).await?;
+            tx.run(|on| add.execute(on)).await?;
             tx.commit().await
         });
         match added.await {
@@ -232,23 +225,19 @@ impl Inner {
         &self,
         handle: &mut PgHandle<'_>,
     ) -> Result<HashMap<HandlerId, i16>, RunError> {
-        let (opened, values, prepared) = (
-            self.link.connection_epoch(),
-            Values::default(),
-            self.prepared(),
-        );
+        let (opened, values) = (self.link.connection_epoch(), Values::default());
         let allowed = handle.run(
             &self.sql.may_read_handlers,
             &values,
             &[PgColumn::Int8],
-            prepared,
+            &self.link,
         );
         if allowed.await?.rows.is_empty() {
             return Ok(HashMap::new());
         }
         let columns = [PgColumn::Int8, PgColumn::Text];
         let answer = handle
-            .run(&self.sql.handlers_for_client, &values, &columns, prepared)
+            .run(&self.sql.handlers_for_client, &values, &columns, &self.link)
             .await?;
         let numbers = answer.rows.iter().filter_map(|row| match row.as_slice() {
             [PgValue::Int8(Some(number)), PgValue::Text(Some(name))] => Some((

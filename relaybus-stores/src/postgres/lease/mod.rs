@@ -61,6 +61,7 @@ impl Inner {
             self.detect_additions().await?;
             self.require_queues()?;
         }
+        self.warn_about_slow_completion();
         self.invalidate_numbers();
         let numbers = self.handler_numbers(request.handlers.iter()).await?;
         let mut handlers: Vec<SessionHandler> = numbers
@@ -121,7 +122,7 @@ impl Inner {
         // The BRIN index on `created_at` supports only bitmap scans, which are disabled on this connection.
         let result = async {
             connection
-                .run("BEGIN; SET LOCAL enable_bitmapscan = on")
+                .run("BEGIN; SET LOCAL enable_bitmapscan = on; SET LOCAL idle_in_transaction_session_timeout = '30s'")
                 .await?;
             let rows = connection.rows(&self.sql.newest, newest).await?;
             connection.run("COMMIT").await.map(|()| rows)

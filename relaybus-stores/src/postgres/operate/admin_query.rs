@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use relaybus::store::operate::Counting;
 use relaybus::{Error, Result};
-use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgRow;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -17,7 +16,7 @@ use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, timed_out, 
 use crate::postgres::encoding::args::{Binds, query};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::inner::Inner;
-use crate::postgres::sql::{BEGIN, BY_INDEXES};
+use crate::postgres::sql::BY_INDEXES;
 use crate::statements::Statement;
 
 /// The timeout of a query that reads one page or a bounded number of rows.
@@ -74,35 +73,23 @@ impl<'a> AdminQuery<'a> {
     }
 
     async fn rows(self, store: &Inner) -> Result<Vec<PgRow>> {
-        let pool = store.internal_pool().await?.clone();
         let permit = acquire_permit(&store.admin_query_permits, self.what).await?;
         let (millis, settings) = (self.limit.as_millis(), self.settings);
-        let begin = format!(
-            "{BEGIN}; SET LOCAL statement_timeout = {millis}; \
-             SET LOCAL idle_in_transaction_session_timeout = {millis}; {BY_INDEXES}{settings}"
-        );
+        let settings = format!("SET LOCAL statement_timeout = {millis}; {BY_INDEXES}{settings}");
+        let mut connection = store.internal(self.what).await?;
         let query = query(self.statement, self.binds).persistent(false);
         let client_timeout = self.limit + SERVER_TIMEOUT;
         let ended = run_to_completion(async move {
             // The task holds the permit for as long as the query runs, even if the caller has been cancelled.
             let _permit = permit;
-            let mut connection = pool.acquire().await?;
             let running = async {
-                sqlx::raw_sql(AssertSqlSafe(begin))
-                    .execute(&mut *connection)
-                    .await?;
-                let rows = query.fetch_all(&mut *connection).await?;
-                sqlx::raw_sql("COMMIT").execute(&mut *connection).await?;
-                Ok(rows)
+                connection.begin(&settings).await?;
+                let rows = connection.run(|on| query.fetch_all(on)).await?;
+                connection.commit().await.map(|()| rows)
             };
-            let result = timeout(client_timeout, running)
+            timeout(client_timeout, running)
                 .await
-                .unwrap_or_else(timed_out);
-            if result.is_err() {
-                // Close the connection instead of returning it to the pool, which also ends its open transaction.
-                drop(connection.detach());
-            }
-            result
+                .unwrap_or_else(timed_out)
         });
         let result = ended.await.ok_or_else(|| store.failed(self.what, None))?;
         result.map_err(|error| store.failed(self.what, Some(error)))

@@ -61,7 +61,8 @@ fn record(row: &PgRow) -> sqlx::Result<Record> {
 
 pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     let failed = |error| store_error(ACTING, error);
-    if store.internal_pool().await?.is_closed() {
+    store.detect_pooler().await?;
+    if store.internal_pool.is_closed() {
         return Err(failed(sqlx::Error::PoolClosed));
     }
     let _permit = acquire_permit(&store.admin_step_permits, ACTING).await?;

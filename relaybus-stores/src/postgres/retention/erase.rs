@@ -27,7 +27,7 @@ use crate::postgres::background::{lock, run_to_completion};
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash, query};
 use crate::postgres::error::store_error;
 use crate::postgres::inner::Inner;
-use crate::postgres::sql::{BEGIN, BY_INDEXES};
+use crate::postgres::sql::BY_INDEXES;
 use crate::statements::Statement;
 
 const ERASING: &str = "erase payloads";
@@ -38,7 +38,6 @@ impl Inner {
     pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
         let events = &request.events;
         let ids: Vec<Vec<u8>> = events.iter().map(|id| encode_id(id.as_str())).collect();
-        let (pool, prepared) = (self.internal_pool().await?.clone(), self.prepared());
         let by_lookup: bool = self.erases_by_lookup().await?;
         let lock: Statement = self.sql.lock_unerased.clone();
         let erase: Statement = match by_lookup {
@@ -46,18 +45,14 @@ impl Inner {
             false => self.sql.erase.clone(),
         };
         let keeps_dead = request.keeps_dead;
+        let (mut tx, prepared) = (self.internal(ERASING).await?, self.prepared());
         let ended = run_to_completion(async move {
-            let mut tx = pool.begin_with(BEGIN).await?;
-            if by_lookup {
-                sqlx::Executor::execute(&mut *tx, BY_INDEXES).await?;
-            }
+            tx.begin(if by_lookup { BY_INDEXES } else { "" }).await?;
             let binds = Binds::default()
                 .bind("ids", ids)
                 .bind("headers", ERASED_HEADERS);
-            let locked = query(&lock, binds)
-                .persistent(prepared)
-                .fetch_all(&mut *tx)
-                .await?;
+            let lock = query(&lock, binds).persistent(prepared);
+            let locked = tx.run(|on| lock.fetch_all(on)).await?;
             let (mut ids, mut keys): (Vec<Vec<u8>>, Vec<Option<i64>>) = (Vec::new(), Vec::new());
             for row in &locked {
                 ids.push(row.try_get(0)?);
@@ -73,10 +68,8 @@ impl Inner {
             }
             // Do not prepare the statement, so that the server plans it with the actual ids. Only then does the server
             // put the ids into a hash table. A cached plan would compare each delivery with the whole list.
-            let erased = query(&erase, binds)
-                .persistent(false)
-                .execute(&mut *tx)
-                .await?;
+            let erase = query(&erase, binds).persistent(false);
+            let erased = tx.run(|on| erase.execute(on)).await?;
             tx.commit().await.map(|()| erased.rows_affected())
         });
         let ended = ended.await.ok_or_else(|| {

@@ -19,7 +19,6 @@
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{Executor, PgPool};
 
 use super::candidates::{Candidates, MAX_CANDIDATES};
 use crate::postgres::background::{lock, run_to_completion};
@@ -145,12 +144,11 @@ impl Inner {
 
     async fn search_expired(&self, before: Timestamp) -> Result<Candidates> {
         let binds: Binds = search_binds(before, self.slack_seconds().await?);
-        let pool: PgPool = self.internal_pool().await?.clone();
+        let mut tx = self.internal(PURGING).await?;
         let search = query(&self.sql.purge_candidates, binds).persistent(self.prepared());
         let ended = run_to_completion(async move {
-            let mut tx = pool.begin_with(crate::postgres::sql::BEGIN).await?;
-            tx.execute(SEARCHING).await?;
-            let rows: Vec<PgRow> = search.fetch_all(&mut *tx).await?;
+            tx.begin(SEARCHING).await?;
+            let rows: Vec<PgRow> = tx.run(|on| search.fetch_all(on)).await?;
             tx.commit().await?;
             Candidates::read(before, &rows)
         });

@@ -6,7 +6,7 @@
 
 use relaybus::Result;
 use relaybus::admin::words::printable;
-use sqlx::{AssertSqlSafe, Decode, PgExecutor, Postgres, Row, Type};
+use sqlx::{AssertSqlSafe, Decode, Executor, PgConnection, Postgres, Row, Type};
 
 use super::{SCHEDULING, Step, initial_indexes};
 use crate::optional_steps::listed;
@@ -30,10 +30,7 @@ impl Inner {
         }
         let conditions = Vec::from_iter(steps.iter().map(|step| step.lacks_index_sql()));
         let array = format!("ARRAY[{}]", conditions.join(", "));
-        let lacking = self
-            .select::<Vec<bool>>(self.internal_pool().await?, &array)
-            .await;
-        let lacking = lacking.map_err(|error| store_error("check the indexes", error))?;
+        let lacking: Vec<bool> = self.evaluate("check the indexes", &array).await?;
         let steps = steps.into_iter().zip(lacking);
         Ok(steps
             .filter_map(|(step, lacks)| lacks.then_some(step))
@@ -52,7 +49,7 @@ impl Inner {
     }
 
     /// Whether any connection is building an index on the store's tables.
-    pub(crate) async fn is_building(&self, on: impl PgExecutor<'_>) -> sqlx::Result<bool> {
+    pub(crate) async fn is_building(&self, on: &mut PgConnection) -> sqlx::Result<bool> {
         let builds = format!(
             "EXISTS (SELECT FROM pg_stat_progress_create_index WHERE pid IN {SCHEMA_LOCKS})"
         );
@@ -68,7 +65,7 @@ impl Inner {
              FROM {SCHEMA_LOCKS} l, unnest(pg_blocking_pids(l.pid)) b LEFT JOIN pg_stat_activity a ON a.pid = b"
         );
         let blockers = self
-            .select::<Option<String>>(&self.internal_pool, &blockers)
+            .evaluate::<Option<String>>("look for blockers", &blockers)
             .await;
         let missing = self.missing_index_names().await.unwrap_or_default();
         tracing::warn!(
@@ -78,11 +75,22 @@ impl Inner {
         );
     }
 
+    /// Like [`Inner::select`], on the internal pool.
+    pub(crate) async fn evaluate<T: for<'r> Decode<'r, Postgres> + Type<Postgres> + Send>(
+        &self,
+        what: &str,
+        expression: &str,
+    ) -> Result<T> {
+        let mut connection = self.internal(what).await?;
+        let value = connection.run(|on| self.select(on, expression)).await;
+        value.map_err(|error| store_error(what, error))
+    }
+
     /// Evaluates an SQL expression after filling in its placeholders, such as `{events}`. It uses the simple query
     /// protocol, which also works through a connection pooler.
     pub(crate) async fn select<T: for<'r> Decode<'r, Postgres> + Type<Postgres>>(
         &self,
-        on: impl PgExecutor<'_>,
+        on: &mut PgConnection,
         expression: &str,
     ) -> sqlx::Result<T> {
         let text = AssertSqlSafe(format!("SELECT {}", self.names.fill(expression)));

@@ -68,6 +68,21 @@ impl Inner {
         Ok(())
     }
 
+    /// Warns once if this worker lacks the functions with which a transactional handler completes fastest.
+    pub(crate) fn warn_about_slow_completion(&self) {
+        if self.has_complete_function.load(Ordering::Relaxed)
+            && self.has_timeline_functions.load(Ordering::Relaxed)
+        {
+            return;
+        }
+        self.slow_completion_warning.call_once(|| {
+            tracing::warn!(
+                "transactional handlers use a slower completion, because some of the store's SQL functions are missing or forbidden: \
+                 run `relaybus setup` as the owner of the tables, let this role execute the functions, and restart the worker"
+            );
+});
+    }
+
     async fn functions(&self) -> Result<Functions> {
         const LOOKING: &str = "look for the store's functions";
         let rows = self
@@ -87,9 +102,7 @@ impl Inner {
     async fn create_functions(&self, texts: &[&str]) -> Result<()> {
         let failed = |error: sqlx::Error| store_error("set the store up", error);
         let mut tx = self.begin_setup().await?;
-        let text = sqlx::AssertSqlSafe(self.names.fill(&texts.join(";\n")));
-        sqlx::raw_sql(text)
-            .execute(&mut *tx)
+        tx.send(&self.names.fill(&texts.join(";\n")))
             .await
             .map_err(failed)?;
         tx.commit().await.map_err(failed)
@@ -100,12 +113,10 @@ impl Inner {
         if self.builder.is_schema_given {
             return Ok(());
         }
-        let failed = |error: sqlx::Error| store_error("read the connection's `search_path`", error);
-        let row = sqlx::raw_sql(CURRENT_SCHEMA)
-            .fetch_one(self.pool_for_checks().await?)
-            .await
-            .map_err(failed)?;
-        self.warn_about_search_path(row.try_get(0).map_err(failed)?);
+        let what = "read the connection's `search_path`";
+        for row in self.check_connection(what, CURRENT_SCHEMA).await? {
+            self.warn_about_search_path(row.try_get(0).map_err(|error| store_error(what, error))?);
+        }
         Ok(())
     }
 

@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use relaybus::{Error, Result};
-use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row};
 
 use super::{HISTORY, latest, required, schema_sql};
 use crate::background::warn_while_slow;
 use crate::optional_steps::Goal;
 use crate::postgres::background::run_to_completion;
+use crate::postgres::connection::pooled::Pooled;
 use crate::postgres::encoding::args::{Binds, key_hash};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::store_error;
@@ -54,17 +54,15 @@ impl Inner {
     }
 
     /// Begins a transaction and takes the advisory lock that excludes every other `setup` of this schema.
-    pub(crate) async fn begin_setup(&self) -> Result<sqlx::Transaction<'static, sqlx::Postgres>> {
+    pub(crate) async fn begin_setup(&self) -> Result<Pooled> {
         let failed = |error| store_error("set the store up", error);
-        let mut tx = self.internal_pool().await?.begin().await.map_err(failed)?;
+        let mut tx = self.internal("set the store up").await?;
         let lock = crate::postgres::encoding::args::key_lock_id(key_hash(&self.names.schema));
-        sqlx::query("SELECT pg_advisory_xact_lock($1, $2)")
-            .persistent(self.prepared())
-            .bind(SETUP_LOCK)
-            .bind(lock)
-            .execute(&mut *tx)
-            .await
-            .map_err(failed)?;
+        tx.begin(&format!(
+            "SELECT pg_advisory_xact_lock({SETUP_LOCK}, {lock})"
+        ))
+        .await
+        .map_err(failed)?;
         Ok(tx)
     }
 
@@ -86,10 +84,7 @@ impl Inner {
         } else {
             String::new()
         };
-        sqlx::raw_sql(AssertSqlSafe(missing))
-            .execute(&mut *tx)
-            .await
-            .map_err(failed)?;
+        tx.send(&missing).await.map_err(failed)?;
         tx.commit().await.map_err(failed)
     }
 
@@ -245,19 +240,20 @@ impl Inner {
 
     /// Whether the store's tables exist. Rejects tables with another layout under the same names, before
     /// anything is changed.
-    async fn has_own_tables(&self, connection: &mut PgConnection) -> Result<bool> {
+    async fn has_own_tables(&self, connection: &mut Pooled) -> Result<bool> {
         let names = &self.names;
         let failed = |error| store_error("inspect the existing tables", error);
-        let rows = sqlx::query(
+        let tables = sqlx::query(
             "SELECT c.relname::text, array_to_string(ARRAY(SELECT a.attname FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum), ', ') \
              FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relkind IN ('r', 'p', 'v', 'f') AND starts_with(c.relname::text, $2)",
         )
         .persistent(self.prepared())
         .bind(&names.schema)
-        .bind(&names.prefix)
-        .fetch_all(&mut *connection)
-        .await
-        .map_err(failed)?;
+        .bind(&names.prefix);
+        let rows = connection
+            .run(|on| tables.fetch_all(on))
+            .await
+            .map_err(failed)?;
         let mut found = Vec::new();
         for row in &rows {
             let (table, columns): (String, String) = (
@@ -272,7 +268,10 @@ impl Inner {
                 names.fill("SELECT value FROM {meta} WHERE name = 'version'"),
             ))
             .persistent(self.prepared());
-            let row = row.fetch_optional(connection).await.map_err(failed)?;
+            let row = connection
+                .run(|on| row.fetch_optional(on))
+                .await
+                .map_err(failed)?;
             return Ok(row.is_some());
         }
         let Some((table, columns)) = found.iter().find(|(table, _)| {

@@ -29,17 +29,18 @@ use futures_util::FutureExt;
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, Connection, Executor, Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Connection, Executor};
 
 use super::{DROP_REPLACED, SCHEDULING, Step, TIMERS, index_exists, latest, numbered, required};
 use crate::background::{elapsed_since, instant, sleep, warn_while_slow};
 use crate::optional_steps::{Goal, require_indexes};
+use crate::postgres::connection::pooled::{BEGIN_INTERNAL, Pooled};
+use crate::postgres::connection::pooler::connect;
 use crate::postgres::encoding::args::{Binds, key_hash, key_lock_id};
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::session::PostgresSession;
-use crate::postgres::sql::BEGIN;
 use crate::revision::{REVISION, session_revisions};
 
 const UPGRADING: &str = "upgrade the tables";
@@ -188,10 +189,12 @@ impl Inner {
         Ok(())
     }
 
-    async fn try_lock(&self, class: i32) -> Result<Option<Transaction<'static, Postgres>>> {
+    async fn try_lock(&self, class: i32) -> Result<Option<Pooled>> {
         let failed = |error| store_error(UPGRADING, error);
-        let pool = self.internal_pool().await?;
-        let mut tx = pool.begin_with(BEGIN).await.map_err(failed)?;
+        let mut tx = self.internal(UPGRADING).await?;
+        tx.begin(&self.liveness_settings("LOCAL"))
+            .await
+            .map_err(failed)?;
         let key = key_lock_id(key_hash(&self.names.table("")));
         // This transaction stays idle for the whole upgrade to hold the lock, so disable its timeouts. Use the simple
         // query protocol, because the extended one leaves a portal open, whose snapshot a concurrent index build would
@@ -200,7 +203,7 @@ impl Inner {
             "set_config(name, '0', true) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'transaction_timeout'); \
              SELECT pg_try_advisory_xact_lock({class}, {key})"
         );
-        if self.select(&mut *tx, &text).await.map_err(failed)? {
+        if tx.run(|on| self.select(on, &text)).await.map_err(failed)? {
             return Ok(Some(tx));
         }
         tx.commit().await.map(|()| None).map_err(failed)
@@ -210,13 +213,17 @@ impl Inner {
     /// settings.
     async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
-        // Detach the connection from the pool, so that no other statement gets it with its timeouts disabled.
-        let pool = self.internal_pool().await?;
-        let mut connection = pool.acquire().await.map_err(failed)?.detach();
+        let mut connection = connect(&self.internal_pool.connect_options())
+            .await
+            .map_err(failed)?;
         if self.link.features().settings {
             let unlimited = "SELECT set_config(name, '0', false) FROM pg_settings \
                 WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
-            connection.execute(unlimited).await.map_err(failed)?;
+            self.link
+                .watchdog
+                .run(connection.execute(unlimited))
+                .await
+                .map_err(failed)?;
         }
         Ok(connection)
     }
@@ -226,7 +233,12 @@ impl Inner {
         tracing::info!("upgrading the tables");
         for step in self.pending(stage).await? {
             let (began, mut backoff) = (instant(), POLL_INTERVAL);
-            while let Err(error) = self.apply(&mut connection, step).await {
+            while let Err(error) = self
+                .link
+                .watchdog
+                .run(self.apply(&mut connection, step).boxed())
+                .await
+            {
                 if has_duplicate_ids(&error) {
                     return Err(self.duplicate_ids());
                 }
@@ -273,7 +285,7 @@ impl Inner {
         for statement in step.online(&self.names, REVISION) {
             let sql = sqlx::raw_sql(AssertSqlSafe(statement.sql));
             if statement.in_transaction {
-                let mut tx = connection.begin_with(BEGIN).await?;
+                let mut tx = connection.begin_with(BEGIN_INTERNAL).await?;
                 match tx.execute(sql).await {
                     Ok(_) => tx.commit().await?,
                     Err(error) => return tx.rollback().await.and(Err(error)),
@@ -291,7 +303,7 @@ impl Inner {
         let duplicates = "EXISTS (SELECT FROM {deliveries} GROUP BY id HAVING count(*) > 1)";
         // Continue if the query itself fails, for lack of a privilege or by a timeout. If there are duplicates,
         // building the primary key will fail later and report them.
-        match self.select(self.internal_pool().await?, duplicates).await {
+        match self.evaluate(UPGRADING, duplicates).await {
             Ok(true) => Err(self.duplicate_ids()),
             _ => Ok(()),
         }
@@ -350,6 +362,7 @@ impl Inner {
         let mut connection: PgConnection = self.upgrade_connection().await?;
         let text: String = self.names.fill(DROP_REPLACED);
         let dropping = connection.execute(sqlx::raw_sql(AssertSqlSafe(text)));
+        let dropping = self.link.watchdog.run(dropping);
         // A role that does not own the tables may finalize but cannot drop the index, so a failure is only logged.
         if let Err(error) = warn_while_slow(dropping, || self.warn_about_wait()).await {
             tracing::warn!(error = %Escaped(&error), "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");

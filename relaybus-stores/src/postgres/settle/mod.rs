@@ -304,7 +304,7 @@ impl Inner {
             return Err(unusable());
         }
         let result = handle
-            .run(text, &values, &[PgColumn::Int8; 2], self.prepared())
+            .run(text, &values, &[PgColumn::Int8; 2], &self.link)
             .await;
         let budget = handle.state().and_then(|state| {
             state.call_in_progress = false;
