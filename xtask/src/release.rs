@@ -5,7 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::process::Command;
 
-use relaybus_servers::{Folder, Started, halves, mongodb, postgres, tools, variable};
+use relaybus_servers::{
+    Folder, Started, halves, is_root, mongodb, postgres, programs, tools, variable,
+};
 
 use crate::steps::Steps;
 use crate::suites::{Servers, Suite, gated};
@@ -16,7 +18,7 @@ use crate::{
 
 type Part = (&'static str, fn(&mut Tally) -> Outcome);
 
-const PARTS: [Part; 31] = [
+const PARTS: [Part; 32] = [
     ("features", |_| features::others()),
     ("docs", |_| checks::rustdoc()),
     ("new-user", |_| new_user::run()),
@@ -29,6 +31,7 @@ const PARTS: [Part; 31] = [
     ("postgres-failover", |tally| {
         Servers::start(&[])?.run(gated("postgres-failover"), tally)
     }),
+    ("network", with_packet_loss),
     ("pooler", |tally| {
         Servers::start(&[])?.run(gated("pooler"), tally)
     }),
@@ -41,7 +44,7 @@ const PARTS: [Part; 31] = [
     }),
     ("previous-clients", on_previous_clients),
     ("mongodb-contract", |tally| {
-        Servers::start(&["mongodb"])?.run(gated("mongodb-contract"), tally)
+        Servers::start(&["mongodb"])?.run(vec![Suite::only("mongodb", "contract::")], tally)
     }),
     ("mongodb-newest", |tally| on_mongodb(NEWEST_MONGODB, tally)),
     ("mongodb-oldest", |tally| on_mongodb(OLDEST_MONGODB, tally)),
@@ -190,6 +193,23 @@ fn on_oldest_postgres(tally: &mut Tally) -> Outcome {
     let suite: Suite =
         Suite::ungated("postgres", &skipped).with(postgres::SERVICE.variable, server.address());
     Servers::start(&[])?.run(vec![suite], tally)
+}
+
+/// The tests start their own servers. They spend most of their time waiting for timeouts, so they all run at once.
+fn with_packet_loss(tally: &mut Tally) -> Outcome {
+    if !is_root() {
+        return Err("the part `network` drops packets with nftables: run it as root".into());
+    }
+    for (package, program) in [("nftables", "nft"), ("iproute2", "ip")] {
+        programs::ensure(package, "run this part on Debian", || {
+            tools::on_path(program)
+        })?;
+    }
+    let mut suites = gated("network");
+    for suite in &mut suites {
+        suite.command.args(["--test-threads", "40"]);
+    }
+    Servers::start(&[])?.run(suites, tally)
 }
 
 /// The contract of the adapters. The versions are resolved anew, as for a new application.
