@@ -8,6 +8,7 @@
 
 mod bench;
 mod bench_page;
+mod changes;
 mod checks;
 mod child;
 mod cpu;
@@ -38,13 +39,15 @@ type Outcome = Result<String, Box<dyn std::error::Error>>;
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test                        the full suite: `cargo test`, the tests on real servers, lints and docs
+  test                        the full suite: `cargo test`, the tests on real servers, formatting, tidy, licences and clippy
   test --remaining            the full suite without `cargo test`, for use after it
-  test --quick                the full suite without formatting, lints and docs
+  test --quick                the full suite without formatting, tidy, licences and clippy
   test --embedded             only `cargo test`, which needs no server
   ci                          the same as test
   check                       clippy and rustdoc on all code
-  release [parts]             the release gate: the checks that a typical change cannot break
+  release [parts]             the release gate, which has the slow checks: all parts, or the named ones
+  release --since <commit>    the parts that the changes since that commit can break
+  release --list [arguments]  prints the selected parts without running them
   compatibility               the same as release
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
@@ -64,7 +67,7 @@ fn main() -> ExitCode {
         ["test", "--remaining"] => test_command::run(test_command::Extent::Remaining),
         ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
         ["check"] => checks::run(),
-        ["release" | "compatibility", parts @ ..] => release::run(parts),
+        ["release" | "compatibility", rest @ ..] => release::run(rest),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["new-user"] => new_user::run(),

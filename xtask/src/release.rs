@@ -1,6 +1,9 @@
-//! `cargo xtask release`: the checks that a typical change cannot break. `CONTRIBUTING.md` says which change calls for
-//! which part.
+//! `cargo xtask release`: the release gate, which has the checks that are too slow for the full suite.
+//!
+//! Each part lists the paths whose changes can break it, and `--since` selects parts by those lists. A changed file
+//! that neither a part nor [`UNGATED`] lists selects every part.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,6 +12,13 @@ use relaybus_servers::{
     Folder, Started, halves, is_root, mongodb, postgres, programs, tools, variable,
 };
 
+use crate::changes::Paths::{self, Group, Path};
+use crate::changes::{
+    self, ADMIN, CATALOGS, CLIENTS_CONTRACT, CODECS, CRASH_TESTS, DISPATCHER, EXCHANGE_TESTS,
+    LIBRARIES, MACROS, MONGODB, MONGODB_CONTRACT, MONGODB_TESTS, OPERATOR_TOOLS, POSTGRES,
+    POSTGRES_CONTRACT, POSTGRES_TESTS, PUBLISHING, STORE_API, STORES, TELEMETRY, TEXTS, TRANSPORTS,
+    UNGATED, contains,
+};
 use crate::steps::Steps;
 use crate::suites::{Servers, Suite, gated};
 use crate::tally::Tally;
@@ -16,68 +26,335 @@ use crate::{
     Outcome, bench, checks, features, fuzz, new_user, packages, platforms, test_command, workspace,
 };
 
-type Part = (&'static str, fn(&mut Tally) -> Outcome);
+struct Part {
+    name: &'static str,
+    /// What the part checks, for `--list`.
+    checks: &'static str,
+    /// A change to one of these paths selects the part.
+    paths: &'static [Paths],
+    run: fn(&mut Tally) -> Outcome,
+}
 
-const PARTS: [Part; 32] = [
-    ("features", |_| features::others()),
-    ("docs", |_| checks::rustdoc()),
-    ("new-user", |_| new_user::run()),
-    ("packages", |_| packages::run()),
-    ("platforms", platforms::run),
-    ("fuzz", |_| fuzz::briefly()),
-    ("bench", |_| bench::smoke()),
-    ("postgres-newest", on_newest_postgres),
-    ("postgres-oldest", on_oldest_postgres),
-    ("postgres-failover", |tally| {
-        Servers::start(&[])?.run(gated("postgres-failover"), tally)
-    }),
-    ("network", with_packet_loss),
-    ("pooler", |tally| {
-        Servers::start(&[])?.run(gated("pooler"), tally)
-    }),
-    ("pooler-swapped", |tally| {
-        let suite = swapped(Suite::only("postgres", "pooled::contract::"));
-        Servers::start(&[])?.run(vec![suite], tally)
-    }),
-    ("clients", |tally| {
-        Servers::start(&[])?.run(gated("clients"), tally)
-    }),
-    ("previous-clients", on_previous_clients),
-    ("mongodb-contract", |tally| {
-        Servers::start(&["mongodb"])?.run(vec![Suite::only("mongodb", "contract::")], tally)
-    }),
-    ("mongodb-newest", |tally| on_mongodb(NEWEST_MONGODB, tally)),
-    ("mongodb-oldest", |tally| on_mongodb(OLDEST_MONGODB, tally)),
-    ("mongodb-swapped", |tally| {
-        let suite = swapped(Suite::only("mongodb", "contract::"));
-        Servers::start(&["mongodb"])?.run(vec![suite], tally)
-    }),
-    ("mongodb-sharded", on_sharded_mongodb),
-    ("mongodb-failover", |tally| {
-        Servers::start(&[])?.run(gated("mongodb-failover"), tally)
-    }),
-    ("interop", |tally| {
-        Servers::start(&["kafka", "rabbitmq"])?.run(gated("interop"), tally)
-    }),
-    ("collector", |tally| {
-        Servers::start(&["rabbitmq"])?.run(gated("collector"), tally)
-    }),
-    ("catalog", |tally| {
-        Servers::start(&[])?.run(gated("catalog"), tally)
-    }),
-    ("brokers", on_each_broker),
-    ("drills", |tally| {
-        Servers::start(&["mongodb"])?.run(gated("drills"), tally)
-    }),
-    ("model", |tally| {
-        let suite = Suite::of("model", &[]).with("RELAYBUS_MODEL", "all");
-        Servers::start(&[])?.run(vec![suite], tally)
-    }),
-    ("fleet", in_large_fleets),
-    ("sizes", at_full_size),
-    ("older-release", beside_older_releases),
-    ("sharing", with_many_services),
-    ("behaviour", compared_and_bounded),
+const PARTS: &[Part] = &[
+    Part {
+        name: "features",
+        checks: "Clippy on each published crate with each feature alone",
+        paths: &[
+            Group(LIBRARIES),
+            Path("clippy.toml"),
+            Path("xtask/src/features.rs"),
+        ],
+        run: |_| features::others(),
+    },
+    Part {
+        name: "docs",
+        checks: "Rustdoc on the libraries, with warnings denied",
+        paths: &[
+            Group(LIBRARIES),
+            Group(TEXTS),
+            Path("examples"),
+            Path("tests/src/pages.rs"),
+            Path("xtask/src/checks.rs"),
+        ],
+        run: |_| checks::rustdoc(),
+    },
+    Part {
+        name: "new-user",
+        checks: "The README's program with the newest dependencies, and the code that a service generates",
+        paths: &[
+            Group(LIBRARIES),
+            Path("README.md"),
+            Path("xtask/fixtures"),
+            Path("xtask/src/generated_code.rs"),
+            Path("xtask/src/new_user.rs"),
+        ],
+        run: |_| new_user::run(),
+    },
+    Part {
+        name: "packages",
+        checks: "The archives of the published crates",
+        paths: &[
+            Group(LIBRARIES),
+            Group(TEXTS),
+            Path("xtask/src/packages.rs"),
+        ],
+        run: |_| packages::run(),
+    },
+    Part {
+        name: "platforms",
+        checks: "macOS, Windows and the MSRV, as far as Linux can check them",
+        paths: &[
+            Group(LIBRARIES),
+            Path(".gitattributes"),
+            Path("examples"),
+            Path("relaybus/tests"),
+            Path("relaybus-stores/tests/shared"),
+            Path("relaybus-stores/tests/sqlite"),
+            Path("xtask/src/platforms.rs"),
+        ],
+        run: platforms::run,
+    },
+    Part {
+        name: "fuzz",
+        checks: "A short run of the fuzzer",
+        paths: &[
+            Group(CODECS),
+            Path("fuzz"),
+            Path("relaybus/tests/codec"),
+            Path("xtask/src/fuzz.rs"),
+        ],
+        run: |_| fuzz::briefly(),
+    },
+    Part {
+        name: "bench",
+        checks: "Every benchmark, briefly",
+        paths: &[
+            Path("bench"),
+            Path("xtask/src/bench.rs"),
+            Path("xtask/src/peers.rs"),
+        ],
+        run: |_| bench::smoke(),
+    },
+    Part {
+        name: "postgres-newest",
+        checks: "The PostgreSQL store's tests on version 18, with the contract's halves swapped",
+        paths: POSTGRES_CONTRACT,
+        run: on_newest_postgres,
+    },
+    Part {
+        name: "postgres-oldest",
+        checks: "The PostgreSQL store's tests on version 13",
+        paths: POSTGRES_CONTRACT,
+        run: on_oldest_postgres,
+    },
+    Part {
+        name: "postgres-failover",
+        checks: "Every kind of handler through a failover that loses commits",
+        paths: &[Group(POSTGRES), Group(STORE_API), Group(POSTGRES_TESTS)],
+        run: |tally| Servers::start(&[])?.run(gated("postgres-failover"), tally),
+    },
+    Part {
+        name: "network",
+        checks: "The PostgreSQL store under real packet loss (needs root)",
+        paths: &[
+            Group(POSTGRES),
+            Path("relaybus/src/attempt"),
+            Path("relaybus-stores/tests/postgres/network"),
+            Path("relaybus-stores/tests/postgres_failures.rs"),
+        ],
+        run: with_packet_loss,
+    },
+    Part {
+        name: "pooler",
+        checks: "The store contract and the clients' contract through PgBouncer",
+        paths: &[Group(POSTGRES_CONTRACT), Group(CLIENTS_CONTRACT)],
+        run: |tally| Servers::start(&[])?.run(gated("pooler"), tally),
+    },
+    Part {
+        name: "pooler-swapped",
+        checks: "The store contract through PgBouncer, with its halves swapped",
+        paths: POSTGRES_CONTRACT,
+        run: |tally| {
+            let suite = swapped(Suite::only("postgres", "pooled::contract::"));
+            Servers::start(&[])?.run(vec![suite], tally)
+        },
+    },
+    Part {
+        name: "clients",
+        checks: "The adapters' contract on each PostgreSQL client",
+        paths: CLIENTS_CONTRACT,
+        run: |tally| Servers::start(&[])?.run(gated("clients"), tally),
+    },
+    Part {
+        name: "previous-clients",
+        checks: "The adapters' contract on the previous release of each client",
+        paths: CLIENTS_CONTRACT,
+        run: on_previous_clients,
+    },
+    Part {
+        name: "mongodb-contract",
+        checks: "MongoDB's store contract on version 7.0, as in the full suite",
+        paths: MONGODB_CONTRACT,
+        run: |tally| {
+            Servers::start(&["mongodb"])?.run(vec![Suite::only("mongodb", "contract::")], tally)
+        },
+    },
+    Part {
+        name: "mongodb-newest",
+        checks: "MongoDB's store contract on version 8.3",
+        paths: MONGODB_CONTRACT,
+        run: |tally| on_mongodb(NEWEST_MONGODB, tally),
+    },
+    Part {
+        name: "mongodb-oldest",
+        checks: "MongoDB's store contract on version 6.0",
+        paths: MONGODB_CONTRACT,
+        run: |tally| on_mongodb(OLDEST_MONGODB, tally),
+    },
+    Part {
+        name: "mongodb-swapped",
+        checks: "MongoDB's store contract, with its halves swapped",
+        paths: MONGODB_CONTRACT,
+        run: |tally| {
+            let suite = swapped(Suite::only("mongodb", "contract::"));
+            Servers::start(&["mongodb"])?.run(vec![suite], tally)
+        },
+    },
+    Part {
+        name: "mongodb-sharded",
+        checks: "The store contract and the crash test on a sharded outbox, shard keys, and a bus per shard",
+        paths: &[
+            Group(MONGODB_CONTRACT),
+            Group(CRASH_TESTS),
+            Group(EXCHANGE_TESTS),
+        ],
+        run: on_sharded_mongodb,
+    },
+    Part {
+        name: "mongodb-failover",
+        checks: "The crash test on a replica set of three",
+        paths: &[Group(MONGODB), Group(STORE_API), Group(CRASH_TESTS)],
+        run: |tally| Servers::start(&[])?.run(gated("mongodb-failover"), tally),
+    },
+    Part {
+        name: "interop",
+        checks: "Exchanging events with clients in other languages",
+        paths: &[
+            Group(CODECS),
+            Group(TRANSPORTS),
+            Path("relaybus-transports/tests"),
+        ],
+        run: |tally| Servers::start(&["kafka", "rabbitmq"])?.run(gated("interop"), tally),
+    },
+    Part {
+        name: "collector",
+        checks: "OTLP export to the OpenTelemetry Collector's decoder",
+        paths: &[
+            Group(TELEMETRY),
+            Path("relaybus-otel/tests"),
+            Path("tests/servers/src/collector"),
+        ],
+        run: |tally| Servers::start(&["rabbitmq"])?.run(gated("collector"), tally),
+    },
+    Part {
+        name: "catalog",
+        checks: "The `relaybus catalog` commands, which build a package of their own",
+        paths: &[
+            Group(CATALOGS),
+            Group(MACROS),
+            Path("examples/two-services"),
+            Path("relaybus-cli/tests"),
+            Path("tests/releases/lists.rs"),
+        ],
+        run: |tally| Servers::start(&[])?.run(gated("catalog"), tally),
+    },
+    Part {
+        name: "brokers",
+        checks: "The transports' slow tests, such as authentication, damaged logs and frozen brokers",
+        paths: &[
+            Group(TRANSPORTS),
+            Group(EXCHANGE_TESTS),
+            Path("relaybus-testing/src/transport_suite"),
+            Path("relaybus-transports/tests"),
+        ],
+        run: on_each_broker,
+    },
+    Part {
+        name: "drills",
+        checks: "The slower incident drills, Prometheus queries, the handler simulation, and deployments on MongoDB",
+        paths: &[
+            Group(ADMIN),
+            Group(DISPATCHER),
+            Group(STORES),
+            Group(OPERATOR_TOOLS),
+            Group(TELEMETRY),
+            Path("docs/changing.md"),
+            Path("docs/telemetry.md"),
+            Path("examples/quickstart"),
+            Path("relaybus-cli/tests"),
+            Path("relaybus-otel/tests"),
+            Path("relaybus-testing/src/simulation"),
+            Path("tests/tests/features"),
+        ],
+        run: |tally| Servers::start(&["mongodb"])?.run(gated("drills"), tally),
+    },
+    Part {
+        name: "model",
+        checks: "Every configuration of both lease models",
+        paths: &[
+            Path("relaybus-stores/src/mongodb/lease"),
+            Path("relaybus-stores/src/postgres/lease"),
+            Path("tests/lease-model"),
+        ],
+        run: |tally| {
+            let suite = Suite::of("model", &[]).with("RELAYBUS_MODEL", "all");
+            Servers::start(&[])?.run(vec![suite], tally)
+        },
+    },
+    Part {
+        name: "fleet",
+        checks: "Costs, connections and waits with up to 60 workers and 300 handlers",
+        paths: &[
+            Group(DISPATCHER),
+            Group(STORES),
+            Group(POSTGRES_TESTS),
+            Group(MONGODB_TESTS),
+            Path("relaybus-stores/tests/sqlite"),
+        ],
+        run: in_large_fleets,
+    },
+    Part {
+        name: "sizes",
+        checks: "Large backlogs, every MongoDB fault, longer random runs, and SQLite's contract with its halves swapped",
+        paths: &[
+            Group(ADMIN),
+            Group(DISPATCHER),
+            Group(STORES),
+            Group(POSTGRES_CONTRACT),
+            Group(MONGODB_TESTS),
+            Group(CRASH_TESTS),
+            Group(EXCHANGE_TESTS),
+            Path("relaybus/src/memory"),
+            Path("relaybus-stores/tests/sqlite"),
+            Path("tests/src/sim"),
+            Path("tests/tests/simulation.rs"),
+        ],
+        run: at_full_size,
+    },
+    Part {
+        name: "older-release",
+        checks: "Running beside each release from 0.2.0 to 0.6.0",
+        paths: &[
+            Group(STORES),
+            Group(STORE_API),
+            Group(PUBLISHING),
+            Group(ADMIN),
+            Path("tests/releases"),
+        ],
+        run: beside_older_releases,
+    },
+    Part {
+        name: "sharing",
+        checks: "300 generated services against a model, under virtual time",
+        paths: &[
+            Group(DISPATCHER),
+            Path("relaybus/src/memory"),
+            Path("relaybus/tests/behaviour"),
+        ],
+        run: with_many_services,
+    },
+    Part {
+        name: "behaviour",
+        checks: "A service's costs and waits compared with earlier releases, and bounds on waits",
+        paths: &[
+            Group(DISPATCHER),
+            Group(PUBLISHING),
+            Group(STORES),
+            Group(STORE_API),
+            Path("tests/releases"),
+        ],
+        run: compared_and_bounded,
+    },
 ];
 
 /// The full suite runs beside the previous release.
@@ -137,28 +414,81 @@ const FULL_SIZES: [(&str, &str, &str, &str); 13] = [
     ("simulation", "guarantees", "RELAYBUS_SIM_SEEDS", "600"),
 ];
 
-/// Runs the parts with these names, or all of them.
-///
-/// # Errors
-///
-/// When a name is unknown or a part failed.
-pub(crate) fn run(names: &[&str]) -> Outcome {
-    let known: [&str; PARTS.len()] = PARTS.map(|(name, _)| name);
-    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
-        return Err(format!(
-            "the release gate has no part `{name}`: choose from {}",
-            known.join(", ")
-        )
-        .into());
+/// Prints the parts that the arguments select, and runs them unless `--list` is given.
+pub(crate) fn run(arguments: &[&str]) -> Outcome {
+    let request = Request::parse(arguments)?;
+    let changed = match request.since {
+        Some(commit) => changes::since(workspace::root(), commit)?,
+        None => BTreeSet::new(),
+    };
+    if let Some(file) = changed.iter().find(|file| is_unlisted(file)) {
+        println!("every part is selected, because `{file}` changed and is in no list of paths");
+    }
+    let parts = request.select(&changed);
+    if parts.is_empty() {
+        return Ok("the changes need no part of the release gate".to_owned());
+    }
+    for part in &parts {
+        println!("{:<19}{}", part.name, part.checks);
+        if let Some(file) = changed.iter().find(|file| contains(part.paths, file)) {
+            println!("{:<19}selected by `{file}`", "");
+        }
+    }
+    if request.list_only {
+        return Ok(String::new());
     }
     crate::services::install_libraries()?;
     let mut steps: Steps = Steps::default();
-    for (name, part) in PARTS {
-        if names.is_empty() || names.contains(&name) {
-            steps.step(name, part);
-        }
+    for part in parts {
+        steps.step(part.name, part.run);
     }
     steps.finish()
+}
+
+/// The command's arguments.
+#[derive(Debug, Default)]
+struct Request<'a> {
+    names: Vec<&'a str>,
+    since: Option<&'a str>,
+    list_only: bool,
+}
+
+impl<'a> Request<'a> {
+    fn parse(arguments: &[&'a str]) -> Result<Self, String> {
+        let mut request = Self::default();
+        let mut arguments = arguments.iter().copied();
+        while let Some(argument) = arguments.next() {
+            match argument {
+                "--list" => request.list_only = true,
+                "--since" => {
+                    let commit = arguments.next().filter(|commit| !commit.starts_with('-'));
+                    request.since = Some(commit.ok_or("`--since` needs a commit")?);
+                }
+                name if PARTS.iter().any(|part| part.name == name) => request.names.push(name),
+                other => {
+                    return Err(format!(
+                        "the release gate has no part or option `{other}`: `cargo xtask release --list` shows the parts"
+                    ));
+                }
+            }
+        }
+        Ok(request)
+    }
+
+    /// The named parts and those that the changed files affect. Without names and `--since`, every part.
+    fn select(&self, changed: &BTreeSet<String>) -> Vec<&'static Part> {
+        let needs_all = (self.names.is_empty() && self.since.is_none())
+            || changed.iter().any(|file| is_unlisted(file));
+        let is_affected = |part: &Part| changed.iter().any(|file| contains(part.paths, file));
+        PARTS
+            .iter()
+            .filter(|part| needs_all || self.names.contains(&part.name) || is_affected(part))
+            .collect()
+    }
+}
+
+fn is_unlisted(file: &str) -> bool {
+    !contains(UNGATED, file) && !PARTS.iter().any(|part| contains(part.paths, file))
 }
 
 /// The store's tests, with the other half of the contract's configurations.
@@ -305,4 +635,105 @@ fn compared_and_bounded(tally: &mut Tally) -> Outcome {
     ];
     let [compared, bounded] = suites.map(|suite| servers.run(vec![suite], tally));
     Ok(format!("{}; {}", compared?, bounded?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Group, PARTS, Path, Paths, Request, UNGATED, workspace};
+
+    fn selected(arguments: &[&str], changed: &[&str]) -> Vec<&'static str> {
+        let changed = changed.iter().map(|&file| file.to_owned()).collect();
+        let parts = Request::parse(arguments).unwrap().select(&changed);
+        parts.iter().map(|part| part.name).collect()
+    }
+
+    fn selected_by(file: &str) -> Vec<&'static str> {
+        selected(&["--since", "main"], &[file])
+    }
+
+    #[test]
+    fn a_name_selects_its_part_and_no_name_selects_every_part() {
+        for part in PARTS {
+            assert_eq!(selected(&[part.name], &[]), [part.name]);
+        }
+        assert_eq!(selected(&[], &[]).len(), PARTS.len());
+        assert_eq!(selected(&["--list"], &[]).len(), PARTS.len());
+    }
+
+    #[test]
+    fn named_parts_are_added_to_those_of_the_changed_files() {
+        let changed = ["bench/src/main.rs", "fuzz/decode.rs"];
+        assert_eq!(
+            selected(&["model", "--since", "main"], &changed),
+            ["fuzz", "bench", "model"]
+        );
+    }
+
+    #[test]
+    fn an_unlisted_file_selects_every_part() {
+        for file in [
+            "Cargo.lock",
+            "new-crate/src/lib.rs",
+            "relaybus/src/store_cache.rs",
+            "relaybus-stores/src/lanes/mod.rs",
+        ] {
+            assert_eq!(selected_by(file).len(), PARTS.len(), "{file}");
+        }
+    }
+
+    #[test]
+    fn an_unchanged_tree_or_an_ungated_file_selects_no_part() {
+        assert!(selected(&["--since", "main"], &[]).is_empty());
+        assert!(selected_by("CHANGELOG.md").is_empty());
+    }
+
+    #[test]
+    fn a_store_selects_its_own_parts_but_not_those_of_another_store() {
+        let parts = selected_by("relaybus-stores/src/mongodb/mod.rs");
+        for part in PARTS.iter().filter(|part| part.name.starts_with("mongodb")) {
+            assert!(parts.contains(&part.name), "{}", part.name);
+        }
+        assert!(!parts.contains(&"postgres-newest") && !parts.contains(&"network"));
+    }
+
+    #[test]
+    fn the_store_trait_and_attempts_select_the_contracts_of_mongodb_and_the_clients() {
+        for file in ["relaybus/src/store/mod.rs", "relaybus/src/attempt/mod.rs"] {
+            let parts = selected_by(file);
+            assert!(parts.contains(&"mongodb-contract") && parts.contains(&"clients"));
+            assert!(!parts.contains(&"fuzz"));
+        }
+    }
+
+    #[test]
+    fn postgres_attempts_and_the_network_tests_select_the_network_part() {
+        for file in [
+            "relaybus-stores/src/postgres/mod.rs",
+            "relaybus/src/attempt/mod.rs",
+            "relaybus-stores/tests/postgres/network/mod.rs",
+        ] {
+            assert!(selected_by(file).contains(&"network"), "{file}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_argument_or_a_missing_commit_is_rejected() {
+        let error = |arguments: &[&str]| Request::parse(arguments).unwrap_err();
+        assert!(error(&["redis"]).contains("no part or option `redis`"));
+        assert_eq!(error(&["--since"]), "`--since` needs a commit");
+        assert_eq!(error(&["--since", "--list"]), "`--since` needs a commit");
+    }
+
+    #[test]
+    fn every_listed_path_exists() {
+        fn missing(entry: &Paths) -> Vec<&'static str> {
+            match entry {
+                Path(path) if workspace::root().join(path).exists() => Vec::new(),
+                Path(path) => vec![*path],
+                Group(group) => group.iter().flat_map(missing).collect(),
+            }
+        }
+        let entries = PARTS.iter().flat_map(|part| part.paths).chain(UNGATED);
+        assert_eq!(Vec::from_iter(entries.flat_map(missing)), [""; 0]);
+    }
 }

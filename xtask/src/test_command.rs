@@ -1,7 +1,7 @@
 //! `cargo xtask test`: the full suite, with the quick checks first.
 //!
 //! It consists of plain `cargo test`, the suites that need servers or more features (`suites`), and the
-//! lints (`checks`). `release` has the checks that a typical change cannot break.
+//! lints (`checks`). `release` has the slower checks.
 
 use std::fs;
 use std::process::Command;
