@@ -232,7 +232,11 @@ pub(crate) fn since(
         .collect())
 }
 
-fn git(repository: &std::path::Path, arguments: &[&str]) -> Result<String, Box<dyn Error>> {
+/// Runs Git in `repository`, and returns its output.
+pub(crate) fn git(
+    repository: &std::path::Path,
+    arguments: &[&str],
+) -> Result<String, Box<dyn Error>> {
     let mut command = Command::new("git");
     command.current_dir(repository).args(arguments);
     // Inside a Git hook, these variables would select the hook's repository.
