@@ -1,23 +1,80 @@
-//! A pass of a contract suite on a database takes up to minutes. So where a store has two configurations, half of
-//! the cases run on each, and [`SWAP`] gives each case the other one.
+//! Chooses the store configuration of each contract case.
+//!
+//! One pass of the contract on a database takes minutes. So the first half of the cases runs on a store's default
+//! configuration, and the second half with its optional features. [`SWAP`] gives each case the other configuration.
 
 use crate::machine::variable;
 
 /// The variable that swaps the halves.
 pub const SWAP: &str = "RELAYBUS_TEST_SWAP";
 
-/// Whether the test of this thread is in the second half. That goes by its name, so it repeats.
+/// The contract's modules in the second half. All other modules are in the first.
+///
+/// Related modules, such as `claim` and `runs`, are in different halves, so that both configurations claim, complete
+/// and requeue deliveries in every pass. `history` checks little without a completion history.
+const SECOND_HALF: &[&str] = &[
+    "complete_in",
+    "fidelity",
+    "history",
+    "inbox",
+    "instances",
+    "operate",
+    "purge",
+    "races",
+    "runs",
+    "starvation",
+];
+
+/// The cases that check little without scheduling, and therefore get it in both halves.
+const NEED_SCHEDULING: &[&str] = &[
+    "queues_are_read_in_the_given_order",
+    "any_headers_give_the_queue_that_the_core_expects",
+    "a_delivery_stays_in_its_queue",
+    "keys_and_pauses_work_beside_queues",
+    "a_skipped_tenant_blocks_no_other_in_the_high_queue",
+    "searches_find_every_queue",
+    "a_rate_limit_is_shared_until_a_resume",
+    "the_end_of_a_backfill_keeps_rate_limits",
+];
+
+/// Whether the current thread's test is in the second half.
 pub fn is_second() -> bool {
-    let test = std::thread::current();
-    let name = test.name().unwrap_or_default();
-    // The cases about the history say little without one.
-    let is_second = name.len() % 2 == 1 || name.contains("::history::");
-    is_second != variable(SWAP).is_some()
+    is_listed(SECOND_HALF) != variable(SWAP).is_some()
 }
 
-/// Whether the test of this thread gets a store with scheduling: those of the second half, and those about it.
+/// Whether the current thread's test gets a store with scheduling.
 pub fn has_scheduling() -> bool {
-    let test = std::thread::current();
-    let name = test.name().unwrap_or_default();
-    is_second() || name.contains("queue") || name.contains("rate_limit")
+    is_second() || is_listed(NEED_SCHEDULING)
+}
+
+/// Whether the list names the current test or one of its modules. The test harness names each thread after its test.
+fn is_listed(list: &[&str]) -> bool {
+    let thread = std::thread::current();
+    let path = thread.name().unwrap_or_default();
+    path.split("::").any(|segment| list.contains(&segment))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NEED_SCHEDULING, SECOND_HALF, is_listed};
+
+    #[test]
+    fn the_lists_match_the_contract() {
+        let modules = include_str!("../../../relaybus-testing/src/store_suite/mod.rs");
+        for module in SECOND_HALF {
+            assert!(modules.contains(&format!("pub mod {module};")), "{module}");
+        }
+        let queues = include_str!("../../../relaybus-testing/src/store_suite/operate/queues.rs");
+        let cases = queues
+            .lines()
+            .filter_map(|line| line.strip_prefix("pub async fn ")?.split('<').next());
+        assert_eq!(Vec::from_iter(cases), NEED_SCHEDULING);
+    }
+
+    #[test]
+    fn only_whole_names_match() {
+        assert!(is_listed(&["halves"]));
+        assert!(is_listed(&["only_whole_names_match"]));
+        assert!(!is_listed(&["whole_names"]));
+    }
 }
