@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::steps::seconds;
 use crate::tally::Tally;
-use crate::test_command::{counted, of_everything};
+use crate::test_command::{counted, of_everything, succeeded};
 use crate::{Outcome, child, cpu, workspace};
 
 /// How many suites run at once.
@@ -37,6 +37,20 @@ const SLOWEST: [&str; 9] = [
 const EXTENDED_BY_FEATURES: [&str; 4] = ["quickstart", "api", "data", "http"];
 /// Plain `cargo test` has already run the unit and doc tests of these packages with all their features.
 const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relaybus-testing"];
+/// Libraries without unit tests, for which `--lib` would link an empty test program even with `test = false`. A few others
+/// have none either, but excluding them would change the features of dependencies and compile those again.
+const WITHOUT_UNIT_TESTS: [&str; 10] = [
+    "contracts",
+    "orders",
+    "outbox-lab",
+    "relaybus-cli-shelf",
+    "relaybus-lease-model",
+    "relaybus-ui-clients",
+    "relaybus-ui-renamed",
+    "relaybus-ui-tests",
+    "shipping",
+    "two-services",
+];
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
@@ -140,15 +154,16 @@ impl Suite {
     }
 }
 
-/// The command that builds the suites of the full suite.
-pub(crate) fn build() -> Result<Command, Box<dyn Error>> {
+/// Builds the test programs of the full suite.
+pub(crate) fn build() -> Outcome {
     let metadata: Value = workspace::metadata(&["--no-deps"])?;
-    let mut command: Command = Suite::new("build", &unit_targets(&metadata)).command;
-    command.arg("--no-run");
+    let mut command: Command = Suite::new("build", &["--no-run"]).command;
     for name in remaining_targets(&metadata) {
         command.args(["--test", &name]);
     }
-    Ok(command)
+    succeeded(&mut command)?;
+    let mut unit_tests: Command = Suite::new("build", &unit_targets(&metadata)).command;
+    succeeded(unit_tests.arg("--no-run"))
 }
 
 /// The command that builds one test target of the full suite.
@@ -314,6 +329,11 @@ fn unit_targets(metadata: &Value) -> Vec<&str> {
     ["--lib", "--examples"]
         .into_iter()
         .chain(programs)
+        .chain(
+            WITHOUT_UNIT_TESTS
+                .into_iter()
+                .flat_map(|name| ["--exclude", name]),
+        )
         .collect()
 }
 
@@ -345,9 +365,42 @@ fn remaining_targets(metadata: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
     use serde_json::json;
 
-    use super::remaining_targets;
+    use super::{WITHOUT_UNIT_TESTS, remaining_targets, workspace};
+
+    fn has_tests(path: &Path) -> bool {
+        if path.is_dir() {
+            return fs::read_dir(path)
+                .unwrap()
+                .any(|entry| has_tests(&entry.unwrap().path()));
+        }
+        let text = fs::read_to_string(path).unwrap_or_default();
+        ["cfg(test)", "#[test]", "#[tokio::test"]
+            .iter()
+            .any(|attribute| text.contains(attribute))
+    }
+
+    #[test]
+    fn packages_excluded_from_the_unit_tests_have_none() {
+        let metadata = workspace::metadata(&["--no-deps"]).unwrap();
+        let is_tested = |name: &str| {
+            let mut packages = workspace::packages(&metadata).iter();
+            let package = packages.find(|package| package["name"] == name).unwrap();
+            let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+            has_tests(&manifest.with_file_name("src"))
+        };
+        assert!(is_tested("xtask"));
+        for name in WITHOUT_UNIT_TESTS {
+            assert!(
+                !is_tested(name),
+                "remove `{name}` from `WITHOUT_UNIT_TESTS`"
+            );
+        }
+    }
 
     #[test]
     fn only_targets_that_plain_cargo_test_runs_completely_are_left_out() {

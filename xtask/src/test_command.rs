@@ -59,7 +59,7 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     let starting = std::thread::spawn(|| {
         Servers::start(&["mongodb", "kafka", "rabbitmq"]).map_err(|error| error.to_string())
     });
-    steps.step("build", |_| succeeded(&mut suites::build()?));
+    steps.step("build", |_| suites::build());
     steps.step("suites", |tally| {
         let servers: Servers = starting
             .join()
