@@ -1,5 +1,4 @@
-//! `cargo xtask bench`: the benchmarks in the release profile, with servers of their own where
-//! they need one.
+//! `cargo xtask bench`: starts the servers that the benchmarks need, and runs the benchmarks in the release profile.
 
 use std::process::Command;
 
@@ -8,7 +7,7 @@ use relaybus_servers::{Running, Service, kafka, mongodb, postgres, rabbitmq};
 use crate::test_command::{finished, of_everything};
 use crate::{Outcome, peers, workspace};
 
-/// The servers. The name of each is also a feature of the benchmarks, and how its groups begin.
+/// Each server's name is also a feature of `relaybus-bench`, and the prefix of its benchmark groups.
 const SERVERS: &[Service] = &[
     Service {
         variable: "RELAYBUS_BENCH_POSTGRES_URL",
@@ -28,21 +27,16 @@ const SERVERS: &[Service] = &[
         ..rabbitmq::SERVICE
     },
 ];
-/// The group that needs peers.
+/// The group that needs all peers, which are the other job queues that relaybus is compared with.
 const PEERS: &str = "postgres-peers";
 /// The group that needs only the peers that run the headline workload.
 const HEADLINE: &str = "postgres-headline";
 
-/// A server that spends its time on queries, not on the disk; the benchmarks turn durability on
-/// where they want it.
+/// PostgreSQL settings that avoid waiting for the disk. Benchmarks that need durability enable it themselves.
 const SETTINGS: &str = "fsync = off\nsynchronous_commit = off\nfull_page_writes = off\nshared_buffers = 1GB\n\
     max_wal_size = 4GB\nmax_connections = 300\nwal_level = replica\n";
 
-/// Runs the groups of benchmarks whose names begin as the arguments say, or all of them.
-///
-/// # Errors
-///
-/// When a server cannot be started, or a benchmark fails.
+/// Runs the benchmark groups whose names start with one of the arguments, or all groups.
 pub(crate) fn run(arguments: &[&str]) -> Outcome {
     let groups: Vec<&str> = arguments
         .iter()
@@ -100,13 +94,9 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     }
 }
 
-/// A little of every benchmark that is quick to show that it runs.
-///
-/// # Errors
-///
-/// When one does not.
+/// Runs the benchmarks briefly, to check that they still work.
 pub(crate) fn smoke() -> Outcome {
-    // With `--examples` the dependencies are those that the tests were built with.
+    // With `--examples`, the dependencies get the same features as in the tests, so Cargo reuses that build.
     finished(of_everything("build").args(["--bin", "relaybus-bench", "--examples"]))?;
     let servers = Running::start(SERVERS)?;
     let mut command = Command::new(workspace::target().join("debug/relaybus-bench"));

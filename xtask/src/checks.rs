@@ -7,10 +7,6 @@ use crate::test_command::{of_everything, succeeded};
 use crate::{Outcome, features};
 
 /// Runs the checks and prints a summary.
-///
-/// # Errors
-///
-/// When one failed.
 pub(crate) fn run() -> Outcome {
     let mut steps: Steps = Steps::default();
     add_to(&mut steps);

@@ -1,7 +1,7 @@
-//! Running a child so that its output appears at once and is read on the way.
+//! Runs a child process, forwards its output immediately, and counts the tests that it reports.
 //!
-//! Only stdout is read; stderr goes straight to the terminal, where Cargo colours it. A child has
-//! no input: a step that waits for a person would wait for ever on a build server.
+//! Only stdout is parsed. Stderr goes directly to the terminal, so that Cargo keeps its colours. Stdin is closed,
+//! because a prompt would block CI forever.
 
 use std::error::Error;
 use std::fs::File;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::leftovers::{self, Mark};
 use crate::tally::Tally;
 
-/// How long the output may stay open after the child has ended and its leftovers were stopped.
+/// How long stdout may stay open after the child has exited and its leftover processes were killed.
 const CLOSING: Duration = Duration::from_secs(10);
 
 /// What a child printed, and how it ended.
@@ -25,14 +25,14 @@ pub(crate) struct Finished {
     pub(crate) cpu: Duration,
 }
 
-/// What is kept of a child's stdout.
+/// A summary of a child's stdout.
 #[derive(Debug, Default)]
 pub(crate) struct Digest {
     /// The tests it reported.
     pub(crate) tally: Tally,
     /// Its last line that is not blank.
     pub(crate) last_line: String,
-    /// A line that has no end yet.
+    /// The bytes read since the last newline.
     open: Vec<u8>,
 }
 
@@ -40,8 +40,8 @@ pub(crate) struct Digest {
 ///
 /// # Errors
 ///
-/// When the child cannot be started, leaves processes behind (they are stopped), or something holds
-/// its output open.
+/// Fails if the child cannot be started, if it leaves processes behind, which are then killed, or if its stdout stays
+/// open.
 pub(crate) fn run(command: &mut Command) -> Result<Finished, Box<dyn Error>> {
     run_into(command, io::stdout())
 }
@@ -94,7 +94,7 @@ fn run_into(
     }
 }
 
-/// Copies `from` to `to` piece by piece, and digests it.
+/// Copies `from` to `to` as the data arrives, and returns its summary.
 fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<Digest> {
     let mut digest = Digest::default();
     let mut buffer = [0; 8192];
@@ -125,7 +125,7 @@ impl Digest {
         }
     }
 
-    /// A line as a terminal would leave it: what follows the last carriage return.
+    /// Records the current line. As in a terminal, only the text after its last carriage return remains.
     fn end_line(&mut self) {
         let bytes = std::mem::take(&mut self.open);
         let text = String::from_utf8_lossy(&bytes);
@@ -142,7 +142,7 @@ mod tests {
     use super::copy;
 
     #[test]
-    fn output_is_copied_unchanged_and_digested() {
+    fn output_is_copied_unchanged_and_summarized() {
         let printed =
             b"10 %\r50 %\rdone\ntest result: ok. 2 passed; 0 failed; 0 ignored\n\n{\"events\":1}"
                 .as_slice();
@@ -154,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn of_an_overwritten_line_the_last_text_counts() {
+    fn a_carriage_return_discards_the_start_of_the_line() {
         let digest = copy(b"10 %\r50 %\rdone\r\n".as_slice(), Vec::new()).unwrap();
         assert_eq!(digest.last_line, "done");
     }
 
     #[test]
-    fn bytes_that_are_not_text_do_no_harm() {
+    fn invalid_utf8_in_the_output_is_tolerated() {
         let digest = copy(b"\xff\xfe\nend\n".as_slice(), Vec::new()).unwrap();
         assert_eq!(digest.last_line, "end");
     }
@@ -175,7 +175,7 @@ mod tests {
         let mut command = std::process::Command::new("sh");
         command.args([
             "-c",
-            "\"$0\" --exact child::tests::waits_when_left_behind --nocapture & echo started",
+            "\"$0\" --exact child::tests::fixture_that_acts_as_a_leftover_process --nocapture & echo started",
         ]);
         let started = std::time::Instant::now();
         let error = super::run(command.arg(&myself).env(HELPER, "1"))
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_when_left_behind() {
+    fn fixture_that_acts_as_a_leftover_process() {
         if std::env::var_os(HELPER).is_some() {
             std::thread::park_timeout(std::time::Duration::from_secs(600));
         }
@@ -202,7 +202,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_child_ends_with_its_status_and_sees_no_input() {
+    fn a_child_gets_empty_stdin_and_its_exit_status_is_returned() {
         let finished =
             super::run(std::process::Command::new("sh").args(["-c", "cat; echo ok; exit 3"]))
                 .unwrap();

@@ -10,7 +10,7 @@ const TICK: Duration = Duration::from_millis(10);
 pub(crate) fn of_machine() -> Duration {
     let stat: String = fs::read_to_string("/proc/stat").unwrap_or_default();
     let times: Vec<&str> = stat.split_whitespace().skip(1).take(7).collect();
-    // The fourth and fifth times are idle ones.
+    // Skips the fourth and fifth columns, which are idle time and I/O wait.
     [0, 1, 2, 5, 6]
         .iter()
         .filter_map(|index| times.get(*index))

@@ -1,4 +1,5 @@
-//! Each feature alone, and none: what compiles with the default features need not compile without.
+//! Lints each published crate without features and with each feature alone, which can fail although the default
+//! features compile.
 
 use std::process::Command;
 
@@ -11,11 +12,8 @@ use crate::workspace::{cargo, metadata, packages};
 /// The feature of `relaybus-stores` that an ordinary change is most likely to break alone.
 const COMMONEST: &str = "_bson-2";
 
-/// Lints the [`COMMONEST`] choice, and checks that no build gets a database client that it did not ask for.
-///
-/// # Errors
-///
-/// When a choice does not compile or has a warning.
+/// Lints the stores with only the feature [`COMMONEST`], and checks that no build depends on a database client that it
+/// has not enabled.
 pub(crate) fn commonest() -> Outcome {
     let postgres_only: &str = "--package relaybus-stores --no-default-features \
         --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 \
@@ -28,10 +26,6 @@ pub(crate) fn commonest() -> Outcome {
 
 /// Lints every published member that has features once without any and once with each alone, except for the choices of
 /// [`commonest`].
-///
-/// # Errors
-///
-/// When a choice does not compile or has a warning.
 pub(crate) fn others() -> Outcome {
     lint(false)
 }
@@ -94,7 +88,7 @@ struct Choice {
     feature: Option<String>,
 }
 
-/// The choices for a package of `cargo metadata`; features that start with `_` are internal.
+/// The feature sets with which to lint a package from `cargo metadata`. Features that start with `_` are internal.
 fn choices(package: &Value) -> Vec<Choice> {
     let name = package["name"].as_str().unwrap_or_default();
     let features = package["features"]
@@ -126,7 +120,7 @@ mod tests {
     use super::choices;
 
     #[test]
-    fn a_package_is_tried_without_features_and_with_each() {
+    fn a_package_is_linted_without_features_and_with_each_feature_alone() {
         let package = json!({ "name": "stores", "features": { "default": ["sqlite"], "postgres": [], "sqlite": [], "_x": [] } });
         let tried: Vec<_> = choices(&package)
             .into_iter()
@@ -139,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_package_without_features_needs_no_choice() {
+    fn a_package_without_features_is_skipped() {
         assert!(choices(&json!({ "name": "bus", "features": {} })).is_empty());
         assert!(choices(&json!({ "name": "bus", "features": { "default": [] } })).is_empty());
     }

@@ -1,29 +1,29 @@
-//! `cargo xtask fuzz`: the decoders under libFuzzer, built with the pinned toolchain. The target in
-//! `fuzz/` is one of `cargo fuzz`, which is not needed for this.
+//! `cargo xtask fuzz`: runs the decoders under libFuzzer, with the pinned toolchain. The target in `fuzz/` also works
+//! with `cargo fuzz`, but this command does not need that tool.
 
 use std::fs;
 
 use crate::test_command::finished;
 use crate::{Outcome, workspace};
 
-/// Tells the fuzzer which branches an input took, and what it was compared with.
+/// Compiler flags that instrument branches and comparisons, which guide the fuzzer.
 const COVERAGE: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=3 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares";
 const SEEDS: &str = "relaybus/tests/codec/golden";
 
-/// A few seconds from the seeds, for the release gate.
+/// Fuzzes for a few seconds, starting from the seed inputs. The release gate runs this.
 pub(crate) fn briefly() -> Outcome {
-    // What an earlier run has left would change this one.
+    // Deletes the previous run's corpus, so that this run is reproducible.
     let _ = fs::remove_dir_all(workspace::target().join("fuzz/brief"));
     fuzz("brief", &["-runs=50000", "-seed=1", "-verbosity=0"])
 }
 
-/// Goes on from what earlier runs have found.
+/// Fuzzes for the given time, continuing from the corpus of earlier runs.
 pub(crate) fn run(seconds: &str) -> Outcome {
     let seconds: u32 = seconds
         .parse()
-        .map_err(|_| format!("`{seconds}` is no number of seconds"))?;
+        .map_err(|_| format!("`{seconds}` is not a number of seconds"))?;
     fuzz("corpus", &[&format!("-max_total_time={seconds}")])
 }
 
@@ -33,7 +33,7 @@ fn fuzz(corpus: &str, limits: &[&str]) -> Outcome {
     let mut command = workspace::cargo();
     command
         .args(["run", "--release", "--locked", "--manifest-path", "fuzz/Cargo.toml"])
-        // With a target, Cargo keeps the flags from build scripts and macros.
+        // With an explicit target, Cargo does not apply `RUSTFLAGS` to build scripts and macros.
         .args(["--target", "host-tuple", "--target-dir"])
         .arg(&folder)
         .env("RUSTFLAGS", COVERAGE)

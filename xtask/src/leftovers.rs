@@ -1,10 +1,8 @@
-//! Processes that outlive the step that started them: tests start worker processes, and a failing
-//! test may lose one.
+//! Finds and kills processes that outlive their step, such as a worker that a failing test did not stop.
 //!
-//! Every child carries a mark in its environment, which its own children inherit. What still runs
-//! with the mark after the step, and is a program of this workspace, is left over. Programs from
-//! elsewhere (a compiler cache that Cargo started) are nobody's mistake and stay. Only where
-//! `/proc` exists; elsewhere nothing is found.
+//! Each child gets a mark in its environment, which its descendants inherit. A marked process that still runs after the
+//! step is a leftover if its executable is in the target folder. Other programs, such as a compiler cache that Cargo
+//! started, are left running. On systems without `/proc`, no leftovers are found.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +18,7 @@ pub(crate) const GRACE: Duration = Duration::from_millis(300);
 /// The environment variable that carries the mark.
 const VARIABLE: &str = "RELAYBUS_XTASK_RUN";
 
-/// What tells the processes of one child from all others.
+/// A value of [`VARIABLE`] that identifies one child and its descendants.
 pub(crate) struct Mark(String);
 
 impl Mark {
@@ -44,7 +42,7 @@ impl Mark {
         command.env(VARIABLE, &self.0);
     }
 
-    /// Stops what is left over, and names it.
+    /// Kills the leftover processes, and returns their names and ids.
     pub(crate) fn stop_all(&self) -> Vec<String> {
         if self.find().is_empty() {
             return Vec::new();
@@ -52,7 +50,7 @@ impl Mark {
         std::thread::sleep(GRACE);
         let left = self.find();
         for (id, _) in &left {
-            // One that ended meanwhile makes `kill` fail, and is no concern any more.
+            // `kill` fails if the process has exited meanwhile, which is harmless.
             let _ = Command::new("kill")
                 .args(["-KILL", id])
                 .stderr(Stdio::null())

@@ -1,6 +1,6 @@
-//! The commands of the project, started as `cargo xtask <command>`; `USAGE` below lists them.
+//! The project's commands, run as `cargo xtask <command>`. `USAGE` lists them.
 //!
-//! People and build servers run the same command, so that what passes here passes there.
+//! Developers and CI run the same commands, so a change that passes locally also passes in CI.
 #![allow(
     clippy::disallowed_methods,
     reason = "a build tool measures real time and runs real threads and processes; nothing of it runs under virtual time"
@@ -32,8 +32,7 @@ mod workspace;
 
 use std::process::ExitCode;
 
-/// What a command answers: a note for the person who ran it (empty if there is nothing to say),
-/// or why it failed.
+/// A command's result: a message to print, which may be empty, or the reason for its failure.
 type Outcome = Result<String, Box<dyn std::error::Error>>;
 
 const USAGE: &str = "\
@@ -53,7 +52,7 @@ usage: cargo xtask <command>
   fuzz <seconds>              the decoders under libFuzzer
   new-user                    checks the README's program with the newest dependencies, and the code that a service generates
   licences                    licence and origin of every dependency
-  packages [--build]          what a registry would get: the archives of all published packages
+  packages [--build]          creates and inspects the archives of the published crates
   services up|down|status     the servers that tests talk to: all, or those whose names follow
   bench [arguments]           the benchmarks, in the release profile
   bench-page                  regenerate bench/README.md from the saved results in bench/results";

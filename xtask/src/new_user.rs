@@ -30,10 +30,6 @@ debug = false
 "#;
 
 /// Runs both checks.
-///
-/// # Errors
-///
-/// When one of them fails.
 pub(crate) fn run() -> Outcome {
     Ok(format!(
         "{}, and {}",
@@ -43,10 +39,6 @@ pub(crate) fn run() -> Outcome {
 }
 
 /// Runs `cargo check` on the README's Rust blocks as one program, with its TOML block as dependencies.
-///
-/// # Errors
-///
-/// When the README lacks one of the blocks, or the program has an error or a warning.
 fn check_readme() -> Outcome {
     let readme = fs::read_to_string(workspace::root().join("README.md"))?;
     let project = Folder::new("new-user")?;

@@ -1,7 +1,8 @@
-//! The packages as a registry gets them: each tells what it is, and has the files it needs.
+//! `cargo xtask packages`: checks that the archive of each published crate has its metadata and the files that it
+//! needs.
 //!
-//! The test command makes the archives and does not build them, which would compile every dependency
-//! anew. That nothing is missing is seen from the files that the sources include.
+//! Only `--build` compiles the archives, because that compiles every dependency again. Otherwise, missing files are
+//! found by searching the sources for `include_str!`.
 
 use std::error::Error;
 use std::fs;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use crate::test_command::finished;
 use crate::{Outcome, workspace};
 
-/// What people look for before they take a package.
+/// The manifest fields that every published crate must set.
 const FIELDS: [&str; 6] = [
     "description",
     "documentation",
@@ -22,19 +23,15 @@ const FIELDS: [&str; 6] = [
     "categories",
 ];
 
-/// Files that each package has.
+/// The files that every archive must contain.
 const TEXTS: [&str; 3] = ["README.md", "LICENSE-MIT", "LICENSE-APACHE"];
 
-/// Makes the archives of all packages that are published.
-///
-/// # Errors
-///
-/// When Cargo refuses one, or one lacks something or has too much.
+/// Creates and inspects the archives of all published crates.
 pub(crate) fn run() -> Outcome {
     package(&["--no-verify", "--quiet"])
 }
 
-/// The same, and builds each from its archive: what a release must pass.
+/// As [`run`], and also builds each crate from its archive. Run this before a release.
 pub(crate) fn build() -> Outcome {
     package(&["--all-features"])
 }
@@ -72,7 +69,7 @@ fn package(options: &[&str]) -> Outcome {
     Ok(format!("{} packages", published.len()))
 }
 
-/// The files that a package would have.
+/// The files that Cargo would put in a package's archive.
 fn files(package: &str) -> Result<Vec<String>, Box<dyn Error>> {
     let mut command = workspace::cargo();
     command.args(["package", "--list", "--allow-dirty", "--package", package]);
@@ -84,7 +81,7 @@ fn files(package: &str) -> Result<Vec<String>, Box<dyn Error>> {
     Ok(list.lines().map(|line| line.replace('\\', "/")).collect())
 }
 
-/// What is missing among the files of a package, and what should not be there.
+/// Returns a message for each missing or unneeded file of an archive.
 fn wrong_files(files: &[String], read: impl Fn(&str) -> String) -> impl Iterator<Item = String> {
     let is_there = |file: &str| files.iter().any(|there| there == file);
     let mut faults: Vec<String> = Vec::new();
@@ -137,13 +134,13 @@ mod tests {
     ];
 
     #[test]
-    fn a_package_has_what_it_needs() {
+    fn a_complete_archive_passes() {
         let source = "const A: &str = include_str!(\"../docs/a.md\");\n";
         assert_eq!(faults(&WHOLE, source), [""; 0]);
     }
 
     #[test]
-    fn what_is_missing_or_too_much_is_named() {
+    fn missing_and_unneeded_files_are_reported() {
         let source = "const A: &str = include_str!(\"../../README.md\");\n";
         let found = faults(&WHOLE, source);
         assert_eq!(

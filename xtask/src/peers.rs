@@ -1,6 +1,5 @@
-//! Building the queues that the benchmarks of the PostgreSQL store are compared with:
-//! `bench/peers`, each with its own manifest and lock file, built into a folder of the target
-//! folder. One that cannot be built is named, and the comparison goes on without it.
+//! Builds the peers: the job queues in `bench/peers` that the PostgreSQL benchmarks compare relaybus with. Each has its
+//! own manifest and lock file, and is built into `target/peers`. A peer that fails to build is reported and skipped.
 
 use std::error::Error;
 use std::fs;
@@ -19,32 +18,24 @@ pub(crate) const HEADLINE_CRATES: [&str; 2] = ["riverqueue", "obix"];
 /// The peers that run under sustained load.
 pub(crate) const SUSTAINED_CRATES: [&str; 2] = ["riverqueue", "awa"];
 
-/// Builds every peer; the folder that has one entry for each that was built.
-///
-/// # Errors
-///
-/// When the folder cannot be made.
+/// Builds every peer, and returns the folder that holds their programs.
 pub(crate) fn build() -> Result<PathBuf, Box<dyn Error>> {
     let folder = workspace::target().join("peers");
     fs::create_dir_all(&folder)?;
     report("river", river(&folder));
     report("graphile-worker", graphile_worker(&folder));
     for name in CRATES {
-        report(name, of_a_crate(&folder, name));
+        report(name, build_crate(&folder, name));
     }
     Ok(folder)
 }
 
 /// Builds the named peers in Rust, and returns the folder that holds their programs.
-///
-/// # Errors
-///
-/// When the folder cannot be created.
 pub(crate) fn build_crates(names: &[&str]) -> Result<PathBuf, Box<dyn Error>> {
     let folder: PathBuf = workspace::target().join("peers");
     fs::create_dir_all(&folder)?;
     for name in names {
-        report(name, of_a_crate(&folder, name));
+        report(name, build_crate(&folder, name));
     }
     Ok(folder)
 }
@@ -53,7 +44,7 @@ fn report(name: &str, built: Result<(), Box<dyn Error>>) {
     match built {
         Ok(()) => println!("peer {name}: built"),
         Err(error) => {
-            println!("peer {name}: cannot be built, the comparison goes on without it: {error}")
+            println!("peer {name}: cannot be built, the comparison continues without it: {error}")
         }
     }
 }
@@ -62,7 +53,7 @@ fn source(name: &str) -> PathBuf {
     workspace::root().join("bench/peers").join(name)
 }
 
-/// The program of Go's River.
+/// Builds the Go program that runs River.
 fn river(folder: &Path) -> Result<(), Box<dyn Error>> {
     run(Command::new("go")
         .args(["build", "-o"])
@@ -71,7 +62,7 @@ fn river(folder: &Path) -> Result<(), Box<dyn Error>> {
         .current_dir(source("river")))
 }
 
-/// A folder with the script and its packages.
+/// Copies Graphile Worker's script into `folder`, and installs its npm packages.
 fn graphile_worker(folder: &Path) -> Result<(), Box<dyn Error>> {
     let (from, to) = (source("graphile-worker"), folder.join("graphile-worker"));
     fs::create_dir_all(&to)?;
@@ -83,8 +74,8 @@ fn graphile_worker(folder: &Path) -> Result<(), Box<dyn Error>> {
         .current_dir(to))
 }
 
-/// The program of a crate.
-fn of_a_crate(folder: &Path, name: &str) -> Result<(), Box<dyn Error>> {
+/// Builds a peer that is written in Rust, and copies its executable into `folder`.
+fn build_crate(folder: &Path, name: &str) -> Result<(), Box<dyn Error>> {
     let target = folder.join("cargo");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     run(cargo
@@ -93,7 +84,7 @@ fn of_a_crate(folder: &Path, name: &str) -> Result<(), Box<dyn Error>> {
         .current_dir(source(name))
         // Otherwise the query macros in obix would connect to the database in `DATABASE_URL`.
         .env("SQLX_OFFLINE", "true")
-        // The variables that Cargo sets for this program are about another workspace.
+        // Cargo has set this variable for xtask, but the peer is in another workspace.
         .env_remove("CARGO_MANIFEST_DIR"))?;
     fs::copy(
         target.join("release").join(format!("bench-peer-{name}")),
@@ -114,7 +105,7 @@ fn run(command: &mut Command) -> Result<(), Box<dyn Error>> {
     Err(words
         .lines()
         .last()
-        .unwrap_or("it failed without a word")
+        .unwrap_or("it failed without an error message")
         .to_owned()
         .into())
 }

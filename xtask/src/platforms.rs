@@ -26,10 +26,6 @@ const TESTS: [&str; 2] = ["codec", "sqlite"];
 const LIMITS: &str = "ulimit -Sn 256 && ulimit -s 1024";
 
 /// Checks the working tree for the other systems, and runs a clone of `HEAD` under their conditions.
-///
-/// # Errors
-///
-/// When the toolchain cannot be downloaded, or a check or a test failed.
 pub(crate) fn run(tally: &mut Tally) -> Outcome {
     let libraries = TARGETS.map(|target| format!("rust-std-{target}"));
     let toolchain = tools::conda_with("rust", &libraries, MSRV)?;

@@ -357,10 +357,10 @@ const PARTS: &[Part] = &[
     },
 ];
 
-/// The full suite runs beside the previous release.
+/// The releases before the previous one, which the full suite already tests.
 const OLDER_RELEASES: [&str; 5] = ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
-/// The versions of conda-forge that the manual names as tested.
+/// The server versions that the manual lists as tested. They are downloaded from conda-forge.
 const NEWEST_MONGODB: &str = "8.3";
 const OLDEST_MONGODB: &str = "6.0";
 const NEWEST_POSTGRES: &str = "18";
@@ -601,7 +601,7 @@ fn in_large_fleets(tally: &mut Tally) -> Outcome {
     Ok(notes?.join("; "))
 }
 
-/// The tests that are smaller in the full suite.
+/// Runs the tests in [`FULL_SIZES`] with more data, seeds or time than in the full suite.
 fn at_full_size(tally: &mut Tally) -> Outcome {
     let suite = |(target, filter, variable, value): (&str, &str, &str, &str)| {
         Suite::only(target, filter).with(variable, value)

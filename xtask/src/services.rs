@@ -1,4 +1,4 @@
-//! `cargo xtask services`: servers that stay, for those who run single tests.
+//! `cargo xtask services`: manages servers that keep running in the background, for running single tests.
 
 use std::process::Command;
 
@@ -6,17 +6,13 @@ use relaybus_servers::{SERVICES, Service, variable};
 
 use crate::Outcome;
 
-/// Does one action for the services of these names, or for all.
-///
-/// # Errors
-///
-/// When the action or a name is unknown, or the action failed for a service (the others are done first).
+/// Applies an action to the named servers, or to all. A failure on one server does not skip the others.
 pub(crate) fn run(action: &str, names: &[&str]) -> Outcome {
     let act: fn(&Service) -> Outcome = match action {
         "up" => up,
         "down" => down,
         "status" => status,
-        // What `up` leaves running.
+        // Internal: the background process that `up` starts to keep a server running.
         "hold" => |service| Ok(service.hold().map(|()| String::new())?),
         other => {
             return Err(
@@ -51,7 +47,7 @@ pub(crate) fn run(action: &str, names: &[&str]) -> Outcome {
     }
 }
 
-/// Installs what the build with all features links to.
+/// Installs the system libraries that a build with all features needs.
 pub(crate) fn install_libraries() -> Outcome {
     relaybus_servers::kafka::install_curl_headers()?;
     relaybus_servers::postgres::install_client_library().map(|()| String::new())
@@ -86,7 +82,7 @@ fn status(service: &Service) -> Outcome {
         .unwrap_or_else(|| "not running".to_owned()))
 }
 
-/// Tells which servers the tests are going to use.
+/// Prints which servers are set by environment variables.
 pub(crate) fn announce() {
     for service in SERVICES {
         if let Some(note) = given(service) {
@@ -95,8 +91,8 @@ pub(crate) fn announce() {
     }
 }
 
-/// The note for a server that the environment names. The address is not shown: it may
-/// hold a password.
+/// The status message for a server that an environment variable sets. It omits the address, which may contain a
+/// password.
 fn given(service: &Service) -> Option<String> {
     variable(service.variable)
         .map(|_| format!("{} is set: tests use that server", service.variable))
@@ -107,7 +103,7 @@ mod tests {
     use super::{SERVICES, Service, run, up};
 
     #[test]
-    fn a_variable_wins_over_everything_and_is_not_shown() {
+    fn a_server_from_the_environment_is_used_without_printing_its_address() {
         let service = Service {
             variable: "PATH",
             ..SERVICES[0]
@@ -116,14 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_action_or_server_is_refused() {
+    fn an_unknown_action_or_server_is_rejected() {
         let said = |action, names| run(action, names).unwrap_err().to_string();
         assert!(said("restart", &[]).starts_with("unknown action `restart`"));
         assert!(said("up", &["redis"]).starts_with("unknown server `redis`"));
     }
 
     #[test]
-    fn the_compose_file_has_every_service_and_tells_its_variable() {
+    fn the_compose_file_lists_every_service_and_its_variable() {
         let compose = include_str!("../../compose.yaml");
         for Service { name, variable, .. } in SERVICES {
             assert!(compose.contains(&format!("\n  {name}:\n")), "{name}");

@@ -1,5 +1,4 @@
-//! Running the steps of a command one after the other: each is timed, none is skipped
-//! because another failed.
+//! Runs and times the steps of a command in order. A failed step does not stop the later ones.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +28,7 @@ struct Done {
 }
 
 impl Steps {
-    /// Runs one step. It may count tests into the tally it is given.
+    /// Runs one step. `work` adds the tests that it runs to the tally.
     pub(crate) fn step(&mut self, name: &'static str, work: impl FnOnce(&mut Tally) -> Outcome) {
         println!("\n==> {name}");
         let mut tally = Tally::default();
@@ -48,11 +47,7 @@ impl Steps {
         self.tally.add(tally);
     }
 
-    /// The table of all steps; the last line is `N passed, N failed`.
-    ///
-    /// # Errors
-    ///
-    /// When a step failed: the table itself was printed, the error names the steps.
+    /// Prints the table of all steps. Returns `N passed, N failed`, or an error if a step failed.
     pub(crate) fn finish(self) -> Outcome {
         println!("\n{}", self.table());
         let failing = self.failing();
@@ -117,10 +112,9 @@ impl Steps {
             .collect()
     }
 
-    /// A failing step that names no failing test counts as one failure, so that "0 failed" means
-    /// that all is well.
+    /// A step that failed without a failing test counts as one failure, so that "0 failed" always means success.
     fn counts(&self) -> String {
-        let wordless = self
+        let failed_without_tests = self
             .done
             .iter()
             .filter(|done| done.result.is_err() && done.failed_tests == 0)
@@ -128,7 +122,7 @@ impl Steps {
         format!(
             "{} passed, {} failed",
             self.tally.passed,
-            self.tally.failed + wordless
+            self.tally.failed + failed_without_tests
         )
     }
 }
@@ -158,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn all_well_ends_with_the_counts() {
+    fn a_successful_run_returns_the_test_counts() {
         let mut steps = Steps::default();
         steps.step("format", |_| Ok("clean".to_owned()));
         steps.step("tests", counting(4, 0));

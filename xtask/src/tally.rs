@@ -1,4 +1,4 @@
-//! Counting tests from what the test harness prints: one `test result:` line for each test binary.
+//! Counts tests in the test harness's output, which has one `test result:` line for each test binary.
 
 /// How many lines of a panic's message are kept, and how many characters of each.
 const MESSAGE_LINES: usize = 3;
@@ -11,7 +11,7 @@ pub(crate) struct Tally {
     pub(crate) passed: usize,
     /// Tests that failed.
     pub(crate) failed: usize,
-    /// Tests the harness left out; house rules allow none.
+    /// Ignored tests, which this project does not allow.
     pub(crate) ignored: usize,
     /// Names of the tests that failed, as the harness prints them.
     pub(crate) failing: Vec<String>,
@@ -65,7 +65,7 @@ impl Tally {
         }
     }
 
-    /// Adds what another child's output counted.
+    /// Adds the counts and failures of another tally.
     pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_harness_is_counted() {
+    fn lines_that_only_resemble_a_test_result_are_not_counted() {
         let tally = counted(
             "the test result: ok. 7 passed; 1 failed\n7 passed, 1 failed\ntest result: none\n",
         );
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn adding_keeps_every_count() {
+    fn adding_two_tallies_sums_every_count() {
         let mut sum = counted("test result: ok. 1 passed; 0 failed; 1 ignored; 0 measured\n");
         sum.add(counted(
             "test x ... FAILED\ntest result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured\n",

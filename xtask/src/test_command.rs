@@ -27,10 +27,6 @@ pub(crate) enum Extent {
 }
 
 /// Runs the steps and prints a summary.
-///
-/// # Errors
-///
-/// When a step failed.
 pub(crate) fn run(extent: Extent) -> Outcome {
     let mut steps = Steps::default();
     let has_checks = matches!(extent, Extent::Whole | Extent::Remaining);
@@ -86,7 +82,7 @@ pub(crate) fn of_everything(verb: &str) -> Command {
     command
 }
 
-/// The expected compiler messages of the UI tests are those of one version.
+/// Checks that `rustc` is the pinned version, because the UI tests expect that version's messages.
 fn toolchain() -> Outcome {
     let file = fs::read_to_string(workspace::root().join("rust-toolchain.toml"))?;
     let wanted = channel(&file).ok_or("rust-toolchain.toml names no channel")?;
@@ -133,7 +129,7 @@ pub(crate) fn succeeded(command: &mut Command) -> Outcome {
     finished(command).map(|_| String::new())
 }
 
-/// Runs a child that must succeed; answers its last line.
+/// Runs a command, and returns the last line of its stdout. Fails if the command fails.
 pub(crate) fn finished(command: &mut Command) -> Outcome {
     let ended = child::run(command)?;
     if ended.status.success() {

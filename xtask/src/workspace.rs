@@ -1,4 +1,4 @@
-//! Where the workspace is and what it holds, as Cargo itself tells it.
+//! Locates the workspace, and queries Cargo for its packages.
 
 use std::error::Error;
 use std::ffi::OsStr;
@@ -13,7 +13,7 @@ pub(crate) fn root() -> &'static Path {
     manifest.parent().unwrap_or(manifest)
 }
 
-/// The folder Cargo builds into: this program lies two levels below it.
+/// Cargo's target folder, which is two levels above this executable.
 pub(crate) fn target() -> PathBuf {
     let built = std::env::current_exe().ok();
     let folder = built
@@ -32,8 +32,8 @@ pub(crate) fn cargo() -> Command {
 pub(crate) fn cargo_at(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root());
-    // `cargo run` has described this package in them. Build scripts that watch them would run again
-    // with each change between this program and plain Cargo.
+    // `cargo run` has set these variables for xtask. If they were inherited, build scripts that watch them would run
+    // again at each switch between xtask and plain Cargo.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -43,11 +43,7 @@ pub(crate) fn cargo_at(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// What `cargo metadata` prints.
-///
-/// # Errors
-///
-/// When Cargo fails or prints something else than JSON.
+/// The parsed output of `cargo metadata`.
 pub(crate) fn metadata(arguments: &[&str]) -> Result<Value, Box<dyn Error>> {
     let output = cargo()
         .args(["metadata", "--format-version", "1"])
@@ -63,7 +59,7 @@ pub(crate) fn metadata(arguments: &[&str]) -> Result<Value, Box<dyn Error>> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// The path that `relative` means in the file `path`, both with `/`.
+/// Resolves `relative` against the folder of the file `path`. Both use `/` as the separator.
 pub(crate) fn beside(path: &str, relative: &str) -> String {
     let mut parts: Vec<&str> = path.split('/').collect();
     parts.pop();

@@ -1,4 +1,4 @@
-//! One finding: where, which rule, what to do.
+//! A violation of a rule, with its location and how to fix it.
 
 use std::fmt;
 

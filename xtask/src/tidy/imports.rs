@@ -1,16 +1,16 @@
-//! Circles of imports: files of a crate that need each other cannot be read, or changed, one by one.
+//! Finds import cycles. Files that depend on each other cannot be understood or changed separately.
 //!
-//! Each path that is imported, or written out from `crate` or `super` on, is followed through
-//! re-exports to the file that defines the name. Inline tests are left out.
+//! Each imported path, and each path that starts with `crate` or `super`, is followed through re-exports to the file
+//! that defines the name. Inline tests are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::source::{Source, is_word};
 
-/// A path of names: of a module, or of something in one.
+/// The segments of the path of a module or an item.
 type Path = Vec<String>;
 
-/// What a file defines, passes on and needs.
+/// The names that a file defines, re-exports and imports.
 #[derive(Default)]
 struct Module {
     names: BTreeSet<String>,
@@ -19,9 +19,9 @@ struct Module {
     needs: Vec<Path>,
 }
 
-/// The files of the largest circle of a crate whose sources lie in `folder`, such as
-/// `relaybus/src/`: one when there is no circle.
-pub(crate) fn largest_circle(folder: &str, sources: &[Source]) -> Vec<String> {
+/// The files in the largest import cycle under `folder`, such as `relaybus/src/`. Returns a single file if there is no
+/// cycle.
+pub(crate) fn largest_cycle(folder: &str, sources: &[Source]) -> Vec<String> {
     let modules = modules(folder, sources);
     let needed: BTreeMap<&Path, BTreeSet<&Path>> = modules
         .iter()
@@ -30,7 +30,7 @@ pub(crate) fn largest_circle(folder: &str, sources: &[Source]) -> Vec<String> {
                 .needs
                 .iter()
                 .filter_map(|need| file_of(need, &modules, &mut Vec::new()));
-            // The root only lists what there is.
+            // Ignores the crate root, which only declares modules and re-exports names.
             (
                 path,
                 files
@@ -43,13 +43,13 @@ pub(crate) fn largest_circle(folder: &str, sources: &[Source]) -> Vec<String> {
         .keys()
         .map(|path| (path, reach(path, &needed)))
         .collect();
-    let circles = reached.iter().map(|(path, others)| {
+    let cycles = reached.iter().map(|(path, others)| {
         let mutual = others
             .iter()
             .filter(|other| reached[**other].contains(*path));
         mutual.map(|file| file.join("/")).collect::<Vec<_>>()
     });
-    circles.max_by_key(Vec::len).unwrap_or_default()
+    cycles.max_by_key(Vec::len).unwrap_or_default()
 }
 
 /// The names that a file re-exports with `pub use`, except those marked `#[doc(hidden)]`.
@@ -74,7 +74,7 @@ pub(crate) fn exported_names(source: &Source) -> BTreeSet<String> {
         .collect()
 }
 
-/// Everything that a file needs, through others too, and the file itself.
+/// A file and all its direct and transitive dependencies.
 fn reach<'m>(
     from: &'m Path,
     needed: &BTreeMap<&'m Path, BTreeSet<&'m Path>>,
@@ -130,7 +130,7 @@ fn module(path: &Path, source: &Source, files: &BTreeMap<Path, &Source>) -> Modu
             }
             "crate" | "super" if next == "::" => {
                 let written = tokens[at..].chunks(2).take_while(|pair| is_name(pair[0]));
-                // The last name of a path has no `::` behind it.
+                // Adds one for the last segment, which no `::` follows.
                 let length = written
                     .clone()
                     .take_while(|pair| pair.get(1) == Some(&"::"))
@@ -174,7 +174,7 @@ fn code(source: &Source) -> String {
         .collect()
 }
 
-/// Names, `::`, and every other character by itself.
+/// Splits code into identifiers, `::` and single punctuation characters.
 fn tokens(code: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut rest = code.trim_start();
@@ -198,7 +198,7 @@ fn is_name(token: &str) -> bool {
     token.chars().next().is_some_and(is_word)
 }
 
-/// What a `use` brings, from behind that word to the `;`: each name with its path.
+/// Parses the tokens between `use` and `;`, and returns each imported name with its path.
 fn imports(tokens: &[&str]) -> Vec<(String, Path)> {
     let (mut found, mut outer, mut path) = (Vec::new(), Vec::new(), Path::new());
     let mut alias = None;
@@ -214,7 +214,7 @@ fn imports(tokens: &[&str]) -> Vec<(String, Path)> {
             "::" => {}
             "{" => outer.push(path.clone()),
             "," | "}" | ";" => {
-                // Behind a closed group nothing new has begun.
+                // After a closing brace or a trailing comma, there is no new path to record.
                 if outer.last() != Some(&path) {
                     end(&mut path, &mut alias);
                 }
@@ -233,7 +233,7 @@ fn imports(tokens: &[&str]) -> Vec<(String, Path)> {
     found
 }
 
-/// A path as seen from the root of the crate; none when it leads out of it.
+/// Resolves a path from the crate root. Returns `None` for a path into another crate.
 fn absolute(module: &Path, path: &Path, files: &BTreeMap<Path, &Source>) -> Option<Path> {
     let ups = path.iter().take_while(|part| *part == "super").count();
     let (base, rest) = match path.first()?.as_str() {
@@ -248,7 +248,7 @@ fn absolute(module: &Path, path: &Path, files: &BTreeMap<Path, &Source>) -> Opti
     Some([base, rest].concat())
 }
 
-/// The file that defines what a path names, through re-exports.
+/// Follows re-exports to the file that defines the item at `path`.
 fn file_of<'m>(
     path: &Path,
     modules: &'m BTreeMap<Path, Module>,
@@ -282,16 +282,16 @@ fn file_of<'m>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Source, exported_names, largest_circle};
+    use super::{Source, exported_names, largest_cycle};
 
-    fn circle(files: &[(&str, &str)]) -> Vec<String> {
+    fn cycle(files: &[(&str, &str)]) -> Vec<String> {
         let parse = |(path, text): &(&str, &str)| Source::parse(&format!("a/src/{path}"), text);
         let sources: Vec<Source> = files.iter().map(parse).collect();
-        largest_circle("a/src/", &sources)
+        largest_cycle("a/src/", &sources)
     }
 
     #[test]
-    fn files_that_need_each_other_are_a_circle() {
+    fn files_that_import_each_other_form_a_cycle() {
         let files = [
             ("lib.rs", "mod bus;\nmod store;\nmod clock;\n"),
             (
@@ -304,8 +304,8 @@ mod tests {
             ),
             ("clock.rs", "pub fn now() {}\n"),
         ];
-        assert_eq!(circle(&files), ["bus", "store"]);
-        assert_eq!(circle(&files[..2]).len(), 1);
+        assert_eq!(cycle(&files), ["bus", "store"]);
+        assert_eq!(cycle(&files[..2]).len(), 1);
     }
 
     #[test]
@@ -319,11 +319,11 @@ mod tests {
             ),
             ("dispatch.rs", "use crate::Bus;\npub fn run(_: Bus) {}\n"),
         ];
-        assert_eq!(circle(&files), ["bus/face", "dispatch"]);
+        assert_eq!(cycle(&files), ["bus/face", "dispatch"]);
     }
 
     #[test]
-    fn tests_and_other_crates_do_not_count() {
+    fn imports_in_tests_and_from_other_crates_form_no_cycle() {
         let files = [
             ("a.rs", "use crate::b::B;\nuse std::b::C;\npub struct A;\n"),
             (
@@ -332,7 +332,7 @@ mod tests {
             ),
             ("a/tests.rs", "use crate::b::B;\n"),
         ];
-        assert_eq!(circle(&files).len(), 1);
+        assert_eq!(cycle(&files).len(), 1);
     }
 
     #[test]
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn exported_names_are_those_that_everybody_can_use() {
+    fn only_public_re_exports_count_as_exported_names() {
         let text = "pub use a::{B, c::{self, D as E}, f};\npub(crate) use g::H;\nuse i::J;\npub use k::L;\n";
         let names = exported_names(&Source::parse("lib.rs", text));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Rules for manifests and for the versions that texts state.
+//! Checks that packages inherit the workspace's lints, and that Markdown files state the correct MSRV.
 
 use super::finding::Finding;
 
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn every_package_takes_the_lints_of_the_workspace() {
+    fn every_package_must_inherit_the_lints_of_the_workspace() {
         assert!(
             rules(
                 "a/Cargo.toml",
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_state_the_msrv_of_the_manifest() {
+    fn markdown_files_must_state_the_msrv_of_the_manifest() {
         assert_eq!(
             msrv("[workspace.package]\n# MSRV\nrust-version = \"1.94\"\n"),
             Some("1.94")

@@ -1,4 +1,4 @@
-//! `cargo xtask tidy`: house style, measured over the files of the repository.
+//! `cargo xtask tidy`: checks the repository's files against the conventions in `CONTRIBUTING.md`.
 //!
 //! Every finding fails the command. Rust files are first split into code and comments (`source`),
 //! so that a rule never matches a word in a string.
@@ -22,15 +22,15 @@ use crate::{Outcome, workspace};
 use finding::Finding;
 use source::Source;
 
-/// Folders that hold nothing written by hand: builds, new outputs of UI tests, data of examples.
+/// Folders of generated files: builds, new output of the UI tests, and the examples' data.
 const SKIPPED: [&str; 4] = [".git", "target", "wip", "data"];
 
-/// Endings of the files that people write.
-const ENDINGS: [&str; 11] = [
+/// The extensions of the files to check.
+const EXTENSIONS: [&str; 11] = [
     "rs", "txt", "toml", "md", "yaml", "yml", "sql", "sh", "stderr", "stdout", "json",
 ];
 
-/// Files without a telling ending.
+/// Further files to check, which have none of those extensions.
 const NAMES: [&str; 5] = [
     ".ci/run",
     ".gitignore",
@@ -45,11 +45,7 @@ struct File {
     text: String,
 }
 
-/// Measures the repository and prints what it found.
-///
-/// # Errors
-///
-/// When a file cannot be read, or breaks a rule.
+/// Checks the repository and prints the findings.
 pub(crate) fn run() -> Outcome {
     let files = read(workspace::root())?;
     let sources: Vec<Source> = files
@@ -140,7 +136,7 @@ fn is_text(path: &str) -> bool {
     NAMES.contains(&path)
         || path
             .rsplit_once('.')
-            .is_some_and(|(_, ending)| ENDINGS.contains(&ending))
+            .is_some_and(|(_, ending)| EXTENSIONS.contains(&ending))
 }
 
 #[cfg(test)]
@@ -155,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_told_by_name() {
+    fn text_files_are_recognized_by_name_or_extension() {
         for path in [
             "relaybus/src/lib.rs",
             "Cargo.toml",
@@ -195,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn every_group_of_rules_is_asked() {
+    fn every_group_of_rules_is_applied() {
         let file = |path: &str, text: &str| File {
             path: path.to_owned(),
             text: text.to_owned(),

@@ -1,4 +1,4 @@
-//! Rules for texts in Markdown: readers can paste what they see, and links lead somewhere.
+//! Rules for Markdown files: examples have no hidden lines, and links have existing targets.
 
 use super::File;
 use super::finding::Finding;
@@ -7,7 +7,7 @@ use crate::workspace::beside;
 /// The definitions of the manual's link labels for rustdoc.
 const LABELS: &str = "relaybus/src/docs_labels.txt";
 
-/// Checks one text. `exists` tells whether a path from the root of the repository is there.
+/// Checks one file. `exists` returns whether a path, relative to the repository's root, exists.
 pub(crate) fn check(
     path: &str,
     text: &str,
@@ -32,7 +32,7 @@ pub(crate) fn check(
     }
 }
 
-/// Each page of `docs` is shown by the crate's documentation, and its examples are compiled.
+/// Checks that each page in `docs` is included in rustdoc, and in the tests that compile its examples.
 pub(crate) fn check_included(files: &[File], findings: &mut Vec<Finding>) {
     let lists = ["relaybus/src/docs.rs", "tests/src/pages.rs"];
     let lists = files
@@ -51,7 +51,8 @@ pub(crate) fn check_included(files: &[File], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Each link to a section names a heading, and each label of the manual works on a git host and in rustdoc.
+/// Checks that each link to a section names a heading, and that the manual's link labels work on a git host and in
+/// rustdoc.
 pub(crate) fn check_sections(files: &[File], findings: &mut Vec<Finding>) {
     let find = |path: &str| files.iter().find(|file| file.path == path);
     let labels: &str = find(LABELS).map_or("", |file| file.text.as_str());
@@ -112,7 +113,7 @@ fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     lines(text).filter_map(|(index, line, block)| block.is_none().then_some((index, line)))
 }
 
-/// Each line with its index and, inside a code block, the language of that.
+/// Each line with its index and, inside a code block, the block's language.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Option<&str>)> {
     let mut block = None;
     text.lines().enumerate().map(move |(index, line)| {
@@ -172,13 +173,13 @@ mod tests {
     }
 
     #[test]
-    fn examples_have_no_lines_that_only_some_readers_see() {
+    fn hidden_lines_in_rust_examples_are_rejected() {
         let text = "# Title\n```rust,no_run\n# use a;\n#[b]\n#\n```\n```sh\n# a comment\n```\n";
         assert_eq!(rules(text), [("hidden-line", 3), ("hidden-line", 5)]);
     }
 
     #[test]
-    fn links_lead_to_files() {
+    fn links_to_missing_files_are_rejected() {
         let text = "[a](../a.md#part) [b](b.md) [c](../../LICENSE)\n[d]: ../a.md\n[e](https://example.org)\n";
         assert!(rules(text).is_empty());
         assert_eq!(
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn anchors_name_headings() {
+    fn links_to_missing_headings_are_rejected() {
         assert!(section_rules("# Own\n[a](#own) [b](../a-b.md#whats-run_once)\n").is_empty());
         for text in ["[a](#one)", "[a](../a-b.md#two)", "[a](../a-b.md#code)"] {
             assert_eq!(section_rules(text), ["dead-anchor"], "{text}");
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_nobody_includes_is_found() {
+    fn a_page_missing_from_rustdoc_is_reported() {
         let file = |path: &str, text: &str| File {
             path: path.to_owned(),
             text: text.to_owned(),

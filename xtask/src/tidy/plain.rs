@@ -1,18 +1,17 @@
-//! Rules for every text file: nothing that is true on one machine only, no marks of
-//! unfinished work.
+//! Rules for every text file: no machine-specific paths or hosts, and no markers of unfinished work.
 
 use super::finding::Finding;
 use super::rust::is_ignored_fence;
 use super::source::{Source, words};
 
-/// Words that mark unfinished work: it is finished before it is merged, or it is an issue.
+/// Markers of unfinished work. Such work must be finished before merging, or filed as an issue.
 const MARKS: [&str; 3] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
     concat!("XX", "X"),
 ];
 
-/// Folders in which people and build machines keep their things.
+/// Home and build folders, whose paths differ between machines.
 const MACHINE_FOLDERS: [&str; 5] = [
     concat!("/ro", "ot/"),
     concat!("/ho", "me/"),
@@ -21,7 +20,7 @@ const MACHINE_FOLDERS: [&str; 5] = [
     concat!(":\\Us", "ers\\"),
 ];
 
-/// Names with which hosts of package registries and of private networks begin or end.
+/// Prefixes and suffixes of the host names of package registries and private networks.
 const HOST_STARTS: [&str; 7] = [
     "index.crates.",
     "static.crates.",
@@ -135,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_one_machine_fail() {
+    fn machine_specific_paths_are_rejected() {
         for path in [
             concat!("cd /ro", "ot/relaybus"),
             concat!("\"/ho", "me/ann/store.db\""),
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn registries_and_private_hosts_fail() {
+    fn registries_and_private_hosts_are_rejected() {
         for address in [
             concat!("sparse+https:", "//index.", "crates", ".io/"),
             concat!("https:", "//mirror-1.example.org/simple"),
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn examples_in_markdown_compile_too() {
+    fn an_ignored_example_in_markdown_is_rejected() {
         assert_eq!(rules("README.md", "```rust,ignore\n"), ["ignored-example"]);
         assert!(rules("README.md", "```rust\n").is_empty());
     }

@@ -9,19 +9,19 @@ pub(crate) fn check(source: &Source, findings: &mut Vec<Finding>) {
     doc_examples(source, findings);
 }
 
-/// The first line says what the file does.
+/// Checks that the file starts with a `//!` comment.
 fn module_doc(source: &Source, findings: &mut Vec<Finding>) {
     let first = source.lines.first().map_or("", |line| line.comment.trim());
     if first
         .strip_prefix("//!")
         .is_none_or(|text| text.trim().is_empty())
     {
-        let text = "the first line is no `//!` doc: say what the file does and where it stands in the flow";
+        let text = "the first line is not a `//!` comment: add one that says what the file does";
         findings.push(Finding::fail(&source.path, 0, "module-doc", text));
     }
 }
 
-/// Every doc example compiles.
+/// Rejects doc examples that are marked `ignore`, because they are never compiled.
 fn doc_examples(source: &Source, findings: &mut Vec<Finding>) {
     for (index, line) in source.lines.iter().enumerate() {
         if line.doc().is_some_and(is_ignored_fence) {
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_starts_with_its_doc() {
+    fn a_file_must_start_with_a_module_doc() {
         assert!(rules("a.rs", "//! Claims lanes.\nfn a() {}\n").is_empty());
         for text in [
             "",
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn examples_compile() {
+    fn ignored_doc_examples_are_rejected() {
         for line in [
             "```ignore",
             "```rust,ignore",

@@ -1,10 +1,9 @@
-//! The rule about sleeping: a test waits for a signal or owns the clock; real time makes it slow
-//! and lets it lie.
+//! Rejects sleeps in tests, because they make tests slow and unreliable. A test should wait for a signal or advance a
+//! fake clock.
 //!
-//! Suites about crashes may sleep, since they are about real processes and real time (files or
-//! folders under `tests/` with `crash` in the name), and so may code that runs under virtual time:
-//! the simulation, and the test kit, whose faults are delays. Elsewhere the line, or the one above
-//! it, says why: `// sleep: ..`.
+//! Crash tests, which have `crash` in their path under `tests/`, may sleep because they run real processes in real
+//! time. So may the simulation and the test kit, which run under virtual time. Any other sleep needs a `// sleep: ..`
+//! comment with its reason, on the same line or the line above.
 
 use super::finding::Finding;
 use super::source::{Line, Source, is_word, words};
@@ -31,7 +30,7 @@ pub(crate) fn check(source: &Source, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Whether all of the file is about testing.
+/// Whether the whole file is test code.
 fn is_test_file(path: &str) -> bool {
     path.split('/')
         .any(|part| part == "tests" || part == "tests.rs")
@@ -52,8 +51,8 @@ fn has_reason(line: &Line) -> bool {
         .is_some_and(|(_, reason)| !reason.trim().is_empty())
 }
 
-/// Whether the code calls a sleep that waits for real time. A method (`clock.sleep(..)`) belongs to
-/// a clock, and a path that does not end in `time` or `thread` to something else.
+/// Whether the code sleeps in real time. Methods such as `clock.sleep(..)` do not count, nor do functions of modules
+/// other than `time` and `thread`.
 fn sleeps(code: &str) -> bool {
     CALLS
         .iter()
@@ -88,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn real_sleeps_are_told_from_a_clocks() {
+    fn real_sleeps_are_distinguished_from_clock_methods() {
         for code in [
             "std::thread::sleep(d)",
             "tokio::time::sleep(d).await",
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_are_found_wherever_they_are() {
+    fn sleeps_are_found_in_inline_tests_and_in_test_files() {
         let text = "fn run() { thread::sleep(d) }\n#[cfg(test)]\nmod tests {\n    fn t() { thread::sleep(d) }\n}\n";
         assert_eq!(lines("relaybus/src/bus.rs", text), [4]);
         assert_eq!(lines("relaybus/src/bus/tests.rs", text), [1, 4]);
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_suites_and_reasons_excuse() {
+    fn a_sleep_is_allowed_in_crash_tests_or_with_a_reason() {
         let text = "thread::sleep(d);\n";
         assert_eq!(lines("tests/tests/order.rs", text), [1]);
         assert!(lines("tests/tests/crash_sqlite.rs", text).is_empty());

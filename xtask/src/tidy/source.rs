@@ -1,13 +1,13 @@
 //! A Rust file split into code and comments, line by line.
 //!
-//! In `code`, comments and the insides of strings and characters are blanks, so braces can be
-//! counted and words found without meeting prose; in `comment`, everything else is. Columns
-//! stay what they were.
+//! In `code`, comments and the contents of string and character literals are replaced by spaces, so that rules can
+//! count braces and search for words. In `comment`, everything except comments is replaced. Both keep the original
+//! columns.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// A Rust file, split.
+/// A Rust file whose lines are split into code and comments.
 pub(crate) struct Source {
     /// Its path from the root of the repository, with `/`.
     pub(crate) path: String,
@@ -41,7 +41,7 @@ impl Line {
 }
 
 impl Source {
-    /// Splits a file. Text that is no Rust is split somehow, without failing.
+    /// Splits a file. Invalid Rust gives an unspecified result, but no error.
     pub(crate) fn parse(path: &str, text: &str) -> Self {
         let mut splitter = Splitter {
             rest: text.chars().peekable(),
@@ -59,8 +59,7 @@ impl Source {
         }
     }
 
-    /// The line of the bracket that closes the first `{` at or after line `from`; none if a
-    /// `;` comes first.
+    /// The line of the brace that closes the first `{` at or after line `from`. Returns `None` if a `;` comes first.
     pub(crate) fn block_end(&self, from: usize) -> Option<usize> {
         let mut depth = 0_usize;
         let mut brackets = 0_usize;
@@ -100,7 +99,7 @@ impl Source {
 struct Splitter<'t> {
     rest: Peekable<Chars<'t>>,
     lines: Vec<Line>,
-    /// The character before, to tell a raw string from a name that ends in `r`.
+    /// The previous character, which distinguishes a raw string from a name that ends in `r`.
     previous: char,
 }
 
@@ -161,7 +160,7 @@ impl Splitter<'_> {
             if depth == 0 {
                 return;
             }
-            // Both characters are spent: `/*/` does not close what it opens.
+            // Neither character may start another delimiter, so `/*/` only opens a comment.
             last = ' ';
         }
     }
@@ -265,7 +264,7 @@ pub(crate) fn is_word(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-/// The places where `word` stands in `code` as a whole word.
+/// The byte offsets at which `word` occurs in `code` as a whole word.
 pub(crate) fn words<'c>(code: &'c str, word: &'c str) -> impl Iterator<Item = usize> + 'c {
     code.match_indices(word)
         .map(|(at, _)| at)
@@ -333,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_text_does_no_harm() {
+    fn invalid_rust_does_not_panic() {
         for text in ["", "\n", "\"", "'", "/*", "r#\"", "'\\", "*/ }", "é'é'\"é"] {
             Source::parse("a.rs", text);
         }
@@ -341,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_ends_at_its_own_bracket() {
+    fn a_block_ends_at_its_matching_brace() {
         let source = Source::parse(
             "a.rs",
             "fn a(x: [u8; 2])\n{\n  if b { \"}\" }\n}\nfn c();\nmod d {}\n",
@@ -361,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_whole() {
+    fn only_whole_words_match() {
         assert_eq!(
             words("fnord fn my_fn fn(", "fn").collect::<Vec<_>>(),
             [6, 15]
