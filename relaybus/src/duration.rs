@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_every_unit() {
+    fn every_duration_unit_is_parsed() {
         for (text, millis) in [
             ("0ms", 0),
             ("250ms", 250),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_everything_else() {
+    fn invalid_durations_are_rejected() {
         for text in [
             "",
             "5",

@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_of_decoding_tell_no_values() {
+    fn decoding_errors_omit_payload_values() {
         for (text, told) in [
             (
                 r#"invalid type: string "a, expected b", expected u32"#,
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn storable_text() {
+    fn json_with_nul_or_lone_surrogates_is_not_storable() {
         for good in [
             r#""a""#,
             r#""\u0041""#,

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_store_keeps_is_ascii_and_comes_back_as_it_was() {
+    fn stored_error_json_is_ascii_and_round_trips() {
         let info = ErrorInfo::of(&Error::non_retryable(
             "a \u{2192} b, \u{1f980} \"c\" \u{e9}",
         ));

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_text_and_order() {
+    fn stored_headers_keep_their_json_text_and_order() {
         let text = r#"{"z":"1", "a" : "\u0041"}"#;
         let headers = Headers::stored(text.to_owned());
         assert_eq!(headers.as_json(), text);
@@ -202,13 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn refuses_nul_and_empty_names() {
+    fn nul_and_empty_header_names_are_rejected() {
         assert!(Headers::new([("", "x")]).is_err());
         assert!(Headers::new([("a", "x\0")]).is_err());
     }
 
     #[test]
-    fn foreign_text_has_no_headers() {
+    fn stored_json_that_is_not_an_object_yields_no_headers() {
         assert_eq!(Headers::stored("[1]".to_owned()).get("a"), None);
     }
 }

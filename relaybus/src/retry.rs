@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stays_within_its_bounds_at_any_attempt() {
+    fn the_retry_delay_stays_within_its_bounds_at_any_attempt() {
         let policy = RetryPolicy {
             attempts: None,
             initial_delay: Duration::from_millis(100),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_policies_that_make_no_sense() {
+    fn invalid_retry_policies_are_rejected() {
         let good = RetryPolicy::default();
         assert!(good.validate("retry").is_ok());
         let bad = [
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn overrides_keep_what_they_do_not_name() {
+    fn overrides_leave_unset_fields_unchanged() {
         let overrides = RetryOverrides {
             attempts: Some(Attempts::Unlimited),
             ..RetryOverrides::NONE

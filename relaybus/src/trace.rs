@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refuses_what_the_recommendation_forbids() {
+    fn a_traceparent_that_violates_the_w3c_format_is_rejected() {
         let good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         assert!(TraceContext::parse(good, None).is_some());
         assert!(
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_headers() {
+    fn the_trace_context_is_read_from_headers() {
         let headers = Headers::new([
             (
                 TRACEPARENT,

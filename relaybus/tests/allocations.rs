@@ -1,7 +1,7 @@
-//! Allocations of a delivery: its event slot and its handler's future, and nothing else, also where
-//! the log is on but nobody wants the spans of attempts.
+//! A delivery allocates only its decoded event and its handler's future, even when logging is
+//! enabled and attempt spans are filtered out.
 //!
-//! A test of its own binary, because it counts the allocations of the whole process.
+//! This test is a separate program, because it counts the allocations of the whole process.
 
 #![allow(
     clippy::unwrap_used,
@@ -34,10 +34,10 @@ async fn noop(event: Noop) {
     SEEN.fetch_add(event.number, Ordering::Relaxed);
 }
 
-/// The slot of the decoded event, the handler's future, and one for what generated code
-/// boxes around it.
+/// One allocation for the decoded event, and one for the handler's future.
 const PER_DELIVERY: f64 = 2.0;
-/// Share of the groups: vectors of a turn, timers, queues that grow.
+/// Each delivery's share of the allocations per batch: a dispatch cycle's vectors, timers and
+/// growing queues.
 const PER_GROUP: f64 = 0.1;
 
 fn allocations_of(deliveries: usize) -> usize {
@@ -59,7 +59,7 @@ fn allocations_of(deliveries: usize) -> usize {
     })
 }
 
-/// A log of warnings alone.
+/// A `tracing` subscriber that enables only warnings and errors.
 struct Warnings;
 
 impl Subscriber for Warnings {
@@ -78,7 +78,7 @@ impl Subscriber for Warnings {
     fn exit(&self, _: &Id) {}
 }
 
-/// What one delivery allocates.
+/// Returns the average number of allocations per delivery.
 fn allocations_each() -> f64 {
     let few = allocations_of(1_000);
     let many = allocations_of(11_000);

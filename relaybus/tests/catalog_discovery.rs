@@ -1,5 +1,5 @@
-//! A bus that discovers its handlers finds handlers of catalogs and module contracts too. A program
-//! of its own: it finds everything in it.
+//! `discover_handlers` also finds catalog handlers and module contracts. This test is a separate
+//! program, because discovery finds every linked handler.
 
 use relaybus::{
     Envelope, Event, HandlerContext, MemoryStore, RelayBus, bus::RelayBusBuilder, catalog,
@@ -65,8 +65,8 @@ fn builder() -> RelayBusBuilder<MemoryStore> {
 }
 
 #[tokio::test]
-async fn discovered_once_with_everything_checked() {
-    // Named as well, which registers nothing twice.
+async fn discovery_registers_each_handler_once_and_checks_every_contract() {
+    // Adding the module explicitly as well does not register its handlers twice.
     let bus = builder()
         .discover_handlers()
         .module::<shipping>()

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_in_a_row_are_charged_in_the_end() {
+    fn consecutive_store_faults_eventually_count_as_attempts() {
         let uncharged = Uncharged::default();
         for (fault, free) in [(StoreFault::Broken, 3), (StoreFault::Conflict, 10)] {
             for number in 1..=12 {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn one_fault_does_not_use_up_what_another_has_free() {
+    fn each_kind_of_store_fault_has_its_own_allowance_of_free_retries() {
         let uncharged = Uncharged::default();
         let wait = |fault| uncharged.wait(&lease(0), fault, Duration::ZERO).is_some();
         assert!((0..20).all(|_| wait(StoreFault::Unavailable)));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_store_knows_is_never_charged_and_waits_longer_each_time() {
+    fn an_unavailable_store_never_counts_as_an_attempt_and_backs_off() {
         let uncharged = Uncharged::default();
         let wait = || {
             uncharged
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_the_oldest_are_forgotten_and_the_others_charged() {
+    fn a_full_tracker_counts_new_faults_as_attempts_until_old_entries_expire() {
         let uncharged = Uncharged::default();
         let wait = |number, fault, now| uncharged.wait(&lease(number), fault, now);
         for number in 0..MAX_TRACKED {

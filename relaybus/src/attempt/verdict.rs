@@ -363,7 +363,8 @@ mod tests {
         Claimed::new(lease, Arc::new(event), attempts, at)
     }
 
-    /// The decisions about the same delivery, one after another, in a word each.
+    /// Judges consecutive attempts of one delivery, and returns a short description of each
+    /// decision.
     fn decisions(endings: impl IntoIterator<Item = (u32, Ending)>) -> Vec<String> {
         let (spec, uncharged, chance) = (handler(), Uncharged::default(), Chance::seeded(1));
         let judge = Judge {
@@ -407,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn each_ending_has_its_decision() {
+    fn each_attempt_outcome_leads_to_the_expected_decision() {
         let mismatch = Error::EventTypeMismatch {
             handler: HandlerId::from_static("h"),
             takes: Vec::new(),
@@ -444,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_database_breaks_is_charged_when_it_does_not_end() {
+    fn repeated_database_failures_eventually_count_as_attempts() {
         let endings = (0..5).map(|_| (0, Ending::Broken(away())));
         let back = "back 1, claims wait";
         assert_eq!(decisions(endings), [back, back, back, "retry 1", "retry 1"]);
@@ -457,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_that_crashes_used_up_leave_one_run_alone() {
+    fn one_last_attempt_remains_after_crashes_use_up_the_limit() {
         let mut spec = handler();
         for (attempts, standing) in [
             (2, Standing::Free),

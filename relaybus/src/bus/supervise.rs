@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_longest_and_begin_again_after_a_good_while() {
+    fn restart_delays_double_up_to_the_maximum_and_reset_after_a_long_healthy_run() {
         let mut waits = Waits(FIRST_WAIT);
         let short = Duration::from_millis(5);
         let seconds: Vec<u64> = (0..8).map(|_| waits.next(short).as_secs()).collect();

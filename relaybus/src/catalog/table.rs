@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn types_of_one_hash_are_told_apart() {
+    fn event_types_with_the_same_hash_are_distinguished() {
         let mut table = TypeTable::<{ slots(3) }>::EMPTY;
         for (number, name) in ["a", "b", "a", "c"].into_iter().enumerate() {
             table.insert(event(name, 7), number);

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_left_out() {
+    fn text_beyond_the_capacity_is_dropped() {
         const TEXT: Text<8> = Text::new().with("größe").with("x").with("y");
         assert_eq!((TEXT.as_str(), TEXT.len()), ("größex", 8));
     }

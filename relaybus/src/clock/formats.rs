@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_write_is_read() {
+    fn rfc_3339_variants_are_parsed() {
         for (text, same) in [
             ("2026-05-01T10:20:00Z", "2026-05-01T10:20:00.000Z"),
             ("2026-05-01T10:20:30.52Z", "2026-05-01T10:20:30.520Z"),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_point_in_time_is_refused() {
+    fn invalid_timestamps_are_rejected() {
         for text in [
             "",
             "2026-05-01",
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_has_one_date() {
+    fn day_numbers_round_trip_through_dates() {
         for days in (-719_528..2_932_897).step_by(13) {
             let (year, month, day) = date_of(days);
             assert_eq!(days_to(year, month, day), days);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn years_that_cannot_be_written_are_not() {
+    fn out_of_range_times_are_neither_formatted_nor_parsed() {
         assert_eq!(write(Timestamp::MAX), None);
         assert_eq!(write(Timestamp::from_micros(i64::MIN)), None);
         assert_eq!(read_count("9223372036854775807", 1_000), None);

@@ -310,9 +310,10 @@ mod tests {
     use super::{Begin, Duration};
 
     #[test]
-    fn sleep_is_counted_once_and_jitter_is_not() {
+    fn system_suspend_time_is_counted_once_and_clock_jitter_is_ignored() {
         let begin = Begin::now();
-        // Milliseconds of uptime, of `Instant`, and of sleep.
+        // Each row has the uptime, the elapsed `Instant` time and the expected suspend time, in
+        // milliseconds.
         for readings in [
             [5_020, 5_000, 0],
             [606_000, 6_000, 600_000],

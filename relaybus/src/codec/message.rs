@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_is_no_text_is_still_a_key() {
+    fn a_binary_record_key_is_encoded_as_base64() {
         let key = |bytes: &'static [u8]| {
             let key = Message::kafka("t").with_key(bytes).record_key().unwrap();
             key.map(|key| key.to_string())

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_longest_until_it_works_again() {
+    fn the_backoff_doubles_up_to_the_maximum_and_resets_after_a_success() {
         let (mut backoff, longest) = (Backoff::default(), Duration::from_millis(300));
         let mut now = Duration::ZERO;
         let mut fails = |backoff: &mut Backoff| {

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_smaller_number_is_refilled_after_ten_milliseconds() {
+    fn a_few_free_slots_are_refilled_after_ten_milliseconds() {
         let schedule = after_claim(Left::More);
         assert_eq!(schedule.next(ms(109), 1), Next::WaitUntil(ms(110)));
         assert_eq!(schedule.next(ms(110), 1), Next::Claim);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fast_store_is_asked_soon_and_a_slow_one_after_five_milliseconds() {
+    fn the_gap_between_claims_grows_with_store_latency_up_to_five_milliseconds() {
         for (took, asked_at) in [(0, 101), (1, 103), (2, 105), (60, 105)] {
             let mut schedule = after_claim(Left::Nothing);
             schedule.answered(ms(100), ms(100 + took));
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn completions_take_a_claim_along_when_it_was_woken() {
+    fn a_claim_is_sent_with_completions_only_after_a_wake_up() {
         let mut schedule = after_claim(Left::Nothing);
         assert!(!schedule.claims_along(ms(101), 10), "nobody woke it");
         schedule.wake();
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn wake_ups_close_to_each_other_let_completions_wait() {
+    fn another_wake_up_is_expected_only_while_wake_ups_are_frequent() {
         let mut schedule = after_claim(Left::Nothing);
         schedule.woken(ms(100));
         schedule.woken(ms(100));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn settled_deliveries_trigger_only_when_more_may_be_due() {
+    fn settled_deliveries_trigger_a_claim_only_when_more_may_be_due() {
         let mut schedule = after_claim(Left::Nothing);
         assert_eq!(schedule.next(ms(120), 10), Next::WaitUntil(ms(1100)));
         schedule.made_room();
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_store_is_left_alone_for_a_while() {
+    fn claims_pause_after_a_store_failure() {
         let mut schedule = after_claim(Left::More);
         schedule.hold(ms(600));
         assert_eq!(schedule.next(ms(500), 10), Next::WaitUntil(ms(600)));

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_due_after_its_window_or_when_it_is_full() {
+    fn a_completion_batch_is_due_after_its_window_or_when_it_is_full() {
         let waiting = with(DispatcherOptions::default());
         assert!(
             !waiting.is_due(ms(11)) && waiting.is_due(ms(12)),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_writes_a_group_and_the_rest_waits_anew() {
+    fn a_cycle_writes_one_completion_batch_and_restarts_the_window_for_the_rest() {
         let mut completions = with(DispatcherOptions::default().completion_batch(3));
         assert_eq!(completions.ending_runs().collect::<Vec<_>>(), [0, 2]);
         completions.in_doubt(3);

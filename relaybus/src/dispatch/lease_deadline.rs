@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_leaves_a_second_unless_a_later_renewal_is_answered() {
+    fn an_alarm_cuts_the_lease_to_one_second_unless_a_later_renewal_succeeds() {
         let (mut lease_deadline, alarm) = renewed();
         alarm.ring();
         assert!(lease_deadline.is_told_something());
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_that_is_taken_back_in_time_changes_nothing() {
+    fn an_alarm_that_is_cleared_in_time_leaves_the_lease_unchanged() {
         let (mut lease_deadline, alarm) = renewed();
         alarm.ring();
         lease_deadline.heed_alarm(secs(12));

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bus_whose_store_is_away_holds_the_others_up_for_its_time_and_no_longer() {
+    fn poison_isolation_blocks_other_dispatchers_only_until_its_deadline() {
         let process_dispatchers = ProcessDispatchers::default();
         let (mut poison, mut other) = (
             PoisonIsolation::new(
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_stop_is_followed_by_as_long_a_time_without_another() {
+    fn a_long_isolation_is_followed_by_an_equally_long_time_without_isolation() {
         let (process_dispatchers, secs) = (ProcessDispatchers::default(), Duration::from_secs);
         let mut poison = PoisonIsolation::new(process_dispatchers.join(Wake::default()), secs(30));
         for (began, ended, rest) in [(10, 12, None), (20, 45, Some(25))] {

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_waits_for_the_others_and_keeps_them_from_claiming() {
+    fn an_isolating_dispatcher_waits_for_the_others_and_blocks_their_claims() {
         let process_dispatchers = ProcessDispatchers::default();
         let (wake, woken) = (Wake::default(), Wake::default());
         let (mut one, mut other) = (
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dispatcher_that_is_gone_keeps_nobody_waiting() {
+    fn a_dropped_dispatcher_does_not_block_the_others() {
         let process_dispatchers = ProcessDispatchers::default();
         let (mut one, mut other) = (
             process_dispatchers.join(Wake::default()),

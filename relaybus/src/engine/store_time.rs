@@ -111,16 +111,16 @@ mod tests {
     }
 
     #[test]
-    fn it_is_never_behind_the_stores_clock() {
+    fn the_estimate_is_never_behind_the_stores_clock() {
         let time = StoreTime::default();
         assert!(!time.is_known() && !time.learn(ms(100), at(5_000), ms(104)));
-        // It was read somewhere in these 4 ms: the clock may show up to 5,004 when
-        // the answer comes.
+        // The store read its clock at some point in these 4 ms, so the clock may show up to 5,004
+        // when the response arrives.
         assert_eq!(time.now(ms(104)), at(5_004));
     }
 
     #[test]
-    fn bounds_are_drawn_together_and_take_nothing_back() {
+    fn a_better_sample_tightens_the_estimate_without_moving_it_backwards() {
         let time = StoreTime::default();
         time.learn(ms(100), at(5_000), ms(110));
         assert_eq!(time.now(ms(110)), at(5_010));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_set_is_followed_at_once() {
+    fn a_jump_of_the_stores_clock_is_followed_immediately() {
         for step in [-3_600_000, -20, 20, 3_600_000] {
             let time = StoreTime::default();
             time.learn(ms(100), at(5_000), ms(101));
@@ -146,10 +146,10 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_run_apart_are_not_taken_for_set() {
+    fn clock_drift_is_not_mistaken_for_a_jump() {
         let time = StoreTime::default();
         time.learn(ms(0), at(5_000), ms(0));
-        // 100 parts in a million, over ten minutes between two answers.
+        // A drift of 100 ppm over the ten minutes between two responses.
         assert!(!time.learn(ms(600_000), at(605_060), ms(600_000)));
     }
 }

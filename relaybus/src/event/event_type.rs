@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grammar() {
+    fn event_types_are_validated_for_characters_and_length() {
         for good in ["a", "order.placed.v1", "A/b:c_d-e.9", &"x".repeat(255)] {
             assert!(EventType::new(good).is_ok(), "{good}");
         }

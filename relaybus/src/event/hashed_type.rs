@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_fnv1a() {
+    fn hashes_match_the_fnv1a_test_vectors() {
         assert_eq!(fnv1a(""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(fnv1a("a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(fnv1a("foobar"), 0x8594_4171_f739_67e8);

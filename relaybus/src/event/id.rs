@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refuses_what_cannot_be_stored() {
+    fn ids_that_are_empty_too_long_or_contain_nul_are_rejected() {
         assert!(EventId::new("").is_err());
         assert!(EventId::new("a\0b").is_err());
         assert!(EventId::new("x".repeat(1025)).is_err());

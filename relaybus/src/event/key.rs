@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn takes_strings_integers_uuids_and_options() {
+    fn keys_convert_from_strings_integers_uuids_and_options() {
         let text = |value: &dyn KeyValue| value.key_text().map(Cow::into_owned);
         assert_eq!(text(&"a"), Some("a".to_owned()));
         assert_eq!(text(&-5_i64), Some("-5".to_owned()));

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_rise_even_when_the_clock_goes_back() {
+    fn ids_increase_even_when_the_clock_goes_back() {
         let ids = EventIds::default();
         let chance = Chance::seeded(7);
         let mut last = String::new();

@@ -108,7 +108,7 @@ mod tests {
     const OTHER: EventType = EventType::from_static("paid");
 
     #[test]
-    fn an_earlier_name_stands_for_the_present_one_unless_it_is_one_itself() {
+    fn a_former_name_maps_to_the_current_name_unless_it_is_registered_itself() {
         const FORMERLY: &[EventType] = &[V1];
         let mut types = TakenTypes::one(TakenType::new(V2, FORMERLY));
         assert!(types.has(&V1) && types.has(&V2) && !types.has(&OTHER));

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_found_wherever_they_are() {
+    fn non_finite_floats_are_found_at_any_depth() {
         for good in [
             Shape::Unit,
             Shape::One(1.0),

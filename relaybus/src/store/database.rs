@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_database_is_around_what_runs_inside_its_transaction_and_around_nothing_else() {
+    async fn only_code_inside_a_transaction_sees_its_database_as_enclosing() {
         let (one, two) = (Database::new("one"), Database::new("two"));
         assert!(!one.is_around());
         let within = inside(Some(&one), async {

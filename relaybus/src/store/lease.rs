@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lanes_are_spread() {
+    fn keys_are_spread_over_the_lanes() {
         let mut count = [0_u32; LANES];
         for i in 0..25_600 {
             count[usize::from(lane_of(&format!("order-{i}")))] += 1;
@@ -343,8 +343,8 @@ mod tests {
     }
 
     #[test]
-    fn lanes_never_change() {
-        // Stored by SQL stores: a change of the hash would move every key.
+    fn the_lane_of_a_key_is_stable_across_releases() {
+        // The SQL stores persist lanes, so changing the hash would move every key to another lane.
         assert_eq!(
             [lane_of(""), lane_of("a"), lane_of("order-1")],
             LANES_OF_SAMPLES

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_to_leave_closes() {
+    fn only_the_last_user_of_a_shared_store_closes_it() {
         let share = Share::default();
         let [one, other, dropped] = [(); 3].map(|()| Sharer::join(Some(&share)));
         drop(dropped);

@@ -90,7 +90,7 @@ async fn drain(handler: impl FnOnce(&Arc<Record>) -> Handler) -> (usize, usize) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_depth_follows_the_duration_and_every_limit_holds() {
+async fn the_claim_size_adapts_to_handler_duration_and_respects_every_limit() {
     let (fast, running) = drain(|record| worker(record, |_| Some(ms(1)))).await;
     assert!((90..=200).contains(&fast) && running == SLOTS, "{fast}");
     let (medium, _) = drain(|record| worker(record, |_| Some(ms(12)))).await;

@@ -1,4 +1,4 @@
-//! A store that rings the alarm of a session: others may take its process for dead.
+//! Lease alarms, with which a store warns a session that other workers may consider it dead.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 
 use crate::kit::{Fault, Note, Probe, Seen, builder, ms, note, pass, secs};
 
-/// Tells that its handler has ended, however it does.
+/// A guard that records when its handler ends, including by cancellation.
 struct Ending(Seen);
 
 impl Drop for Ending {
@@ -16,7 +16,7 @@ impl Drop for Ending {
     }
 }
 
-/// A bus that runs one handler without end; its dispatcher has taken the turns that it had to.
+/// Starts a bus with one handler call that never returns, and waits until its dispatcher is idle.
 async fn busy() -> (Probe, Seen, RelayBus<Probe>) {
     let (store, seen) = (Probe::new(MemoryStore::new()), Seen::default());
     let keep = seen.clone();
@@ -40,7 +40,7 @@ async fn busy() -> (Probe, Seen, RelayBus<Probe>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_that_renews_answers_an_alarm_at_once() {
+async fn an_alarm_triggers_an_immediate_lease_renewal() {
     let (store, seen, bus) = busy().await;
     let turns = store.takes().count();
     store.alarms().all()[0].ring();
@@ -53,7 +53,7 @@ async fn a_turn_that_renews_answers_an_alarm_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_an_answer_what_runs_is_cancelled_after_a_second() {
+async fn handlers_are_cancelled_one_second_after_an_alarm_if_renewal_fails() {
     let (store, seen, bus) = busy().await;
     store.always("turn", Fault::Fail);
     store.alarms().all()[0].ring();
@@ -72,12 +72,12 @@ async fn without_an_answer_what_runs_is_cancelled_after_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_was_sent_before_the_alarm_does_not_answer_it() {
+async fn a_renewal_that_was_sent_before_the_alarm_does_not_clear_it() {
     let (store, seen, bus) = busy().await;
     let gate = Arc::new(Semaphore::new(0));
     store.once("turn", Fault::Wait(gate.clone()));
     store.once("turn", Fault::Hang);
-    // The next renewal is on its way.
+    // Wait until the next lease renewal is in flight.
     pass(secs(11)).await;
     store.alarms().all()[0].ring();
     pass(ms(500)).await;
@@ -90,7 +90,7 @@ async fn a_renewal_that_was_sent_before_the_alarm_does_not_answer_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alarm_that_is_taken_back_in_time_leaves_the_lease() {
+async fn an_alarm_that_is_cleared_in_time_cancels_no_handler() {
     for (after, ended) in [(900, false), (1_100, true)] {
         let (store, seen, bus) = busy().await;
         store.always("turn", Fault::Fail);

@@ -1,5 +1,5 @@
-//! What the log tells of an attempt: it runs in a span of its own, and every line about
-//! it names the same.
+//! Logging of attempts. Each attempt has its own span, and every log line about it has the same
+//! fields.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::kit::{
     soon, start_time,
 };
 
-/// The fields of an attempt at an order of the key `a`.
+/// The expected log fields of an attempt to handle an order with the key `a`.
 fn fields(handler: &str, attempt: u32) -> String {
     format!(
         " handler={handler} event_type=order.placed.v1 event_id=e-1 key=a attempt={attempt} correlation_id=checkout-7"
@@ -75,7 +75,7 @@ async fn add(_: &Placed, _: &mut AnyTransaction) {
     tracing::info!("within");
 }
 
-/// Logs in its hook.
+/// An observer that logs a line when a handler finishes.
 struct Logging;
 
 impl Observer for Logging {
@@ -135,7 +135,7 @@ async fn warnings_name_the_attempt_where_spans_are_filtered_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_without_a_key_has_no_such_field() {
+async fn an_event_without_a_key_is_logged_without_a_key_field() {
     let log = Logged::capture();
     let refused = Handler::new("notes", |_: Envelope<Note>, _| async { Err::<(), _>("no") })
         .retry(limited(1));

@@ -1,4 +1,4 @@
-//! Input nobody should send: huge, odd and hostile, in every place that takes text.
+//! Huge, unusual and hostile input in every API that accepts text.
 
 use relaybus::store::{DeliveryId, DeliveryQuery, DeliveryStatus, Requeued};
 use relaybus::{Envelope, Event, Handler, MemoryStore, Route, registry::HandlerId};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::kit::{Broker, Note, Placed, Seen, deliveries, memory, note, placed};
 
 #[tokio::test(start_paused = true)]
-async fn a_payload_of_20_megabytes_travels_whole() {
+async fn a_payload_of_20_megabytes_is_delivered_intact() {
     let (seen, broker) = (Seen::<usize>::default(), Broker::new("kafka"));
     let keep = seen.clone();
     let bus = memory()
@@ -48,7 +48,7 @@ async fn ten_thousand_headers_keep_their_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_of_64_kibibytes_order_and_one_byte_more_is_refused() {
+async fn keys_of_64_kibibytes_keep_their_order_and_longer_keys_are_rejected() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -97,7 +97,7 @@ const ODD: [&str; 10] = [
 ];
 
 #[tokio::test(start_paused = true)]
-async fn odd_texts_are_kept_as_they_are_wherever_they_stand() {
+async fn unusual_text_is_preserved_in_every_envelope_field() {
     let seen = Seen::<Vec<String>>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -150,7 +150,7 @@ async fn odd_texts_are_kept_as_they_are_wherever_they_stand() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nul_is_refused_in_every_text_and_lone_surrogates_in_json() {
+async fn nul_is_rejected_in_every_text_and_lone_surrogates_in_json() {
     let bus = memory().build().unwrap();
     let bus = &bus;
     let results = [
@@ -186,7 +186,7 @@ async fn nul_is_refused_in_every_text_and_lone_surrogates_in_json() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fifty_thousand_events_for_five_handlers_are_one_publish() {
+async fn one_publish_stores_fifty_thousand_events_for_five_handlers() {
     let handlers = (0..5).map(|n| Handler::new(format!("h{n}"), |_: Envelope<Note>, _| async {}));
     let bus = handlers
         .fold(memory(), relaybus::bus::RelayBusBuilder::handler)
@@ -201,7 +201,7 @@ async fn fifty_thousand_events_for_five_handlers_are_one_publish() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_has_its_limits_and_an_unknown_handler_no_deliveries() {
+async fn extreme_page_limits_are_accepted_and_malformed_delivery_ids_are_rejected() {
     let bus = relaybus::RelayBus::builder(MemoryStore::new())
         .build()
         .unwrap();
@@ -226,7 +226,7 @@ async fn a_page_has_its_limits_and_an_unknown_handler_no_deliveries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_float_that_json_cannot_tell_is_refused() {
+async fn a_float_that_json_cannot_represent_is_rejected() {
     #[derive(Event, Serialize, Deserialize, Debug)]
     #[event("measured.v1")]
     struct Measured(Option<f64>, Option<u8>);

@@ -223,7 +223,7 @@ async fn counted(events: &[Placed], _tx: &mut MemoryTransaction, calls: State<Se
     calls.push(events.len());
 }
 
-/// Records the failures that are no attempt's own.
+/// Records the errors that the bus reports through the observer's `failure` hook.
 struct Failures(Seen);
 
 impl Observer for Failures {

@@ -91,7 +91,7 @@ async fn a_published_event_reaches_its_handler_after_the_commit() {
 }
 
 #[tokio::test]
-async fn failures_are_retried_and_then_buried_in_order() {
+async fn failures_are_retried_and_then_dead_lettered_in_order() {
     let seen = Seen::default();
     let keep = seen.clone();
     let bus = RelayBus::builder(MemoryStore::new())

@@ -1,4 +1,5 @@
-//! Correlation and cause: what a handler publishes belongs to the event that it handles.
+//! An event that a handler publishes gets its correlation and causation ids from the event being
+//! handled.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,7 +19,7 @@ fn told(event: &Envelope<Note>) -> (String, String, Option<String>) {
     )
 }
 
-/// Publishes in a transaction of its own, whose bus it asks the context for.
+/// Publishes in the handler's transaction, through the bus that the context provides.
 fn ship<'a>(
     _: Envelope<Shipped>,
     tx: &'a mut AnyTransaction,
@@ -58,7 +59,7 @@ async fn publish_in_every_way(bus: RelayBus<MemoryStore>, event: Envelope<Placed
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_handler_publishes_has_its_correlation_and_its_event_as_the_cause() {
+async fn events_published_by_a_handler_get_correlation_and_causation_ids_from_its_event() {
     let seen = Seen::<(String, String, Option<String>)>::default();
     let (late, keep) = (Late::default(), seen.clone());
     let captured = late.clone();
@@ -104,7 +105,7 @@ async fn what_a_handler_publishes_has_its_correlation_and_its_event_as_the_cause
         line("spawned and told", "flow-1", Some("e-1")),
     ];
     assert_eq!(all, expected);
-    // Nothing stays behind in the task that ran them.
+    // The ids do not leak into a later publish from the task that ran the handlers.
     bus.publish_detached(note("after"))
         .id("after")
         .await

@@ -143,7 +143,7 @@ async fn drain_reports_a_store_that_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_the_store_failed_ends_its_handlers_before_its_session() {
+async fn after_a_store_failure_drain_cancels_its_handlers_before_closing_its_session() {
     struct Leaving(Seen);
     impl Drop for Leaving {
         fn drop(&mut self) {
@@ -162,7 +162,8 @@ async fn a_batch_that_the_store_failed_ends_its_handlers_before_its_session() {
                 keep.push(event.payload.number);
                 async move {
                     let _leaving = leaving;
-                    // The second is at work when the completion of the first fails.
+                    // The second event's handler is still running when the first event's completion
+                    // fails.
                     pass(if event.payload.number == 2 && first {
                         secs(3600)
                     } else {
@@ -213,7 +214,7 @@ async fn wake_polls_at_once_and_is_safe_at_any_time() {
     bus.wake();
     bus.start().await.unwrap();
     pass(secs(5)).await;
-    // Published by another process, which this one hears nothing of.
+    // Simulates a publish by another process, which does not wake this bus.
     let elsewhere = builder(store)
         .handler(keeping(&Seen::default()))
         .build()
@@ -268,7 +269,7 @@ async fn the_deliveries_of_a_cancelled_drain_are_due_again_at_once() {
         }
         drain_and_go_away(&bus).await;
         answers.add_permits(1);
-        // Another worker, and nobody waits for a lease.
+        // Another worker gets the delivery without waiting for a lease to expire.
         let seen = Seen::default();
         let other = builder(store).handler(keeping(&seen)).build().unwrap();
         other.start().await.unwrap();
@@ -309,7 +310,8 @@ async fn a_drain_waits_for_the_cleanup_of_the_previous_drain() {
     );
 }
 
-/// A bus that runs `orders` one after the other, each for two seconds, and number 9 without end.
+/// A bus that handles one order at a time. Each takes two seconds, except number 9, which never
+/// finishes.
 fn one_after_the_other(store: &Probe, log: &Seen) -> RelayBus<Probe> {
     let log = log.clone();
     builder(store.clone())
@@ -363,7 +365,7 @@ async fn stop_waits_for_a_cancelled_drain_that_another_drain_stopped_waiting_for
     let answers = Arc::new(Semaphore::new(0));
     store.once("close_session", Fault::Wait(answers.clone()));
     drain_and_go_away(&bus).await;
-    // It waits for a poll interval and no longer.
+    // `run_once` waits at most one poll interval for the cancelled drain's cleanup.
     assert_eq!(bus.run_once().await.unwrap(), 1);
     let (stopped, ()) = tokio::join!(bus.stop(), async {
         pass(secs(5)).await;
@@ -378,7 +380,7 @@ async fn stop_waits_for_a_cancelled_drain_that_another_drain_stopped_waiting_for
     clippy::disallowed_methods,
     reason = "a task that panics is what is tested"
 )]
-async fn a_panic_beside_a_drain_leaves_no_session_behind() {
+async fn a_panic_in_the_task_of_a_drain_still_closes_its_session() {
     let (store, log) = (Probe::new(MemoryStore::new()), Seen::default());
     let bus = one_after_the_other(&store, &log);
     bus.publish_detached(placed("a", 9)).await.unwrap();
@@ -446,10 +448,11 @@ async fn a_manual_batch_does_not_consume_the_dispatchers_wake_ups() {
         .unwrap();
     bus.start().await.unwrap();
     pass(secs(5)).await;
-    // Published by another process, which the dispatcher hears nothing of.
+    // Simulates a publish by another process, which does not wake the dispatcher.
     let elsewhere = builder(memory).handler(orders()).build().unwrap();
     elsewhere.publish_detached(placed("a", 1)).await.unwrap();
-    // The publish comes as the batch takes in what its handler reports, before the dispatcher runs.
+    // The publish happens while `run_once` collects its handler's result, before the dispatcher
+    // runs.
     let (published, ran) = tokio::join!(
         async {
             ended.until(1).await;
@@ -464,7 +467,7 @@ async fn a_manual_batch_does_not_consume_the_dispatchers_wake_ups() {
     bus.stop().await.unwrap();
 }
 
-/// The caller of a drain turns to something else, keeps the future, and stops the bus.
+/// The caller keeps the future of `drain` without polling it, and then stops the bus.
 #[tokio::test(start_paused = true)]
 async fn a_stop_does_not_wait_for_a_drain_that_nobody_polls() {
     let seen = Seen::default();

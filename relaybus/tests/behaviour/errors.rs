@@ -1,4 +1,4 @@
-//! Errors: their codes, their words, and what is kept of them.
+//! Error codes, error messages, and the `ErrorInfo` that is stored for a failure.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -15,7 +15,7 @@ fn source() -> Option<BoxError> {
     Some("connection refused".into())
 }
 
-/// One of each kind.
+/// Returns one sample of each kind of error.
 fn one_of_each() -> Vec<Error> {
     let event_type = EventType::new("order.placed.v1").unwrap();
     let message = || "two names for one event".to_owned();
@@ -87,7 +87,7 @@ fn one_of_each() -> Vec<Error> {
 }
 
 #[test]
-fn the_codes_are_those_of_the_specification() {
+fn error_codes_match_the_specification() {
     let codes: BTreeSet<&str> = one_of_each()
         .iter()
         .map(Error::code)
@@ -112,7 +112,7 @@ fn the_codes_are_those_of_the_specification() {
         "RELAYBUS_ATTEMPTS_EXHAUSTED",
         "RELAYBUS_LIFECYCLE",
         "RELAYBUS_DRAIN_INCOMPLETE",
-        // Not in it: ids that clash, and events of other handlers, are refused here.
+        // These two codes are additions to the specification.
         "RELAYBUS_EVENT_ID_CONFLICT",
         "RELAYBUS_EVENT_TYPE_MISMATCH",
     ]);
@@ -120,13 +120,13 @@ fn the_codes_are_those_of_the_specification() {
 }
 
 #[test]
-fn classes_are_named_as_in_the_specification() {
+fn error_names_match_the_specification() {
     for error in one_of_each() {
         let specified = error.code().strip_prefix("RELAYBUS_").unwrap();
         let name = match specified {
             "ERROR" => continue,
             kafka if kafka.starts_with("KAFKA") => continue,
-            // The two whose classes are not spelled as their codes.
+            // These two names have a different word order than their codes.
             "CATALOG_UNKNOWN_EVENT" => "UnknownCatalogEvent".to_owned(),
             "ROUTE_DUPLICATE_EVENT" => "DuplicateRouteEvent".to_owned(),
             words => words
@@ -139,7 +139,7 @@ fn classes_are_named_as_in_the_specification() {
 }
 
 #[test]
-fn only_what_can_never_succeed_is_not_retried() {
+fn only_permanent_errors_are_non_retryable() {
     let never: Vec<&str> = one_of_each()
         .iter()
         .filter(|error| !error.is_retryable())
@@ -178,7 +178,7 @@ fn messages_are_lower_case_without_a_full_stop_and_with_paired_backticks() {
 }
 
 #[test]
-fn a_chain_tells_every_line_once() {
+fn an_error_chain_includes_each_message_once() {
     for error in one_of_each() {
         let text = error.to_string();
         if let Some(cause) = error.source() {
@@ -192,7 +192,7 @@ fn a_chain_tells_every_line_once() {
 }
 
 #[test]
-fn what_is_kept_has_a_code_only_when_it_is_ours() {
+fn a_stored_error_has_a_code_only_if_it_is_a_relaybus_error() {
     for error in one_of_each() {
         let info = ErrorInfo::of(&error);
         let foreign = matches!(error, Error::Handler { .. } | Error::HandlerPanicked { .. });
@@ -217,7 +217,7 @@ fn what_is_kept_has_a_code_only_when_it_is_ours() {
 }
 
 #[test]
-fn what_is_kept_is_short_and_can_be_stored_anywhere() {
+fn a_stored_error_message_is_truncated_and_contains_no_nul() {
     let info = ErrorInfo::of(&Error::Handler {
         source: "ä\0".repeat(10_000).into(),
     });

@@ -1,5 +1,5 @@
-//! Whose events a handler reads: those of its type, under its present name or an earlier one, and
-//! no others. Two events of different types never share an id.
+//! A handler receives only events of its type, under the current name or a former one. Two events
+//! of different types never share an id.
 
 use relaybus::store::{DeliveryStatus, EventStore};
 use relaybus::{
@@ -20,7 +20,7 @@ struct Cancelled {
     order_id: String,
 }
 
-/// What [`Placed`] became.
+/// The renamed version of [`Placed`].
 #[derive(Event, Serialize, Deserialize, Clone)]
 #[event("order.placed.v2", formerly = ["order.placed.v1", "order.placed.v0"], key = order_id)]
 struct PlacedNow {
@@ -33,7 +33,7 @@ enum Orders {
     Cancelled(Cancelled),
 }
 
-/// A store with an event for the handler `orders`, which waits.
+/// A store with one pending delivery for the handler `orders`.
 async fn waiting() -> MemoryStore {
     let store = MemoryStore::new();
     let orders = Handler::new("orders", |_: Envelope<Placed>, _| async {});
@@ -66,7 +66,7 @@ fn reused<E: Event + Clone>(store: MemoryStore) -> (RelayBus<MemoryStore>, Seen<
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_id_that_is_used_again_reads_nothing_of_its_predecessor() {
+async fn a_handler_id_reused_for_another_event_type_dead_letters_the_old_deliveries() {
     let (bus, seen) = reused::<Cancelled>(waiting().await);
     bus.drain().await.unwrap();
     assert_eq!(seen.count(), 0);
@@ -82,7 +82,8 @@ async fn a_handler_id_that_is_used_again_reads_nothing_of_its_predecessor() {
     ] {
         assert!(error.message.contains(told), "{}", error.message);
     }
-    // Its own events follow, and a handler that takes the other finds it when it is requeued.
+    // Events of the new type are still handled. After a requeue, a handler that accepts the old
+    // type gets the dead letter.
     bus.publish_detached(Cancelled {
         order_id: "o-1".to_owned(),
     })
@@ -99,7 +100,7 @@ async fn a_handler_id_that_is_used_again_reads_nothing_of_its_predecessor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renamed_event_is_the_same_event() {
+async fn a_renamed_event_is_handled_and_deduplicated_under_both_names() {
     let (bus, seen) = reused::<PlacedNow>(waiting().await);
     assert_eq!(bus.drain().await.unwrap(), 1, "what was stored before");
     let now = || PlacedNow {
@@ -113,7 +114,7 @@ async fn a_renamed_event_is_the_same_event() {
             .is_known()
     );
     bus.publish_detached(now()).id("2").await.unwrap();
-    // Publishers that are not upgraded, here and elsewhere.
+    // Local and remote publishers that still use the former name.
     bus.publish_detached(placed("o-2", 7))
         .id("3")
         .await
@@ -194,7 +195,7 @@ async fn a_route_sends_a_renamed_event_under_its_present_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn handlers_of_both_names_get_an_event_of_the_earlier_one() {
+async fn an_event_with_the_former_name_reaches_handlers_of_both_names() {
     let seen = Seen::<String>::default();
     let (before, now) = (seen.clone(), seen.clone());
     let bus = memory()
@@ -221,7 +222,7 @@ async fn handlers_of_both_names_get_an_event_of_the_earlier_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_id_of_another_type_is_refused_and_the_transaction_goes_on() {
+async fn an_id_used_by_another_event_type_is_rejected_and_the_transaction_continues() {
     let seen = Seen::<String>::default();
     let (notes, orders) = (seen.clone(), seen.clone());
     let bus = memory()

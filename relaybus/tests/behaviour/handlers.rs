@@ -18,7 +18,7 @@ fn last_error(record: &relaybus::store::DeliveryRecord) -> ErrorInfo {
     serde_json::from_str(record.last_error.as_deref().expect("it has failed")).unwrap()
 }
 
-/// What is kept of the error of a note that `handler` fails for good.
+/// Runs `handler` until it dead-letters a note, and returns the stored error.
 async fn kept(handler: Handler) -> ErrorInfo {
     let bus = memory().handler(handler.retry(limited(1))).build().unwrap();
     bus.publish_detached(note("a")).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_failure_is_retried_within_its_backoff_until_the_attempts_are_used_up(
         .collect();
     assert_eq!(seen.all(), expected);
     let times = times.all();
-    // Full jitter below 1, 2 and 4 s, found by the poll of 1 s.
+    // Each gap is a jittered backoff of at most 1, 2 or 4 s, plus up to one poll interval of 1 s.
     for (failures, pair) in times.windows(2).enumerate() {
         assert!(
             pair[1] - pair[0] <= (1 << failures) * 1000 + 1000,
@@ -87,7 +87,7 @@ async fn a_failure_is_retried_within_its_backoff_until_the_attempts_are_used_up(
 }
 
 #[tokio::test(start_paused = true)]
-async fn unlimited_attempts_have_no_end() {
+async fn a_handler_with_unlimited_attempts_keeps_retrying() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let failing = Handler::new(
@@ -126,7 +126,7 @@ enum AppError {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_non_retryable_error_buries_at_once_however_it_is_wrapped() {
+async fn a_non_retryable_error_dead_letters_immediately_however_it_is_wrapped() {
     let bare = Handler::new("h", |_: Envelope<Note>, _| async {
         Err::<(), _>(Error::non_retryable("no account"))
     });
@@ -198,7 +198,7 @@ async fn a_non_retryable_error_buries_at_once_however_it_is_wrapped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_timeout_is_the_handlers_own_or_the_buss_or_none() {
+async fn a_handler_can_override_inherit_or_disable_the_default_timeout() {
     let endless = |id: &str| Handler::new(id, |_: Envelope<Note>, _| std::future::pending::<()>());
     let bus = memory()
         .handler_timeout("10s")
@@ -298,7 +298,7 @@ impl Drop for OnDrop {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_success_cancels_nothing() {
+async fn a_successful_attempt_does_not_trigger_its_cancellation_token() {
     let tokens = Arc::new(Mutex::new(Vec::<CancellationToken>::new()));
     let kept = tokens.clone();
     let bus = memory()
@@ -370,7 +370,7 @@ impl Drop for Bomb {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_while_a_handler_is_dropped_costs_an_attempt_and_no_slot() {
+async fn a_panic_while_dropping_a_handler_fails_the_attempt_without_leaking_its_slot() {
     let seen = Seen::<String>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -413,14 +413,14 @@ async fn a_panic_while_a_handler_is_dropped_costs_an_attempt_and_no_slot() {
     assert!(bus.stop().await.unwrap().graceful);
 }
 
-/// An error of somebody else's that does what an error should not.
+/// An application error type with faulty trait implementations.
 #[derive(Debug)]
 enum Rude {
-    /// Panics when it is shown.
+    /// Panics when it is formatted.
     Shown,
     /// Panics when it is dropped.
     Dropped(Bomb),
-    /// Is its own cause.
+    /// Returns itself as its `source`.
     Endless,
 }
 
@@ -438,7 +438,7 @@ impl std::error::Error for Rude {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_that_misbehaves_costs_an_attempt_and_no_dispatcher() {
+async fn a_faulty_error_type_fails_the_attempt_without_stopping_the_dispatcher() {
     let seen = Seen::<String>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -490,7 +490,7 @@ async fn an_error_that_misbehaves_costs_an_attempt_and_no_dispatcher() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_payload_that_does_not_decode_is_buried_at_once_and_stops_nobody() {
+async fn an_undecodable_payload_is_dead_lettered_immediately_and_blocks_nothing() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -539,7 +539,7 @@ async fn a_payload_that_does_not_decode_is_buried_at_once_and_stops_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_payload_that_its_validation_refuses_after_decoding_is_buried_at_once() {
+async fn a_decoded_payload_that_fails_validation_is_dead_lettered_immediately() {
     #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
     #[event("note.v1", validate = never_empty)]
     struct Strict {

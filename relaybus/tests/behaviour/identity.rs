@@ -48,7 +48,7 @@ async fn outcomes(events: impl IntoIterator<Item = Envelope>) -> Vec<ReceiveOutc
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_stated_source_tells_events_apart() {
+async fn only_an_explicit_source_distinguishes_events_with_the_same_id() {
     for id in ["1".to_owned(), "x".repeat(1_024)] {
         let from = |source: &str| record("a", &[("id", &id), ("source", source)], "{}", 0);
         let mirrored = record("mirror.a", &[("id", &id)], "{}", 0);

@@ -55,7 +55,7 @@ async fn a_transport_that_is_not_ready_needs_an_operator() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_inbox_tells_which_types_it_ignores() {
+async fn the_inbox_reports_which_event_types_it_ignores() {
     let broker = Broker::new("kafka");
     let handler = Handler::new("notes", |_: Envelope<Note>, _| std::future::ready(()));
     let bus = memory()

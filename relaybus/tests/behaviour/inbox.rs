@@ -1,4 +1,5 @@
-//! The inbox: batches of received events with one commit, and an answer for each.
+//! The inbox stores a batch of received events in one commit, and returns an outcome for each
+//! event.
 
 use relaybus::transport::{ReceiveOutcome, Received};
 use relaybus::{
@@ -23,7 +24,7 @@ fn of_type(id: &str, event_type: &str) -> Received {
     Received::new(event, "notes")
 }
 
-/// A bus that hears of notes, its store, and the texts that it handled.
+/// Returns a bus that receives notes from the broker, its store, and the texts that it has handled.
 async fn listening(broker: &Broker) -> (RelayBus<Probe>, Probe, Seen) {
     let store = Probe::new(MemoryStore::new());
     let seen = Seen::default();
@@ -46,7 +47,7 @@ fn appends(store: &Probe) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_is_one_commit_with_an_answer_for_each() {
+async fn a_batch_is_stored_in_one_commit_with_an_outcome_per_event() {
     let broker = Broker::new("kafka");
     let (bus, store, seen) = listening(&broker).await;
     let mut invalid = note("e-4");
@@ -80,7 +81,7 @@ async fn a_batch_is_one_commit_with_an_answer_for_each() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_event_that_cannot_be_stored_spoils_no_batch() {
+async fn one_unstorable_event_does_not_fail_its_batch() {
     let broker = Broker::new("kafka");
     let (bus, _, seen) = listening(&broker).await;
     let other = bus
@@ -102,7 +103,7 @@ async fn one_event_that_cannot_be_stored_spoils_no_batch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_away_answers_for_all() {
+async fn an_unavailable_store_fails_the_whole_batch_with_a_retryable_error() {
     let broker = Broker::new("kafka");
     let (bus, store, seen) = listening(&broker).await;
     store.once("append_alone", Fault::Fail);

@@ -1,5 +1,5 @@
-//! Large events: what is claimed and has not ended has a bound in memory, and nobody
-//! waits for another's.
+//! Large events: the bytes in flight are limited, and one handler's large event does not block
+//! other handlers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use crate::kit::{Note, Placed, Seen, memory, ms, note, pass, placed, secs, start
 
 const LARGE: usize = 100_000;
 
-/// Options under which nothing is found by a poll.
+/// Dispatcher options with this byte limit, and a poll interval too long to affect the test.
 fn options(bytes: usize) -> DispatcherOptions {
     DispatcherOptions::default()
         .concurrency(50)
@@ -24,7 +24,7 @@ fn options(bytes: usize) -> DispatcherOptions {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_in_flight_pass_their_bound_by_one_at_most() {
+async fn events_in_flight_exceed_the_byte_limit_by_at_most_one_event() {
     let (seen, running, most) = (
         Seen::<String>::default(),
         Arc::new(AtomicUsize::new(0)),

@@ -18,7 +18,7 @@ fn silent() -> Handler {
     Handler::new("notes", |_: Envelope<Note>, _| async {})
 }
 
-/// A handler that says when it begins and never ends.
+/// A handler that records its start and never returns.
 fn endless(seen: &Seen) -> Handler {
     let seen = seen.clone();
     Handler::new(
@@ -37,7 +37,7 @@ fn lifecycle_error(result: Result<impl Sized, Error>) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bus_starts_once_and_stops_as_often_as_you_like() {
+async fn a_bus_starts_only_once_and_stop_is_idempotent() {
     let bus = memory().handler(silent()).build().unwrap();
     bus.start().await.unwrap();
     assert_eq!(
@@ -54,7 +54,7 @@ async fn a_bus_starts_once_and_stops_as_often_as_you_like() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bus_that_never_started_stops_and_closes_what_it_was_given() {
+async fn stopping_a_bus_that_never_started_closes_its_store_and_transports() {
     let (store, broker) = (Probe::new(MemoryStore::new()), Broker::new("kafka"));
     let bus = builder(store.clone())
         .transport(broker.shared())
@@ -68,7 +68,7 @@ async fn a_bus_that_never_started_stops_and_closes_what_it_was_given() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stops_that_meet_all_wait_for_the_one_that_works() {
+async fn concurrent_stop_calls_share_one_shutdown_and_its_result() {
     let seen = Seen::default();
     let bus = memory().handler(endless(&seen)).build().unwrap();
     bus.start().await.unwrap();
@@ -103,7 +103,7 @@ async fn a_bus_cannot_be_stopped_while_it_starts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_goes_on_when_nobody_waits_for_it() {
+async fn a_shutdown_continues_after_its_future_is_dropped() {
     let store = Probe::new(MemoryStore::new());
     let seen = Seen::default();
     let bus = builder(store.clone())
@@ -174,7 +174,7 @@ fn a_stop_without_a_runtime_changes_nothing() {
 }
 
 #[test]
-fn a_stop_whose_runtime_ends_before_it_begins_keeps_nobody_waiting() {
+fn a_stop_whose_runtime_is_dropped_does_not_block_a_later_stop() {
     let store = Probe::new(MemoryStore::new());
     let (runtime, bus) = (
         plain_runtime(),
@@ -236,7 +236,7 @@ async fn a_start_that_failed_can_be_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_runs_may_end_within_four_fifths_of_the_stop() {
+async fn running_handlers_may_finish_within_four_fifths_of_the_shutdown_timeout() {
     let seen = Seen::<String>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -303,7 +303,7 @@ async fn a_handler_that_does_not_end_is_cancelled_and_released_without_an_attemp
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_fails_because_it_was_cancelled_is_not_charged() {
+async fn a_failure_caused_by_shutdown_cancellation_does_not_count_as_an_attempt() {
     let seen = Seen::<String>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -363,8 +363,8 @@ async fn nothing_new_starts_while_a_bus_stops() {
     );
 }
 
-/// The result of a stop within 10 s while the store never answers this call, after `numbers` of one
-/// key were handled.
+/// Handles `count` events of one key, then stops the bus with a 10 s timeout while the store's
+/// `call` hangs.
 async fn stop_without_answers(
     call: &'static str,
     count: u32,
@@ -436,7 +436,7 @@ async fn the_stop_ends_at_its_deadline_whatever_hangs() {
 
 #[tokio::test(start_paused = true)]
 #[allow(clippy::disallowed_methods, reason = "tests drive time themselves")]
-async fn handlers_are_cancelled_at_four_fifths_even_while_the_store_does_not_answer() {
+async fn handlers_are_cancelled_at_four_fifths_of_the_timeout_even_if_the_store_hangs() {
     let store = Probe::new(MemoryStore::new());
     let seen = Seen::<u32>::default();
     let cancelled = Seen::<tokio::time::Instant>::default();
@@ -477,7 +477,7 @@ async fn handlers_are_cancelled_at_four_fifths_even_while_the_store_does_not_ans
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transport_that_does_not_close_is_forced_to() {
+async fn a_transport_that_hangs_on_close_is_closed_by_force() {
     let broker = Broker::new("kafka");
     broker.hang_on_close();
     let bus = memory().transport(broker.shared()).build().unwrap();
@@ -505,7 +505,7 @@ async fn the_last_of_several_buses_on_one_store_closes_it() {
     drop(store);
     buses[0].start().await.unwrap();
     buses[1].start().await.unwrap();
-    // A view of a bus is that bus.
+    // A type-erased view does not count as another bus.
     let view = buses[1].any();
     for bus in [&buses[0], &buses[0], &buses[2]] {
         bus.stop().await.unwrap();
@@ -517,7 +517,7 @@ async fn the_last_of_several_buses_on_one_store_closes_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_time_to_stop_will_do() {
+async fn zero_and_maximum_shutdown_timeouts_are_accepted() {
     for timeout in [std::time::Duration::ZERO, std::time::Duration::MAX] {
         let bus = memory().handler(silent()).build().unwrap();
         bus.start().await.unwrap();
@@ -573,7 +573,7 @@ async fn abandoned_deliveries_run_again_when_their_lease_has_ended() {
     next.stop().await.unwrap();
 }
 
-/// Blocks its thread until it is told to go on, as code without an await does.
+/// The handler blocks its thread, without any `await`, until it is cancelled.
 #[test]
 fn a_handler_that_blocks_its_thread_is_abandoned_and_sees_that_the_bus_stops() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -620,7 +620,7 @@ fn a_handler_that_blocks_its_thread_is_abandoned_and_sees_that_the_bus_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_tells_what_is_missing() {
+async fn the_health_report_shows_why_the_bus_is_not_ready() {
     let (store, broker) = (Probe::new(MemoryStore::new()), Broker::new("kafka"));
     let bus = builder(store.clone())
         .dispatcher(DispatcherOptions::default().enabled(false))
@@ -685,12 +685,12 @@ async fn health_tells_what_is_missing() {
     assert_eq!(bus.health().await.status, HealthStatus::Down);
 }
 
-/// A probe gets its answer within a second, whatever the store does, and the process is not to be
-/// restarted for it.
+/// A health check returns within a second even if the store hangs, and a store outage must not
+/// cause a restart.
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_away_costs_readiness_and_no_life() {
+async fn a_store_outage_fails_readiness_but_not_liveness() {
     let calls = ["statistics", "server_time", "turn"];
-    // A turn that hangs is the dispatcher's to end.
+    // `turn` is not made to hang, because only the dispatcher could end that call.
     for (fault, calls) in [(Fault::Hang, &calls[..2]), (Fault::Fail, &calls[..])] {
         let store = Probe::new(MemoryStore::new());
         let bus = builder(store.clone()).handler(silent()).build().unwrap();
@@ -720,7 +720,7 @@ async fn a_store_that_is_away_costs_readiness_and_no_life() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bus_that_only_publishes_hears_when_its_store_is_back() {
+async fn a_publish_only_bus_becomes_ready_again_when_its_store_recovers() {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
         .dispatcher(DispatcherOptions::default().enabled(false))

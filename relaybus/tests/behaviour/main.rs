@@ -1,4 +1,5 @@
-//! What the bus does: one module a subject, on the in-memory store and on virtual time.
+//! Behaviour tests of the bus, on the in-memory store and in virtual time. Each module covers one
+//! topic.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -121,7 +121,7 @@ async fn the_layer_added_last_is_the_outermost_and_routes_have_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_answer_of_the_outermost_layer_counts() {
+async fn the_result_of_the_outermost_layer_decides_the_outcome() {
     for (does, handled, left) in [
         (
             Does::Rejects,
@@ -176,7 +176,7 @@ fn writing(rows: &Seen) -> Handler {
 }
 
 #[tokio::test(start_paused = true)]
-async fn layers_go_around_transactional_handlers_too() {
+async fn layers_also_wrap_transactional_handlers() {
     for (does, number, rows_written, left) in [
         (Does::Passes, 1, 1, None),
         (Does::Passes, 0, 0, Some("failed")),
@@ -206,7 +206,7 @@ async fn layers_go_around_transactional_handlers_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_layer_may_make_do_with_a_payload_that_does_not_decode() {
+async fn a_layer_can_suppress_a_payload_decoding_error() {
     let (rows, log) = (Seen::default(), Seen::default());
     let bus = memory()
         .layer(Named("layer", Does::Swallows, log))
@@ -226,7 +226,7 @@ async fn a_layer_may_make_do_with_a_payload_that_does_not_decode() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_handlers_timeout_holds_around_the_layers() {
+async fn the_handler_timeout_also_covers_the_layers() {
     let (seen, log) = (Seen::default(), Seen::default());
     let bus = memory()
         .layer(Named("layer", Does::Cuts(secs(60)), log))
@@ -252,7 +252,7 @@ async fn the_handlers_timeout_holds_around_the_layers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_layer_that_limits_has_no_transaction_open() {
+async fn no_transaction_is_open_while_a_handler_waits_for_a_concurrency_limit_layer() {
     let (store, rows, began) = (
         Probe::new(MemoryStore::new()),
         Seen::default(),
@@ -283,7 +283,7 @@ async fn who_waits_for_a_layer_that_limits_has_no_transaction_open() {
         (1, vec!["1".to_owned()])
     );
 
-    // A stop that finds it waiting costs nothing.
+    // A shutdown while the handler waits for the layer does not count as an attempt.
     for text in ["c", "d"] {
         bus.publish_detached(note(text)).await.unwrap();
     }

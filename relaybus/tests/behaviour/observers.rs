@@ -1,4 +1,4 @@
-//! Observers: every hook with what it reports, at no cost when nobody listens.
+//! Observers: what each hook reports, and that unused hooks add no overhead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ use crate::kit::{
     note, pass, placed, secs, soon, start_time,
 };
 
-/// Writes down what it is told.
+/// An observer that records each report as a line of text.
 struct Recorder {
     interest: Interest,
     seen: Seen,
@@ -314,7 +314,7 @@ async fn a_publish_that_fails_is_reported_with_its_types() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_dead_letter_is_told_once_with_its_reason() {
+async fn every_dead_letter_is_reported_once_with_its_reason() {
     let (observer, seen) = recorder(Interest::DELIVERY);
     let bus = memory()
         .retry(soon(2))
@@ -343,7 +343,7 @@ async fn every_dead_letter_is_told_once_with_its_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_letter_that_died_of_crashes_has_the_number_of_its_last_attempt() {
+async fn a_dead_letter_caused_by_crashes_is_reported_with_its_last_attempt_number() {
     let (observer, seen) = recorder(Interest::DELIVERY | Interest::HANDLER);
     let (store, clock) = (MemoryStore::new(), VirtualClock::starting_at(start_time()));
     let bus = RelayBus::builder(store.clone())
@@ -370,7 +370,7 @@ async fn a_letter_that_died_of_crashes_has_the_number_of_its_last_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sends_are_reported_and_routes_told_from_handlers() {
+async fn sends_are_reported_and_routes_are_distinguished_from_handlers() {
     let (observer, seen) = recorder(Interest::SEND | Interest::HANDLER);
     let broker = Broker::new("kafka");
     let bus = memory()
@@ -406,7 +406,7 @@ async fn sends_are_reported_and_routes_told_from_handlers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_received_is_reported_with_its_outcome_and_origin() {
+async fn received_events_are_reported_with_their_outcome_and_origin() {
     let (observer, seen) = recorder(Interest::RECEIVE);
     let broker = Broker::new("kafka");
     let store = Probe::new(MemoryStore::new());
@@ -487,7 +487,7 @@ async fn the_backlog_is_reported_with_the_age_of_the_oldest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_bus_catches_is_reported_with_its_stage() {
+async fn background_failures_are_reported_with_their_stage() {
     let (observer, seen) = recorder(Interest::FAILURE);
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
@@ -521,7 +521,7 @@ async fn what_the_bus_catches_is_reported_with_its_stage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_lease_is_told_once_a_delivery() {
+async fn a_lost_lease_is_reported_once_per_delivery() {
     let (observer, seen) = recorder(Interest::DELIVERY);
     let store = MemoryStore::new();
     let cut_off = Probe::new(store.clone());
@@ -556,7 +556,7 @@ async fn a_lost_lease_is_told_once_a_delivery() {
     bus.stop().await.unwrap();
 }
 
-/// Panics in every hook it has.
+/// An observer whose hooks panic.
 struct Clumsy(Seen);
 
 impl Observer for Clumsy {
@@ -600,7 +600,7 @@ async fn a_hook_that_panics_is_reported_and_changes_nothing() {
     assert_eq!(seen.all(), others);
 }
 
-/// Counts how often it is read.
+/// A clock that counts how often it is read.
 struct Counting {
     inner: VirtualClock,
     reads: Arc<AtomicUsize>,
@@ -631,7 +631,7 @@ async fn reads(interest: Option<Interest>) -> (usize, usize) {
     };
     let mut builder = RelayBus::builder(MemoryStore::new())
         .clock(clock)
-        // They time attempts themselves.
+        // The built-in metrics would also read the clock to time attempts.
         .reports(false)
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}));
     if let Some(interest) = interest {
@@ -645,7 +645,7 @@ async fn reads(interest: Option<Interest>) -> (usize, usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hooks_nobody_wants_cost_no_reading_of_the_clock() {
+async fn unused_hooks_do_not_read_the_clock() {
     let nobody = reads(None).await;
     assert_eq!(nobody.0, 2, "when it is stored, and its id");
     for interest in [
@@ -670,7 +670,7 @@ async fn hooks_nobody_wants_cost_no_reading_of_the_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_does_not_return_is_told_of_at_growing_distances() {
+async fn a_hung_handler_is_reported_at_growing_intervals() {
     let (observer, seen) = recorder(Interest::HANDLER);
     let endless = Handler::new("endless", async |_: Envelope<Placed>, _| {
         std::future::pending::<()>().await
@@ -718,7 +718,7 @@ async fn a_handler_that_does_not_return_is_told_of_at_growing_distances() {
     assert!(bus.health().await.overdue.is_empty());
 }
 
-/// Its events are handled by the slot one after another: each counts for itself.
+/// One slot handles the run's events in sequence, and each event is timed separately.
 #[tokio::test(start_paused = true)]
 async fn a_long_run_of_short_handlers_is_not_overdue() {
     let (observer, seen) = recorder(Interest::HANDLER);

@@ -1,4 +1,4 @@
-//! Every option of a bus: its default, what it refuses, and that it does what it says.
+//! Every bus option: its default, its validation and its effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ fn ignore() -> Handler {
 }
 
 #[test]
-fn the_defaults_are_those_of_the_specification() {
+fn the_defaults_match_the_specification() {
     assert_eq!(DEFAULT_SOURCE, "relaybus");
     assert_eq!(DEFAULT_TRANSACTION_TIMEOUT, secs(5));
     assert_eq!(DEFAULT_CONCURRENCY, 10);
@@ -88,7 +88,7 @@ async fn handlers_and_routes_get_the_defaults() {
 const NOT_A_DURATION: &str = "`soon` is not a duration: write a whole number and one of `ms`, `s`, `m`, `h`, `d`, such as `250ms` or `7d`";
 
 #[test]
-fn options_of_dispatcher_and_retention_are_refused_with_a_message_that_names_them() {
+fn invalid_dispatcher_and_retention_options_are_rejected_by_name() {
     let dispatcher = |options: DispatcherOptions| memory_outside().dispatcher(options);
     let retention = |options: RetentionOptions| memory_outside().retention(options);
     let default = DispatcherOptions::default;
@@ -159,7 +159,7 @@ fn options_of_dispatcher_and_retention_are_refused_with_a_message_that_names_the
 }
 
 #[test]
-fn everything_that_is_wrong_is_told_at_once() {
+fn all_invalid_options_are_reported_together() {
     let message = refusal(
         memory_outside()
             .source("")
@@ -215,7 +215,7 @@ fn everything_that_is_wrong_is_told_at_once() {
 }
 
 #[test]
-fn options_of_the_bus_are_refused_with_a_message_that_names_them() {
+fn invalid_bus_options_are_rejected_by_name() {
     let cases = [
         (memory_outside().transaction_timeout("soon"), format!("option `transaction_timeout`: {NOT_A_DURATION}")),
         (memory_outside().handler_timeout("soon"), format!("option `handler_timeout`: {NOT_A_DURATION}")),
@@ -269,7 +269,7 @@ fn memory_outside() -> RelayBusBuilder<MemoryStore> {
 }
 
 #[test]
-fn durations_too_long_to_calculate_with_are_refused() {
+fn durations_that_could_overflow_are_rejected() {
     let long: [(&str, Build); 4] = [
         ("poll_interval", |b| {
             b.dispatcher(DispatcherOptions::default().poll_interval(Duration::MAX))
@@ -317,7 +317,7 @@ fn durations_are_read_from_text() {
     }
 }
 
-/// The limits of the first claim of a bus with 1000 notes to handle.
+/// Returns the limit of the first claim of a bus with these options.
 async fn first_claim(options: DispatcherOptions) -> Option<usize> {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
@@ -349,7 +349,7 @@ async fn a_claim_asks_for_a_batch_of_at_most_the_free_slots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_bus_asks_once_a_poll_interval() {
+async fn an_idle_bus_polls_once_per_poll_interval() {
     let store = Probe::new(MemoryStore::new());
     let options = DispatcherOptions::default().poll_interval("2s");
     let bus = builder(store.clone())
@@ -393,7 +393,7 @@ async fn a_bus_without_a_dispatcher_claims_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_store_is_set_up_or_only_looked_at() {
+async fn setup_store_chooses_between_setup_and_verification() {
     for (setup, expected) in [(true, "setup"), (false, "verify")] {
         let store = Probe::new(MemoryStore::new());
         let bus = builder(store.clone()).setup_store(setup).build().unwrap();
@@ -405,7 +405,7 @@ async fn the_store_is_set_up_or_only_looked_at() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leases_are_renewed_every_third_while_a_handler_runs() {
+async fn a_lease_is_renewed_after_each_third_of_its_duration_while_a_handler_runs() {
     let store = Probe::new(MemoryStore::new());
     let (done, ran) = (Seen::<String>::default(), Seen::<String>::default());
     let (gate, finished) = (Arc::new(Semaphore::new(0)), done.clone());
@@ -450,7 +450,7 @@ async fn leases_are_renewed_every_third_while_a_handler_runs() {
     );
 }
 
-/// The sizes of the completing calls for 12 notes that are handled at once.
+/// Handles 12 notes concurrently, and returns the size of each completion batch.
 async fn completions(options: DispatcherOptions) -> Vec<usize> {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
@@ -507,7 +507,7 @@ async fn the_store_is_cleaned_up_on_schedule() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retention_is_as_set_or_for_ever() {
+async fn purges_use_the_configured_retention_and_can_be_disabled() {
     let store = Probe::new(MemoryStore::new());
     let retention = RetentionOptions::default()
         .completed("1d")

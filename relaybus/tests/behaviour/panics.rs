@@ -1,4 +1,4 @@
-//! A dispatcher that panics: it says so, the bus is not ready meanwhile, and it starts again.
+//! A dispatcher that panics reports the panic and restarts. The bus is not ready in the meantime.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use relaybus::{Envelope, Handler, bus::HealthStatus};
 
 use crate::kit::{Note, Seen, memory, ms, note, pass, secs};
 
-/// A clock that can break.
+/// A clock that can be made to panic.
 struct Brittle(relaybus::clock::VirtualClock, Arc<AtomicBool>);
 
 impl relaybus::clock::Clock for Brittle {
@@ -23,7 +23,7 @@ impl relaybus::clock::Clock for Brittle {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dispatcher_that_panics_says_so_and_starts_again() {
+async fn a_dispatcher_reports_its_panic_and_restarts() {
     let broken = Arc::new(AtomicBool::new(false));
     let clock = Brittle(
         relaybus::clock::VirtualClock::starting_at(crate::kit::start_time()),
@@ -65,7 +65,7 @@ async fn a_dispatcher_that_panics_says_so_and_starts_again() {
         "{heard:?}"
     );
 
-    // It goes on, in a session of its own.
+    // The dispatcher restarts with a new session.
     pass(secs(5)).await;
     let health = bus.health().await;
     assert_eq!(
@@ -101,7 +101,7 @@ async fn a_dispatcher_that_is_down_does_not_hold_up_a_stop() {
     );
 }
 
-/// The failures that an observer heard of.
+/// An observer that records the reported failures.
 #[derive(Default)]
 struct Failures(Mutex<Vec<(Stage, String)>>);
 

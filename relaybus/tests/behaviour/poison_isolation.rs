@@ -15,11 +15,11 @@ use relaybus::{
 
 use super::kit::*;
 
-/// Who ran beside whom.
+/// An observer that records which attempts ran concurrently.
 #[derive(Default)]
 struct Beside {
     running: AtomicUsize,
-    /// Each end: the event, the attempt, and the most that ran at its start.
+    /// One line per attempt, with the number of other attempts that were running when it started.
     ended: Seen,
 }
 
@@ -300,7 +300,8 @@ async fn a_waiting_run_does_not_start_after_its_session_is_lost() {
     crash(&memory, &clock, "h", 3).await;
     crash(&memory, &clock, "other", 1).await;
     bus.publish_detached(note("held")).await.unwrap();
-    // The held run waits for the suspect's release, which finds the session gone.
+    // The waiting run can start only after the suspected poison message is released, and that
+    // release finds the session lost.
     store.once("settle", Fault::SessionLost);
     bus.start().await.unwrap();
     pass(secs(120)).await;

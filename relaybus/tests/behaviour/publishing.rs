@@ -1,5 +1,4 @@
-//! Publishing: its options, what it refuses before the store is touched, and the
-//! transactions it writes in.
+//! Publishing: its options, its validation before any store call, and its transactions.
 
 use std::sync::{Arc, OnceLock};
 
@@ -98,7 +97,7 @@ async fn in_publish_all_an_explicit_key_applies_to_every_event_of_the_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_explicit_key_serves_an_event_whose_own_is_not_usable() {
+async fn an_explicit_key_replaces_an_invalid_key_of_the_event() {
     let (bus, _) = keeping(MemoryStore::new());
     let error = bus.publish_detached(placed("", 1)).await.unwrap_err();
     assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
@@ -141,7 +140,7 @@ async fn a_delayed_event_is_handled_when_its_time_has_come() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_envelope_carries_what_was_set() {
+async fn the_envelope_carries_the_publish_options() {
     let (bus, seen) = keeping(MemoryStore::new());
     let at = "2025-12-24T18:00:00Z".parse().unwrap();
     let receipt = bus
@@ -178,7 +177,7 @@ async fn the_envelope_carries_what_was_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_not_set_has_its_default() {
+async fn unset_publish_options_have_their_defaults() {
     let (bus, seen) = keeping(MemoryStore::new());
     let id = bus.publish_detached(note("a")).await.unwrap().id;
     bus.drain().await.unwrap();
@@ -226,7 +225,7 @@ async fn the_settings_of_publish_all_apply_to_each_of_its_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ids_made_by_the_bus_rise_and_can_be_replaced() {
+async fn generated_ids_increase_and_the_generator_can_be_replaced() {
     let (bus, _) = keeping(MemoryStore::new());
     let mut ids = Vec::new();
     for _ in 0..100 {
@@ -269,7 +268,7 @@ async fn an_id_is_stored_once_and_its_handlers_run_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_id_published_again_runs_only_handlers_it_never_had() {
+async fn republishing_an_id_runs_only_newly_added_handlers() {
     let store = MemoryStore::new();
     let (old, first) = keeping(store.clone());
     old.publish_detached(note("a")).id("same").await.unwrap();
@@ -297,7 +296,7 @@ async fn an_id_published_again_runs_only_handlers_it_never_had() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_nobody_handles_is_stored_with_one_warning_or_refused() {
+async fn an_event_nobody_handles_is_stored_with_one_warning_or_rejected() {
     let log = Logged::capture();
     let bus = memory().build().unwrap();
     for _ in 0..3 {
@@ -323,7 +322,7 @@ async fn an_event_nobody_handles_is_stored_with_one_warning_or_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delayed_event_leaves_the_order_of_its_key_unless_it_is_told_to_stay() {
+async fn a_delayed_event_blocks_its_key_only_if_published_in_order() {
     let (bus, seen) = keeping(MemoryStore::new());
     bus.publish_detached(placed("a", 1))
         .delay("10m")
@@ -439,7 +438,7 @@ async fn refusals<S: EventStore>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_stored_fails_before_the_store_is_touched() {
+async fn an_unstorable_event_fails_before_any_store_call() {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone()).build().unwrap();
     let mut tx = bus.begin().await.unwrap();
@@ -561,7 +560,7 @@ async fn what_a_handler_publishes_in_its_transaction_commits_with_its_completion
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_commit_the_bus_cannot_see_it_looks_at_25_100_and_250_milliseconds() {
+async fn without_commit_notifications_the_bus_polls_25_100_and_250_ms_after_a_publish() {
     let store = Probe::new(MemoryStore::new());
     store.set_capabilities(|capabilities| capabilities.reports_commits = false);
     let bus = builder(store.clone())
@@ -605,7 +604,7 @@ fn quiet() -> DispatcherOptions {
 }
 
 #[tokio::test(start_paused = true)]
-async fn looks_are_counted_from_the_latest_publish() {
+async fn follow_up_polls_are_timed_from_the_latest_publish() {
     let store = Probe::new(MemoryStore::new());
     store.set_capabilities(|capabilities| capabilities.reports_commits = false);
     let bus = builder(store.clone())

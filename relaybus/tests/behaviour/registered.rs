@@ -1,5 +1,4 @@
-//! Handlers written with `#[consumer]`: what they take, and the faults that keep a bus
-//! from being built.
+//! Handlers declared with `#[consumer]`: their arguments, and the mistakes that make `build` fail.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{
@@ -42,7 +41,7 @@ async fn record(event: Placed, tx: &mut MemoryTransaction, mailer: State<Mailer>
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_takes_what_it_names_the_bus_included() {
+async fn a_handler_receives_its_declared_arguments_including_the_bus() {
     let seen = Seen::default();
     let bus = memory()
         .provide(Mailer { sent: seen.clone() })
@@ -60,7 +59,7 @@ async fn a_handler_takes_what_it_names_the_bus_included() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_handler_named_twice_is_one_handler() {
+async fn a_handler_that_is_listed_twice_is_registered_once() {
     let bus = memory()
         .provide(Mailer {
             sent: Seen::default(),
@@ -73,7 +72,7 @@ async fn the_same_handler_named_twice_is_one_handler() {
 }
 
 #[test]
-fn every_fault_is_told_at_once_before_any_work_begins() {
+fn all_registration_errors_are_reported_together_before_any_work_begins() {
     let silent = |id: &str| Handler::new(id, |_: Envelope<Note>, _| async {});
     let builder = RelayBus::builder(MemoryStore::new())
         .handlers(handlers![mail, record])
@@ -127,7 +126,7 @@ impl Depot {
 }
 
 #[test]
-fn a_type_with_handlers_that_was_not_provided_is_named() {
+fn the_build_error_names_a_handler_type_without_a_provided_instance() {
     let message = refusal(memory().handlers(handlers![Depot]));
     let depot = std::any::type_name::<Depot>();
     let expected = format!(

@@ -17,7 +17,7 @@ use crate::kit::{
     memory, ms, note, pass, placed, secs, soon, start_time,
 };
 
-/// How many runs there are, and the most there ever were.
+/// Tracks the current and the peak number of concurrent calls.
 #[derive(Clone, Default)]
 struct Gauge(Arc<(AtomicUsize, AtomicUsize)>);
 
@@ -42,7 +42,7 @@ impl Drop for Entered {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_most_the_concurrency_runs_at_once_in_all_and_of_each_handler() {
+async fn dispatcher_and_handler_concurrency_limits_are_both_respected() {
     let (all, notes, seen) = (
         Gauge::default(),
         Gauge::default(),
@@ -86,7 +86,7 @@ async fn at_most_the_concurrency_runs_at_once_in_all_and_of_each_handler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_waits_for_its_head_and_other_keys_do_not() {
+async fn a_retrying_delivery_blocks_only_its_own_key() {
     let seen = Seen::<(String, u32)>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -132,7 +132,7 @@ async fn a_key_waits_for_its_head_and_other_keys_do_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_head_releases_its_key_and_runs_after_it_when_requeued() {
+async fn a_dead_letter_unblocks_its_key_and_runs_after_later_events_when_requeued() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let broken = Arc::new(AtomicUsize::new(1));
@@ -166,7 +166,8 @@ async fn a_dead_head_releases_its_key_and_runs_after_it_when_requeued() {
     assert_eq!(seen.all(), [2, 3, 1, 4]);
 }
 
-/// The numbers that were handled while the completion of the first one had no answer.
+/// Returns the numbers of the events that were handled while the first event's completion was still
+/// in flight.
 async fn started_before_the_first_is_durable(order: Order) -> Vec<u32> {
     let store = Probe::new(MemoryStore::new());
     let seen = Seen::<u32>::default();
@@ -197,7 +198,7 @@ async fn started_before_the_first_is_durable(order: Order) -> Vec<u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_of_a_key_waits_for_the_completion_unless_the_handler_replays() {
+async fn the_next_event_of_a_key_waits_for_the_stored_completion_except_in_replay_order() {
     assert_eq!(
         started_before_the_first_is_durable(Order::Strict).await,
         [1]
@@ -234,7 +235,7 @@ async fn a_crash_costs_an_attempt_and_the_lease_passes_to_another_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_session_ends_its_handlers_before_anything_of_theirs_runs_again() {
+async fn a_lost_session_cancels_its_handlers_before_their_deliveries_run_again() {
     let store = Probe::new(MemoryStore::new());
     let (gauge, seen) = (Gauge::default(), Seen::<(u32, bool)>::default());
     let (running, keep) = (gauge.clone(), seen.clone());
@@ -273,7 +274,7 @@ async fn a_lost_session_ends_its_handlers_before_anything_of_theirs_runs_again()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_away_costs_no_attempt_and_no_dispatcher() {
+async fn a_store_outage_neither_counts_as_an_attempt_nor_stops_the_dispatcher() {
     let store = Probe::new(MemoryStore::new());
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
@@ -306,7 +307,7 @@ async fn a_store_that_is_away_costs_no_attempt_and_no_dispatcher() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_answers_are_asked_for_again_and_nothing_runs_twice() {
+async fn store_calls_with_lost_responses_are_retried_without_rerunning_handlers() {
     let store = Probe::new(MemoryStore::new());
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
@@ -335,7 +336,7 @@ async fn lost_answers_are_asked_for_again_and_nothing_runs_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_sent_before_a_settlement_in_doubt() {
+async fn no_dispatch_cycle_runs_while_the_outcome_of_a_settlement_is_unknown() {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
         .retry(soon(5))
@@ -345,7 +346,8 @@ async fn nothing_is_sent_before_a_settlement_in_doubt() {
                 match (event.payload.number, context.attempt()) {
                     (1, 1) => Err("once"),
                     (1, _) => Ok(()),
-                    // They end while the first one's settlement is in doubt; one fails then.
+                    // Events 2 and 3 finish while the outcome of the first event's settlement is
+                    // unknown. Event 3 fails once.
                     (number, attempt) => {
                         pass(ms(20)).await;
                         if number == 3 && attempt == 1 {
@@ -388,7 +390,7 @@ async fn nothing_is_sent_before_a_settlement_in_doubt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deliveries_of_handlers_nobody_has_are_named_at_the_start_and_left_alone() {
+async fn deliveries_of_unregistered_handlers_are_logged_at_startup_and_stay_pending() {
     let store = MemoryStore::new();
     let old = builder(store.clone())
         .handler(Handler::new("billing", |_: Envelope<Note>, _| async {}))
@@ -428,7 +430,7 @@ async fn deliveries_of_handlers_nobody_has_are_named_at_the_start_and_left_alone
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_buses_of_one_process_share_nothing_but_what_they_are_given() {
+async fn two_buses_in_one_process_are_independent() {
     let (one, other) = (Seen::<String>::default(), Seen::<String>::default());
     let make = |seen: &Seen, source: &str| {
         let seen = seen.clone();
@@ -510,8 +512,8 @@ async fn two_dispatchers_of_one_store_share_the_work() {
     assert!((1..400).contains(&by_first), "both worked: {by_first}");
 }
 
-/// Publishes `count` events so far from each other, and returns the turns taken meanwhile. The
-/// handler runs so many at once.
+/// Publishes `count` events, `distance` apart, and returns the dispatch cycles of that period.
+/// `at_once` is the handler's concurrency.
 async fn turns_while_publishing(
     distance: std::time::Duration,
     count: usize,
@@ -544,7 +546,7 @@ async fn turns_while_publishing(
 }
 
 #[tokio::test(start_paused = true)]
-async fn completions_and_claims_share_turns_while_events_come_close_to_each_other() {
+async fn completions_and_claims_share_dispatch_cycles_while_events_are_frequent() {
     let turns = turns_while_publishing(ms(1), 40, 4).await;
     let alone = turns
         .iter()
@@ -561,12 +563,12 @@ async fn completions_and_claims_share_turns_while_events_come_close_to_each_othe
 }
 
 #[tokio::test(start_paused = true)]
-async fn completions_wait_for_nothing_while_events_are_rare() {
+async fn completions_are_written_immediately_while_events_are_rare() {
     each_claim_completes_at_once(&turns_while_publishing(ms(20), 10, 4).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn completions_of_a_handler_at_its_limit_wait_for_nothing() {
+async fn completions_are_written_immediately_for_a_handler_at_its_concurrency_limit() {
     each_claim_completes_at_once(&turns_while_publishing(ms(1), 40, 1).await);
 }
 
@@ -583,7 +585,7 @@ fn each_claim_completes_at_once(turns: &[Take]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_takes_one_turn_a_batch() {
+async fn a_backlog_takes_one_dispatch_cycle_per_batch() {
     let (store, seen) = (Probe::new(MemoryStore::new()), Seen::<String>::default());
     let keep = seen.clone();
     let bus = builder(store.clone())
@@ -601,8 +603,8 @@ async fn a_backlog_takes_one_turn_a_batch() {
     seen.until(100).await;
     pass(ms(50)).await;
     bus.stop().await.unwrap();
-    // The first claims, each of the others settles ten and claims for their slots,
-    // the last settles.
+    // The first cycle only claims, and the last only completes. Each cycle between them completes
+    // ten deliveries and claims ten more.
     let working = store
         .takes()
         .all()
@@ -621,9 +623,10 @@ async fn a_backlog_takes_one_turn_a_batch() {
     );
 }
 
-/// A database that failed over without its last commits, or an operator who deletes a row.
+/// A delivery can disappear when a failover loses recent commits, or when an operator deletes its
+/// row.
 #[tokio::test(start_paused = true)]
-async fn a_key_goes_on_behind_a_delivery_that_somebody_deleted() {
+async fn a_key_continues_after_its_running_delivery_is_deleted() {
     let (store, seen) = (Probe::new(MemoryStore::new()), Seen::<u32>::default());
     let keep = seen.clone();
     let bus = builder(store.clone())

@@ -1,4 +1,5 @@
-//! Routes whose transport takes runs: what is confirmed stays sent, and the rest keeps its order.
+//! Routes whose transport sends a whole run in one request. Confirmed events are not sent again,
+//! and the rest keep their order.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ fn refused(retryable: bool) -> Error {
     }
 }
 
-/// A running bus that has found so many events of one key.
+/// Starts a bus with a backlog of `count` events of one key to send.
 async fn sending(
     bus: RelayBusBuilder<MemoryStore>,
     broker: &Broker,
@@ -46,7 +47,7 @@ fn numbers(broker: &Broker) -> Vec<u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_goes_in_runs_of_ninety_where_the_transport_takes_runs() {
+async fn events_of_a_key_are_sent_in_runs_of_ninety_if_the_transport_supports_runs() {
     for (broker, requests) in [
         (Broker::new("kafka").taking_runs(), vec![90, 90, 20]),
         (Broker::new("kafka"), vec![1; 200]),
@@ -60,7 +61,7 @@ async fn a_key_goes_in_runs_of_ninety_where_the_transport_takes_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn however_a_request_ends_only_the_first_unconfirmed_event_is_charged() {
+async fn a_failed_request_counts_an_attempt_only_for_the_first_unconfirmed_event() {
     let faults: [(fn(&Broker), _); 3] = [
         (|broker| broker.refuse(refused(true)), ms(1)),
         (Broker::panic, ms(1)),
@@ -83,7 +84,7 @@ async fn however_a_request_ends_only_the_first_unconfirmed_event_is_charged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_goes_on_at_once_when_its_completions_take_several_turns() {
+async fn a_key_continues_immediately_when_its_completions_take_several_dispatch_cycles() {
     let broker = Broker::new("kafka").taking_runs();
     let one_by_one = DispatcherOptions::default().completion_window(ms(0));
     let _bus = sending(memory().dispatcher(one_by_one), &broker, 300).await;
@@ -144,7 +145,7 @@ impl Observer for Confirmed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_that_is_refused_for_good_dies_alone_and_observers_hear_of_each() {
+async fn only_the_rejected_event_of_a_run_is_dead_lettered_and_every_send_is_reported() {
     let (broker, told) = (Broker::new("kafka").taking_runs(), Seen::default());
     broker.confirm(1);
     broker.refuse(refused(false));
@@ -166,7 +167,7 @@ async fn an_event_that_is_refused_for_good_dies_alone_and_observers_hear_of_each
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_keeps_what_was_confirmed_and_hands_back_the_rest() {
+async fn a_shutdown_completes_confirmed_events_and_releases_the_rest() {
     let (store, broker) = (MemoryStore::new(), Broker::new("kafka").taking_runs());
     let onlooker = builder(store.clone()).build().unwrap();
     broker.confirm(2);

@@ -12,7 +12,7 @@ fn sessions(count: usize) -> DispatcherOptions {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_are_those_of_all_sessions_together() {
+async fn concurrency_limits_apply_across_all_sessions() {
     for (own_limit, at_once) in [(1, 1), (2, 2), (7, 7), (100, 10)] {
         let seen: Seen = Seen::default();
         let started = seen.clone();
@@ -67,7 +67,7 @@ async fn keys_keep_their_order_from_session_to_session() {
     assert!(handled.is_sorted_by(|a, b| (&a.order_id, a.number) < (&b.order_id, b.number)));
 }
 
-/// Handlers that take a second, and one event at a time.
+/// A handler that processes one event at a time and takes one second for each.
 fn slow(id: &str, seen: &Seen) -> Handler {
     let seen = seen.clone();
     let handler = Handler::new(id, move |event: Envelope<Note>, _| {
@@ -122,7 +122,7 @@ async fn a_bus_is_not_ready_while_one_of_its_sessions_cannot_open() {
 }
 
 #[test]
-fn a_session_needs_a_slot() {
+fn the_session_count_must_be_between_one_and_the_number_of_slots() {
     let refused = |count| refusal(memory().dispatcher(sessions(count)));
     assert!(refused(11).contains("`sessions` is 11, expected at most 10"));
     assert!(refused(0).contains("`sessions` is 0, expected at least 1"));

@@ -131,7 +131,7 @@ async fn a_timer_fires_once_unless_it_is_moved_or_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_event_is_fixed_at_the_set_and_occurs_at_the_firing() {
+async fn a_timers_event_is_built_when_it_is_set_and_timestamped_when_it_fires() {
     let service = Service::new();
     let bus = service.worker().source("shop").build().unwrap();
     let set = bus
@@ -180,9 +180,9 @@ async fn the_event_is_fixed_at_the_set_and_occurs_at_the_firing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_overdue_set_publishes_its_own_event() {
+async fn setting_a_timer_past_its_max_wait_publishes_the_new_event() {
     let service = Service::new();
-    // No bus is started, so no pass ever gets the timer.
+    // No bus is started, so no background scan fires the timer.
     let bus = service.worker().build().unwrap();
     for edit in 0..25 {
         let set = bus
@@ -199,7 +199,7 @@ async fn an_overdue_set_publishes_its_own_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_held_or_unreadable_timer_blocks_no_other_and_is_reported() {
+async fn a_locked_or_unreadable_timer_blocks_no_other_and_is_reported() {
     let (service, logged) = (Service::new(), Logged::capture());
     let bus = service.worker().build().unwrap();
     let mut damaging = service
@@ -222,7 +222,7 @@ async fn a_held_or_unreadable_timer_blocks_no_other_and_is_reported() {
             .timer(&name)
             .await
             .unwrap();
-        // More than a page of them is held.
+        // The open transaction locks more than one page of timers.
         if number < 220 {
             bus.cancel_timer(open.store_transaction(), name)
                 .await
@@ -359,7 +359,7 @@ async fn handlers_are_chosen_at_the_firing_and_a_timer_without_any_is_logged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_delays_an_ordinary_event_and_a_past_time_means_now() {
+async fn the_at_option_delays_an_event_and_a_past_time_means_now() {
     let service = Service::new();
     let bus = started(service.worker()).await;
     let soon: Timestamp = service.clock.now().after(secs(5));
@@ -429,7 +429,7 @@ async fn bad_input_is_rejected_and_the_transaction_stays_usable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_detached_set_inside_the_transaction_that_holds_its_name_fails_at_once() {
+async fn setting_a_timer_detached_inside_the_transaction_that_locks_it_fails_immediately() {
     let bus = Service::new().worker().build().unwrap();
     let inside = bus.transaction(async |tx| {
         bus.cancel_timer(tx, "t").await?;
@@ -469,7 +469,7 @@ impl EventStore for BusyKeys {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_held_keys_cost_a_pass_one_transaction_each_and_all_fire_afterwards() {
+async fn timers_on_locked_keys_cost_one_transaction_each_per_scan_and_fire_later() {
     let (service, failures, appends) = (
         Service::new(),
         Arc::new(AtomicUsize::new(usize::MAX)),
@@ -543,7 +543,7 @@ async fn the_timers_of_a_key_fire_in_due_order_whenever_it_becomes_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_timer_of_a_busy_key_fires_although_a_later_one_is_held() {
+async fn the_first_timer_of_a_busy_key_fires_although_a_later_timer_is_locked() {
     let service = Service::new();
     let api = service.worker().build().unwrap();
     let names = set_on(&api, "busy", 3).await;
@@ -551,7 +551,7 @@ async fn the_first_timer_of_a_busy_key_fires_although_a_later_one_is_held() {
     api.cancel_timer(open.store_transaction(), &names[1])
         .await
         .unwrap();
-    // The key is busy until the pass queues for it.
+    // The first append on the key fails, so the timer scan must wait for the key's lock.
     let store = BusyKeys(service.store.clone(), Arc::new(1.into()), Arc::default());
     let firing = RelayBus::builder(store).clock(service.clock);
     firing.build().unwrap().run_once().await.unwrap();
@@ -559,9 +559,9 @@ async fn the_first_timer_of_a_busy_key_fires_although_a_later_one_is_held() {
     assert_eq!(service.rows().await, 2);
 }
 
-/// Another bus holds a timer in the same way while it waits for the key.
+/// The open transaction locks a timer, as another bus would while it waits for the timer's key.
 #[tokio::test(start_paused = true)]
-async fn a_held_timer_is_not_overtaken_by_later_ones_of_its_key() {
+async fn a_locked_timer_is_not_overtaken_by_later_timers_of_its_key() {
     for held in [0, 1, 99] {
         let service = Service::new();
         let bus = service.worker().build().unwrap();
@@ -577,7 +577,8 @@ async fn a_held_timer_is_not_overtaken_by_later_ones_of_its_key() {
     }
 }
 
-/// A wrapper with a family of its own, as a program could write it before timers existed.
+/// A store wrapper with its own `Family`, as an application could have written it before timers
+/// existed.
 struct Rewrapped(MemoryStore);
 
 struct Own(MemoryTransaction);
@@ -633,7 +634,7 @@ impl EventStore for Rewrapped {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrapper_of_another_family_compiles_and_says_that_it_lacks_timers() {
+async fn a_store_wrapper_without_timer_methods_compiles_and_rejects_timers() {
     let bus = RelayBus::builder(Rewrapped(Service::new().store))
         .build()
         .unwrap();

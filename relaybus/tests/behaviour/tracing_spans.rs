@@ -153,7 +153,7 @@ async fn the_publish_span_is_stored_and_the_send_span_goes_on_the_wire() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn headers_of_the_caller_win() {
+async fn the_callers_headers_override_those_of_the_tracer() {
     let seen = Seen::<Option<TraceContext>>::default();
     let states = Seen::<Option<String>>::default();
     let (keep, keep_state) = (seen.clone(), states.clone());
@@ -277,7 +277,7 @@ impl Tracer for Broken {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tracer_that_panics_costs_attempts_and_no_slot() {
+async fn a_tracer_panic_fails_the_attempt_without_leaking_its_slot() {
     let broker = Broker::new("kafka");
     let bus = memory()
         .dispatcher(relaybus::DispatcherOptions::default().concurrency(1))
@@ -307,7 +307,7 @@ async fn a_tracer_that_panics_costs_attempts_and_no_slot() {
     );
 }
 
-/// A tracer that panics when it is told that something has ended.
+/// A tracer that panics when a span ends.
 #[derive(Clone, Copy)]
 enum PanicsAt {
     Finish,
@@ -347,7 +347,7 @@ impl TraceSpan for PanicsAt {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_has_happened_is_not_repeated_for_a_tracer_that_panics() {
+async fn a_tracer_panic_at_the_end_of_a_span_does_not_repeat_finished_work() {
     for tracer in [PanicsAt::Finish, PanicsAt::LeavingTheScope] {
         let (broker, seen) = (Broker::new("kafka"), Seen::<String>::default());
         let keep = seen.clone();

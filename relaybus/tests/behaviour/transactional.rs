@@ -17,8 +17,8 @@ use crate::kit::{
     secs, soon, start_time,
 };
 
-/// A handler that writes its event's number in its transaction and then does what `then` says
-/// about the attempt.
+/// A handler that writes its event's number in its transaction, and then calls `then` with the
+/// attempt number.
 fn writing<F>(rows: &Seen, then: F) -> Handler
 where
     F: Fn(u32) -> BoxFuture<'static, Result> + Send + Sync + Clone + 'static,
@@ -45,7 +45,7 @@ fn fine(_: u32) -> BoxFuture<'static, Result> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn its_writes_take_effect_once_with_the_completion() {
+async fn handler_writes_commit_once_together_with_the_completion() {
     let rows = Seen::default();
     let bus = memory().handler(writing(&rows, fine)).build().unwrap();
     bus.start().await.unwrap();
@@ -116,7 +116,7 @@ async fn a_dead_letter_has_no_effects() {
     );
 }
 
-/// As long as it meets another transaction it runs again within its attempt.
+/// After a serialization conflict, the handler runs again within the same attempt.
 #[tokio::test(start_paused = true)]
 async fn a_conflict_costs_no_attempt() {
     let (rows, runs) = (Seen::default(), Seen::<String>::default());
@@ -146,10 +146,10 @@ async fn a_conflict_costs_no_attempt() {
     assert!(deliveries(&bus).await.is_empty());
 }
 
-/// Who always meets another is not tried without end: his delivery waits longer each time, and
-/// becomes a dead letter that says why.
+/// A delivery that always conflicts is not retried forever. It backs off, and finally becomes a
+/// dead letter with the conflict as its error.
 #[tokio::test(start_paused = true)]
-async fn a_conflict_that_never_ends_is_charged_in_the_end() {
+async fn a_persistent_conflict_eventually_counts_as_an_attempt() {
     let (rows, runs) = (Seen::default(), Seen::<String>::default());
     let counted = runs.clone();
     let meets = move |_: u32| -> BoxFuture<'static, Result> {
@@ -205,7 +205,7 @@ async fn conflicts_log_one_short_warning_per_minute_that_names_the_remedy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_lease_rolls_back_what_the_handler_wrote() {
+async fn a_handler_commits_once_within_its_lease_although_renewals_fail() {
     let (rows, runs) = (Seen::default(), Seen::<String>::default());
     let gate = Arc::new(Semaphore::new(0));
     let (held, count) = (gate.clone(), runs.clone());
@@ -228,7 +228,8 @@ async fn a_lost_lease_rolls_back_what_the_handler_wrote() {
     bus.start().await.unwrap();
     bus.publish_detached(placed("k", 1)).await.unwrap();
     runs.until(1).await;
-    // The store does not answer for longer than the lease: another worker takes over meanwhile.
+    // The store fails this worker's dispatch cycles for longer than its lease, while another worker
+    // tries to take over.
     cut_off.always("turn", Fault::Fail);
     cut_off.always("settle", Fault::Fail);
     pass(secs(26)).await;
@@ -259,7 +260,7 @@ async fn a_lost_lease_rolls_back_what_the_handler_wrote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_opens_no_transaction_costs_no_attempt() {
+async fn a_failure_to_begin_the_transaction_does_not_count_as_an_attempt() {
     let rows = Seen::default();
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
@@ -289,7 +290,7 @@ async fn a_store_that_opens_no_transaction_costs_no_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_database_is_told_the_handlers_timeout_as_its_budget() {
+async fn the_handlers_timeout_is_used_as_its_transaction_timeout() {
     let rows = Seen::default();
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())

@@ -1,4 +1,4 @@
-//! `bus.transaction`: commit, rollback, its time budget, and reruns at an isolation level.
+//! `bus.transaction`: commit, rollback, the timeout, and retries at an isolation level.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,7 +20,7 @@ fn notes() -> Handler {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_commits_on_ok_and_rolls_back_on_err() {
+async fn a_transaction_commits_on_ok_and_rolls_back_on_err() {
     let bus = memory().handler(notes()).build().unwrap();
     let value = bus
         .transaction(async |tx| -> Result<u32> {
@@ -43,7 +43,7 @@ async fn it_commits_on_ok_and_rolls_back_on_err() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_costs_a_claim_if_it_published_and_none_if_not() {
+async fn a_commit_triggers_a_claim_only_if_it_published_a_due_event() {
     let store = Probe::new(MemoryStore::new());
     store.set_capabilities(|capabilities| {
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable)
@@ -100,7 +100,7 @@ async fn a_commit_costs_a_claim_if_it_published_and_none_if_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_rolls_back_when_dropped_or_panicking() {
+async fn a_transaction_rolls_back_when_it_is_dropped_or_panics() {
     let bus = memory().handler(notes()).build().unwrap();
     let hanging = bus.transaction(async |tx| -> Result {
         bus.publish(tx, note("a")).await?;
@@ -130,7 +130,7 @@ async fn it_rolls_back_when_dropped_or_panicking() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_has_five_seconds_unless_told_otherwise() {
+async fn the_transaction_timeout_defaults_to_five_seconds_and_is_configurable() {
     for (timeout, lasts, expected) in [
         (None, 4_900, Ok(())),
         (None, 5_100, Err(5_000)),
@@ -179,7 +179,7 @@ async fn it_has_five_seconds_unless_told_otherwise() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_serialization_failure_reruns_all_of_it() {
+async fn a_serialization_failure_reruns_the_whole_transaction() {
     let store = Probe::new(MemoryStore::new());
     store.set_capabilities(|capabilities| {
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable)
@@ -237,7 +237,7 @@ async fn a_serialization_failure_reruns_all_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_failures_are_not_rerun_and_a_store_may_have_no_levels() {
+async fn ordinary_errors_are_not_retried_and_unsupported_isolation_levels_are_rejected() {
     let store = Probe::new(MemoryStore::new());
     store.set_capabilities(|capabilities| {
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable)
@@ -267,7 +267,7 @@ async fn other_failures_are_not_rerun_and_a_store_may_have_no_levels() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_by_hand_commits_wakes_or_rolls_back() {
+async fn a_manual_transaction_delivers_its_events_only_if_it_commits() {
     let seen = Seen::<String>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -301,7 +301,7 @@ async fn a_transaction_by_hand_commits_wakes_or_rolls_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn its_future_can_be_spawned_whatever_the_error_type() {
+async fn a_transaction_future_can_be_spawned_with_any_error_type() {
     let bus = memory().handler(notes()).build().unwrap();
     let service = bus.clone();
     #[allow(

@@ -34,7 +34,7 @@ fn routed(broker: &Broker) -> RelayBus<MemoryStore> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_routes_to_one_destination_are_one_handler_listed_once_a_type() {
+async fn routes_to_one_destination_are_one_handler_that_is_listed_once_per_event_type() {
     let broker = Broker::new("kafka");
     let bus = routed(&broker);
     let listed: Vec<(String, String)> = bus
@@ -92,7 +92,7 @@ async fn the_events_of_a_key_are_sent_in_order_across_types_while_one_is_retried
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_route_is_retried_without_end_and_not_faster_than_its_cap() {
+async fn a_route_keeps_retrying_until_the_broker_recovers() {
     let broker = Broker::new("kafka");
     let bus = routed(&broker);
     bus.start().await.unwrap();
@@ -106,7 +106,7 @@ async fn a_route_is_retried_without_end_and_not_faster_than_its_cap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_transport_can_never_send_is_buried_at_once() {
+async fn a_permanent_transport_error_dead_letters_the_event_immediately() {
     let broker = Broker::new("kafka");
     let bus = routed(&broker);
     broker.refuse(Error::Transport {
@@ -146,7 +146,7 @@ async fn what_a_transport_can_never_send_is_buried_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_send_has_thirty_seconds() {
+async fn a_send_times_out_after_thirty_seconds() {
     let broker = Broker::new("kafka");
     let bus = routed(&broker);
     bus.start().await.unwrap();
@@ -168,7 +168,7 @@ async fn a_send_has_thirty_seconds() {
     bus.stop().await.unwrap();
 }
 
-/// Three destinations of a broker that answers nothing, and a handler beside them.
+/// The bus has routes to an unresponsive broker, and one local handler.
 #[tokio::test(start_paused = true)]
 async fn a_broker_that_hangs_takes_no_slot_of_a_handler() {
     let (broker, seen) = (Broker::new("kafka"), Seen::default());
@@ -203,7 +203,7 @@ async fn a_broker_that_hangs_takes_no_slot_of_a_handler() {
     }
     pass(ms(100)).await;
     assert_eq!(seen.count(), 20, "no handler waits for the broker");
-    // Each has its time, then the next ones have their turn; in the end the broker answers.
+    // Each hung send times out and frees its slot for the next, until the broker finally responds.
     pass(secs(60 * 30)).await;
     assert_eq!(broker.sent().count(), 40);
     assert_eq!(deliveries(&bus).await.len(), 0);
@@ -211,7 +211,7 @@ async fn a_broker_that_hangs_takes_no_slot_of_a_handler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn routes_that_make_no_sense_are_refused_together() {
+async fn invalid_routes_are_rejected_in_one_error() {
     let retry = RetryOverrides {
         attempts: Some(Attempts::Limited(3)),
         ..RetryOverrides::NONE
@@ -424,7 +424,7 @@ async fn a_received_event_that_can_never_be_stored_is_invalid() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_away_makes_the_broker_keep_the_message() {
+async fn receive_fails_during_a_store_outage_so_that_the_broker_keeps_the_message() {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}))
@@ -439,7 +439,7 @@ async fn a_store_that_is_away_makes_the_broker_keep_the_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_received_payload_that_does_not_fit_is_stored_and_buried() {
+async fn an_undecodable_received_payload_is_stored_and_then_dead_lettered() {
     let bus = memory()
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}))
         .build()
@@ -476,7 +476,7 @@ async fn the_payload_is_sent_byte_for_byte() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_of_a_routes_own_ends_in_the_dead_letters() {
+async fn a_route_with_an_attempt_limit_dead_letters_the_event_at_that_limit() {
     let broker = Broker::new("kafka");
     let bus = memory()
         .transport(broker.shared())
@@ -503,7 +503,7 @@ async fn a_limit_of_a_routes_own_ends_in_the_dead_letters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transport_belongs_to_one_bus_until_that_has_stopped() {
+async fn a_transport_belongs_to_one_bus_until_that_bus_stops() {
     let (broker, other) = (Broker::new("kafka"), Broker::new("rabbitmq"));
     let shared = broker.shared();
     let bus = || {

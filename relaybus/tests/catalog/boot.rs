@@ -1,5 +1,5 @@
-//! The boot check: each row of the table of roles, modules, and every gap in one
-//! error before any I/O.
+//! The startup check that catalogs and modules have their handlers and routes. It reports every
+//! uncovered event in one error, before any I/O.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Handler, Route, catalog, consume, consumer, produce};
@@ -81,7 +81,7 @@ async fn a_produced_event_needs_a_route_and_a_handler_does_not_count() {
 }
 
 #[tokio::test]
-async fn subsets_and_several_roles_of_one_catalog() {
+async fn one_catalog_can_have_produced_and_consumed_subsets() {
     let covered = |builder| {
         send::<OrderCancelled>(
             send::<OrderPlaced>(handle::<OrderShipped>(builder, "shipped"), "orders"),
@@ -95,7 +95,7 @@ async fn subsets_and_several_roles_of_one_catalog() {
     };
     starts(roles(covered(with_wire()))).await;
     starts(covered(with_wire()).catalog(catalog::<OrderEvents>().only::<Fulfilment>())).await;
-    // Both roles for one event, and the same role twice: each gap once.
+    // Each gap is reported once, even if an event has both roles or the same role twice.
     let bus = roles(handle::<OrderPlaced>(with_wire(), "placed"))
         .catalog(consume::<OrderEvents>().only::<Fulfilment>())
         .catalog(catalog::<UserEvents>())
@@ -114,7 +114,7 @@ async fn subsets_and_several_roles_of_one_catalog() {
 }
 
 #[tokio::test]
-async fn nothing_is_touched_before_the_check() {
+async fn a_failed_startup_check_leaves_the_store_and_transport_unused() {
     let wire = Arc::new(Wire::default());
     let bus = builder()
         .transport(wire.clone())
@@ -126,7 +126,7 @@ async fn nothing_is_touched_before_the_check() {
     assert_eq!(wire.subscribed.all(), Vec::<String>::new());
     assert!(bus.stop().await.unwrap().graceful, "the bus was left idle");
 
-    // What was missing is given to another bus, with the same store and transport.
+    // A second bus with the missing handlers can use the same store and transport.
     let again = RelayBus::builder(bus.store().clone())
         .transport(wire.clone())
         .receive_from("wire", ["orders"]);

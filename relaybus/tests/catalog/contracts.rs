@@ -1,16 +1,17 @@
-//! What a comparison of snapshots says, beside what serde then does: values of the one version,
-//! decoded by the other.
+//! Checks the snapshot comparison against serde, by decoding each version's values with the other
+//! version's type.
 
 pub(crate) use relaybus::catalog::schema::CatalogSnapshot;
 use relaybus::catalog::schema::{Audience, Comparison, Severity};
 pub(crate) use serde_json::Value;
 
-/// Whether a side can be decoded by the other: what serde does, and what the comparison says.
+/// Whether each version can decode the other's events, as observed with serde or as predicted by
+/// the comparison.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Decodes {
-    /// New events, by consumers already deployed.
+    /// Deployed consumers can decode new events.
     pub(crate) new: bool,
-    /// Stored events, by consumers of the new version.
+    /// Consumers of the new version can decode stored events.
     pub(crate) stored: bool,
 }
 
@@ -43,7 +44,7 @@ macro_rules! cases {
                 }
 
                 #[test]
-                fn is_what_serde_does() {
+                fn the_comparison_agrees_with_serde() {
                     let comparison = super::CatalogSnapshot::of::<old::Events>()
                         .compare(&super::CatalogSnapshot::of::<new::Events>());
                     let all = |values: Vec<super::Value>, decodes: fn(super::Value) -> bool| values.into_iter().all(decodes);
@@ -96,75 +97,75 @@ cases! {
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: u8 } } [E { a: 1 }]
         ""
-    an_optional_field_more:
+    an_optional_field_added:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: u8, b: Option<String> } } [E { a: 1, b: None }, E { a: 1, b: Some("x".into()) }]
         "the optional field `b` was added"
-    a_field_with_a_default_more:
+    a_field_with_a_default_added:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: u8, #[serde(default)] b: Vec<u8> } } [E { a: 1, b: vec![1] }]
         "the optional field `b` was added"
-    a_required_field_more:
+    a_required_field_added:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: u8, b: u8 } } [E { a: 1, b: 2 }]
         "the required field `b` was added"
-    a_field_less:
+    a_field_removed:
         { struct E { a: u8, b: u8 } } [E { a: 1, b: 2 }]
         => { struct E { a: u8 } } [E { a: 1 }]
         "the field `b` was removed"
-    an_optional_field_less:
+    an_optional_field_removed:
         { struct E { a: u8, b: Option<u8> } } [E { a: 1, b: Some(2) }]
         => { struct E { a: u8 } } [E { a: 1 }]
         "the field `b` was removed"
-    a_field_of_another_name:
+    a_field_renamed:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { #[serde(rename = "alpha")] a: u8 } } [E { a: 1 }]
         "the field `a` was removed; the required field `alpha` was added"
-    may_be_absent_now:
+    a_field_becomes_omittable:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { #[serde(skip_serializing_if = "Option::is_none")] a: Option<u8> } } [E { a: None }, E { a: Some(1) }]
         "`a` may be null now; the field `a` may now be omitted"
-    may_be_null_now:
+    a_field_becomes_nullable:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: Option<u8> } } [E { a: None }, E { a: Some(1) }]
         "`a` may be null now"
-    must_be_there_now:
+    a_field_becomes_required:
         { struct E { a: Option<u8> } } [E { a: None }]
         => { struct E { a: u8 } } [E { a: 1 }]
         "`a` may no longer be null; the field `a` became required"
-    has_a_default_now:
+    a_field_gains_a_default:
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { #[serde(default)] a: u8 } } [E { a: 0 }, E { a: 1 }]
         ""
-    larger_numbers:
+    an_integer_widens:
         { struct E { a: u8 } } [E { a: 255 }]
         => { struct E { a: u16 } } [E { a: 256 }]
         "the range of `a` changed from 0 to 255 to 0 to 65535"
-    signed_numbers:
+    an_integer_becomes_signed:
         { struct E { a: u64 } } [E { a: u64::MAX }]
         => { struct E { a: i64 } } [E { a: -1 }]
         "the range of `a` changed from 0 to 18446744073709551615 to -9223372036854775808 to 9223372036854775807"
-    fractions:
+    an_integer_becomes_a_float:
         { struct E { a: i64 } } [E { a: 1 }]
         => { struct E { a: f64 } } [E { a: 1.5 }]
         "`a` changed from an integer to a number"
-    texts_for_numbers:
+    an_integer_becomes_a_string:
         { struct E { a: i64 } } [E { a: 1 }]
         => { struct E { a: String } } [E { a: "1".into() }]
         "`a` changed from an integer to a string"
-    a_value_more:
+    a_value_added:
         { struct E { s: S } enum S { A } } [E { s: S::A }]
         => { struct E { s: S } enum S { A, B } } [E { s: S::A }, E { s: S::B }]
         "the value `B` of `s` was added"
-    a_value_less:
+    a_value_removed:
         { struct E { s: S } enum S { A, B } } [E { s: S::A }, E { s: S::B }]
         => { struct E { s: S } enum S { A } } [E { s: S::A }]
         "the value `B` of `s` was removed"
-    a_value_of_another_name:
+    a_value_renamed:
         { struct E { s: S } enum S { InTransit } } [E { s: S::InTransit }]
         => { struct E { s: S } #[serde(rename_all = "snake_case")] enum S { InTransit } } [E { s: S::InTransit }]
         "the value `InTransit` of `s` was removed; the value `in_transit` of `s` was added"
-    a_closed_set_of_texts:
+    a_string_becomes_an_enum:
         { struct E { s: String } } [E { s: "x".into() }]
         => { struct E { s: S } enum S { A } } [E { s: S::A }]
         "`s` changed from a string to always `A`"
@@ -172,23 +173,23 @@ cases! {
         { enum E { A, B(u8) } } [E::A, E::B(1)]
         => { enum E { A, B(String) } } [E::A, E::B("x".into())]
         "`B` changed from an integer to a string"
-    a_variant_more:
+    a_variant_added:
         { #[serde(tag = "t")] enum E { A { x: u8 }, B } } [E::A { x: 1 }, E::B]
         => { #[serde(tag = "t")] enum E { A { x: u8 }, B, C { y: u8 } } } [E::C { y: 1 }]
         "the variant `C` of the payload was added"
-    a_field_more_in_a_variant:
+    a_field_added_in_a_variant:
         { #[serde(tag = "t", content = "c")] enum E { A { x: u8 }, B } } [E::A { x: 1 }, E::B]
         => { #[serde(tag = "t", content = "c")] enum E { A { x: u8, y: u8 }, B } } [E::A { x: 1, y: 2 }, E::B]
         "the required field `<A>.c.y` was added"
-    another_tag:
+    the_tag_renamed:
         { #[serde(tag = "t")] enum E { A { x: u8 }, B } } [E::A { x: 1 }, E::B]
         => { #[serde(tag = "kind")] enum E { A { x: u8 }, B } } [E::A { x: 1 }, E::B]
         "the required field `kind` was added; the field `t` was removed"
-    an_alternative_more:
+    an_alternative_added:
         { #[serde(untagged)] enum E { A { x: u8 }, B { y: u8 } } } [E::A { x: 1 }, E::B { y: 1 }]
         => { #[serde(untagged)] enum E { A { x: u8 }, B { y: u8 }, C { z: u8 } } } [E::C { z: 1 }]
         "the alternative with `z` of the payload was added"
-    fields_that_are_not_known_are_refused:
+    a_field_added_with_deny_unknown_fields:
         { #[serde(deny_unknown_fields)] struct E { a: u8 } } [E { a: 1 }]
         => { #[serde(deny_unknown_fields)] struct E { a: u8, b: Option<u8> } } [E { a: 1, b: None }]
         "the field `b` was added, and deployed consumers reject unknown fields; the optional field `b` was added"
@@ -212,19 +213,19 @@ cases! {
         { struct E { a: u8 } } [E { a: 1 }]
         => { struct E { a: N } struct N(u8); } [E { a: N(1) }]
         ""
-    a_type_that_has_itself:
+    a_recursive_type:
         { struct E { v: u8, next: Option<Box<E>> } } [E { v: 1, next: Some(Box::new(E { v: 2, next: None })) }]
         => { struct E { v: u8, next: Option<Box<E>>, w: u8 } } [E { v: 1, next: None, w: 1 }]
         "the required field `w` was added"
-    one_for_many:
+    a_list_becomes_an_integer:
         { struct E { a: Vec<u8> } } [E { a: vec![1] }]
         => { struct E { a: u8 } } [E { a: 1 }]
         "`a` changed from a list to an integer"
 }
 
 #[test]
-fn a_field_that_nobody_decodes_is_a_loss_all_the_same() {
-    let comparison = CatalogSnapshot::of::<an_optional_field_less::old::Events>()
-        .compare(&CatalogSnapshot::of::<an_optional_field_less::new::Events>());
+fn removing_an_optional_field_is_breaking_although_decoding_succeeds() {
+    let comparison = CatalogSnapshot::of::<an_optional_field_removed::old::Events>()
+        .compare(&CatalogSnapshot::of::<an_optional_field_removed::new::Events>());
     assert_eq!(comparison.worst(), Some(Severity::Breaking));
 }

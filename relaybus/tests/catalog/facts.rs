@@ -1,4 +1,4 @@
-//! What a catalog knows of its events.
+//! A catalog's metadata about its events, and decoding an envelope into the catalog's enum.
 
 use relaybus::store::TypeRef;
 use relaybus::{
@@ -23,7 +23,7 @@ fn envelope(event_type: &str, payload: &str) -> Envelope<RawPayload> {
 }
 
 #[test]
-fn names_types_methods_and_wire_names() {
+fn a_catalog_lists_the_name_type_method_and_wire_name_of_each_event() {
     assert_eq!(
         (OrderEvents::NAME, UserEvents::NAME),
         ("OrderEvents", "users")
@@ -75,7 +75,7 @@ fn an_envelope_decodes_into_the_variant_of_its_type() {
 }
 
 #[test]
-fn what_does_not_decode_is_an_invalid_event() {
+fn an_unknown_type_or_undecodable_payload_is_a_validation_error() {
     let unknown = OrderEvents::decode(&envelope("user.registered.v1", "{}")).unwrap_err();
     assert_eq!(
         unknown.to_string(),

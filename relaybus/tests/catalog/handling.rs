@@ -59,7 +59,7 @@ fn ids<S: EventStore>(bus: &RelayBus<S>) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn a_trait_implementation_is_one_handler_an_event() {
+async fn a_trait_implementation_registers_one_handler_per_event() {
     let seen = Seen::default();
     let shipping = Arc::new(Shipping { seen: seen.clone() });
     let options = CatalogOptions::new().retry(RetryOverrides {
@@ -126,7 +126,7 @@ async fn a_trait_implementation_is_one_handler_an_event() {
 }
 
 #[tokio::test]
-async fn one_instance_serves_two_prefixes_and_is_provided() {
+async fn one_instance_can_be_registered_under_two_prefixes() {
     let shipping = Arc::new(Shipping {
         seen: Seen::default(),
     });
@@ -187,7 +187,7 @@ async fn one_instance_serves_two_prefixes_and_is_provided() {
 }
 
 #[tokio::test]
-async fn a_dyn_handler_is_a_handler_again() {
+async fn a_trait_object_can_be_registered_as_catalog_handlers() {
     let seen = Seen::default();
     let shipping: Arc<dyn DynOrderEventsHandlers> = Arc::new(Shipping { seen: seen.clone() });
     let bus = builder()
@@ -236,7 +236,7 @@ impl FulfilmentTxHandlers<MemoryTransaction> for Ledger {
 }
 
 #[tokio::test]
-async fn transactional_handlers_of_a_part_of_a_catalog() {
+async fn transactional_handlers_can_cover_a_subset_of_a_catalog() {
     let seen = Seen::default();
     let bus = builder()
         .handlers(handlers![Ledger])
@@ -310,7 +310,7 @@ fn the_default_prefix_is_the_name_of_the_type() {
 }
 
 #[test]
-fn an_instance_that_nobody_provided_stops_the_bus() {
+fn build_fails_if_the_handlers_instance_was_not_provided() {
     let error = builder()
         .handlers(handlers![Ledger])
         .build()
@@ -324,13 +324,13 @@ fn an_instance_that_nobody_provided_stops_the_bus() {
 
 #[consumer(OrderEvents, id = "orders.project")]
 async fn project(event: &Envelope<OrderEvents>, seen: State<Seen>) {
-    // The compiler completes this match.
+    // The compiler checks that this match covers every event of the catalog.
     let (what, number) = match &event.payload {
         OrderEvents::OrderPlaced(event) => ("placed", event.number),
         OrderEvents::OrderCancelled(event) => ("cancelled", event.number),
         OrderEvents::OrderShipped(event) => ("shipped", event.number),
     };
-    // Whoever goes first without an order loses it here.
+    // Yielding lets a later event overtake this one if the bus does not enforce the order.
     tokio::task::yield_now().await;
     seen.push(format!("{} {what} {number}", event.key.as_ref().unwrap()));
 }
@@ -371,7 +371,8 @@ async fn a_consumer_of_the_enum_keeps_the_order_of_a_key_across_types() {
     assert_eq!(seen.all(), expected);
 }
 
-/// Answers each order with another event, in its transaction, through the bus that it is told of.
+/// Publishes a shipment for each order in the handler's transaction, through the bus from its
+/// context.
 struct Answers;
 
 impl FulfilmentTxHandlers<AnyTransaction> for Answers {
@@ -399,7 +400,7 @@ impl FulfilmentTxHandlers<AnyTransaction> for Answers {
 }
 
 #[tokio::test]
-async fn the_context_has_the_bus_and_what_was_provided() {
+async fn the_context_gives_access_to_the_bus_and_provided_state() {
     let seen = Seen::default();
     let options = CatalogOptions::new().retry(RetryOverrides {
         attempts: Some(relaybus::retry::Attempts::Limited(1)),

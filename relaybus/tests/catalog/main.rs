@@ -1,4 +1,4 @@
-//! Catalogs: what they know, what handles them, what they publish, and what the boot refuses.
+//! Tests of catalogs: metadata, handlers, publishing and the startup check.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests drive time and tasks themselves"
@@ -86,7 +86,8 @@ fn builder() -> RelayBusBuilder<MemoryStore> {
     RelayBus::builder(MemoryStore::new())
 }
 
-/// The message of a start that was refused; the bus is idle then, and a second start says the same.
+/// Returns the error message of a rejected `start`, and checks that a second `start` fails in the
+/// same way.
 async fn refused<S: EventStore>(bus: &RelayBus<S>) -> String {
     let error = bus.start().await.unwrap_err();
     assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
@@ -95,7 +96,7 @@ async fn refused<S: EventStore>(bus: &RelayBus<S>) -> String {
     error.to_string()
 }
 
-/// Closures that count and record, shared with a test.
+/// A list of recorded strings, shared between a test and its handlers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen(Arc<Mutex<Vec<String>>>);
 
@@ -109,7 +110,7 @@ impl Seen {
     }
 }
 
-/// A transport that records what it sends and takes wire names when it is told to.
+/// A transport that records what it sends. It supports wire names if `maps_names` is set.
 #[derive(Debug, Default)]
 pub(crate) struct Wire {
     maps_names: bool,

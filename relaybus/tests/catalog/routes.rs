@@ -1,4 +1,4 @@
-//! Routes of catalogs: the same as one route an event, and what is refused.
+//! Catalog routes, which are equivalent to one route per event, and their validation.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn listed<S: EventStore>(bus: &RelayBus<S>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_production_is_one_route_a_destination() {
+async fn a_produced_catalog_has_one_route_handler_per_destination() {
     let wire = Arc::new(Wire::mapping_names());
     let retry = RetryOverrides {
         attempts: Some(Attempts::Limited(3)),
@@ -74,7 +74,7 @@ async fn a_production_is_one_route_a_destination() {
 }
 
 #[tokio::test]
-async fn without_a_destination_each_event_goes_to_its_own_type() {
+async fn the_default_destination_of_an_event_is_its_event_type() {
     let bus = builder()
         .transport(Arc::new(Wire::mapping_names()))
         .route(Route::catalog(produce::<OrderEvents>(), "wire"))
@@ -94,7 +94,7 @@ async fn without_a_destination_each_event_goes_to_its_own_type() {
 }
 
 #[tokio::test]
-async fn a_route_of_fewer_events_does_not_cover_the_production() {
+async fn start_fails_if_a_route_omits_a_produced_event() {
     let bus = builder()
         .transport(Arc::new(Wire::default()))
         .route(
@@ -119,7 +119,7 @@ fn refusal(builder: RelayBusBuilder<MemoryStore>) -> (&'static str, String) {
 }
 
 #[test]
-fn an_event_is_routed_once_to_a_destination() {
+fn routing_an_event_twice_to_one_destination_is_rejected() {
     let placed = || {
         Route::catalog(produce::<OrderEvents>().only::<(OrderPlaced,)>(), "wire")
             .destination("orders")
@@ -156,7 +156,7 @@ fn an_event_is_routed_once_to_a_destination() {
 }
 
 #[test]
-fn an_event_is_listed_once() {
+fn listing_an_event_twice_in_a_subset_is_rejected() {
     let twice = "lists the event `order.placed.v1` twice: keep one";
     let (code, message) =
         refusal(builder().catalog(consume::<OrderEvents>().only::<(OrderPlaced, OrderPlaced)>()));

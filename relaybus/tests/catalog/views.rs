@@ -1,4 +1,5 @@
-//! Views: a catalog's events and no others, in the transactions of the bus.
+//! Catalog views (`for_catalog`), which publish only one catalog's events in the bus's
+//! transactions.
 
 use super::*;
 

@@ -13,7 +13,7 @@ fn pair(event: &str, name: &str) -> (String, String) {
 }
 
 #[test]
-fn a_route_adds_to_the_names_of_the_catalog_and_goes_before_them() {
+fn a_routes_wire_names_extend_and_override_those_of_the_catalog() {
     let wire = Arc::new(Wire::mapping_names());
     builder()
         .transport(wire.clone())
@@ -54,7 +54,8 @@ fn names_of_events_that_no_route_sends_are_not_declared() {
     );
 }
 
-/// The refusal, and that it changed nothing.
+/// Returns the code and message of the `build` error, and checks that the transport got no wire
+/// names.
 fn refusal(builder: RelayBusBuilder<MemoryStore>, wire: Wire) -> (&'static str, String) {
     let wire = Arc::new(wire);
     let error = builder.transport(wire.clone()).build().unwrap_err();
@@ -63,13 +64,13 @@ fn refusal(builder: RelayBusBuilder<MemoryStore>, wire: Wire) -> (&'static str, 
 }
 
 #[test]
-fn a_transport_without_names_refuses_them() {
+fn wire_names_are_rejected_if_the_transport_does_not_support_them() {
     let (code, _) = refusal(builder().route(route()), Wire::default());
     assert_eq!(code, "RELAYBUS_WIRE_TYPES_UNSUPPORTED");
 }
 
 #[test]
-fn a_route_names_only_events_that_it_routes() {
+fn a_wire_name_for_an_event_outside_the_route_is_rejected() {
     let role = produce::<OrderEvents>().only::<(OrderPlaced,)>();
     let named = Route::catalog(role, "wire").wire_type::<OrderCancelled>("Order Cancelled");
     assert_eq!(
@@ -82,7 +83,7 @@ fn a_route_names_only_events_that_it_routes() {
 }
 
 #[test]
-fn names_do_not_clash() {
+fn colliding_wire_names_are_rejected() {
     let placed = || Route::catalog(produce::<OrderEvents>().only::<(OrderPlaced,)>(), "wire");
     let two_names = builder()
         .route(placed().destination("a").wire_type::<OrderPlaced>("A"))
@@ -118,7 +119,7 @@ fn names_do_not_clash() {
 }
 
 #[test]
-fn one_name_in_two_places_is_fine() {
+fn two_routes_may_give_an_event_the_same_wire_name() {
     let wire = Arc::new(Wire::mapping_names());
     let placed = || {
         Route::catalog(produce::<OrderEvents>().only::<(OrderPlaced,)>(), "wire")

@@ -1,4 +1,5 @@
-//! CloudEvents: what others write is read, and what is none is refused with its reason.
+//! The CloudEvents codec decodes other producers' messages, and rejects invalid messages with a
+//! reason.
 
 use relaybus::codec::{Binding, CloudEvents, Codec, Message};
 use relaybus::event::Headers;
@@ -24,7 +25,7 @@ fn with(name: &'static str, value: &'static str) -> Message<'static> {
 }
 
 #[test]
-fn a_record_of_another_sdk_is_an_event() {
+fn a_record_from_another_sdk_is_decoded() {
     let event = CloudEvents::Binary
         .decode(&record().with_key("order-1"))
         .unwrap();
@@ -36,7 +37,7 @@ fn a_record_of_another_sdk_is_an_event() {
 }
 
 #[test]
-fn content_types_that_are_json() {
+fn json_content_types_are_accepted() {
     for content_type in [
         "application/json; charset=utf-8",
         "Application/JSON",
@@ -49,7 +50,7 @@ fn content_types_that_are_json() {
 }
 
 #[test]
-fn extensions_and_headers_of_others_become_headers() {
+fn foreign_extensions_and_headers_become_event_headers() {
     let record = record()
         .with_header("ce_traceparent", "00-ab-cd-01")
         .with_header("tenant", "acme")
@@ -63,7 +64,7 @@ fn extensions_and_headers_of_others_become_headers() {
 }
 
 #[test]
-fn what_is_no_cloud_event_in_binary_mode_is_refused() {
+fn invalid_binary_mode_messages_are_rejected() {
     let without = |name: &str| {
         let mut record = record();
         record.headers.retain(|(other, _)| other != name);
@@ -154,7 +155,7 @@ fn structured_mode_reads_both_modes() {
 }
 
 #[test]
-fn the_record_key_orders_and_the_subject_only_without_one() {
+fn the_ordering_key_is_the_record_key_or_else_the_subject() {
     for (message, key, subject) in [
         (with("ce_subject", "parcels/7"), "parcels/7", None),
         (
@@ -238,7 +239,7 @@ fn the_schema_and_extensions_of_every_type_become_headers() {
 }
 
 #[test]
-fn a_payload_that_is_not_json_is_refused_with_its_event_type() {
+fn a_payload_that_is_not_json_is_rejected_with_its_event_type() {
     let refusals = [
         document_with(r#","data_base64":"AA==","datacontenttype":"application/avro""#),
         document_with(r#","data_base64":"/w==""#),
@@ -259,7 +260,7 @@ fn a_payload_that_is_not_json_is_refused_with_its_event_type() {
 }
 
 #[test]
-fn every_codec_reports_a_type_that_is_no_valid_name() {
+fn every_codec_reports_an_invalid_event_type() {
     use relaybus::codec::{JsonEnvelope, PlainJson, body, fixed};
 
     let name: &str = "com.example.Parcel#Lost";
@@ -332,7 +333,7 @@ fn trace_context_crosses_rabbitmq_under_its_w3c_names() {
 }
 
 #[test]
-fn documents_that_are_none_are_refused() {
+fn invalid_structured_mode_documents_are_rejected() {
     let read = |body: &'static str| {
         let message = Message::amqp("orders").with_body(body).with_timestamp(TIME);
         refusal(&CloudEvents::Structured, &message)
@@ -347,7 +348,7 @@ fn documents_that_are_none_are_refused() {
 }
 
 #[test]
-fn rabbitmq_messages_of_others_are_read() {
+fn rabbitmq_messages_from_other_producers_are_decoded() {
     for start in ["cloudEvents:", "cloudEvents_", "ce-"] {
         let names = ["specversion", "time", "subject"].map(|name| format!("{start}{name}"));
         let mut message = Message::amqp("orders.placed")
@@ -368,7 +369,7 @@ fn rabbitmq_messages_of_others_are_read() {
 }
 
 #[test]
-fn what_no_wire_can_carry_is_refused() {
+fn events_that_the_wire_format_cannot_represent_are_rejected() {
     let mut event = bare_event("e-1");
     event.occurred_at = relaybus::clock::Timestamp::MAX;
     for codec in [CloudEvents::Binary, CloudEvents::Structured] {
@@ -388,7 +389,7 @@ fn what_no_wire_can_carry_is_refused() {
 }
 
 #[test]
-fn long_texts_travel_in_headers_alone() {
+fn a_source_too_long_for_an_amqp_property_is_sent_only_as_a_header() {
     let mut event = bare_event("e-1");
     event.source = "s".repeat(256).into();
     let message = CloudEvents::Binary.encode(&event, Binding::Amqp).unwrap();

@@ -1,5 +1,5 @@
-//! Damaged and hostile messages: a decoder answers, whatever it is given, and what it reads can be
-//! written and read again.
+//! Corrupted and hostile messages. A decoder never panics, and an event that it decodes survives
+//! another round trip.
 
 use relaybus::codec::{
     Binding, CloudEvents, Codec, JsonEnvelope, Message, PlainJson, Position, body, from_field,
@@ -29,7 +29,7 @@ fn codecs() -> Vec<Box<dyn Codec>> {
     ]
 }
 
-/// Pieces that mean something to a decoder.
+/// Fragments with a special meaning to a decoder.
 const PIECES: [&str; 24] = [
     "{",
     "}",
@@ -57,7 +57,7 @@ const PIECES: [&str; 24] = [
     "\"wire\":{}",
 ];
 
-/// Changes some bytes: cuts, doubles, replaces, and puts pieces in.
+/// Randomly truncates, duplicates or replaces bytes, or inserts one of `PIECES`.
 fn damage(bytes: &mut Vec<u8>, chance: &mut fastrand::Rng) {
     for _ in 0..chance.usize(1..4) {
         let at = chance.usize(0..=bytes.len());
@@ -99,7 +99,7 @@ fn damaged(message: &Message<'_>, chance: &mut fastrand::Rng) -> Message<'static
 }
 
 #[test]
-fn decoders_answer_whatever_they_are_given() {
+fn decoders_never_panic_on_corrupted_messages() {
     let seed = 7;
     let mut chance = fastrand::Rng::with_seed(seed);
     let codecs = codecs();
@@ -125,7 +125,7 @@ fn decoders_answer_whatever_they_are_given() {
                 continue;
             };
             read += 1;
-            // What was read is an event like any other. A format may still have no place for it.
+            // A decoded event must round-trip, unless the format cannot encode it.
             let Ok(mut again) = decoder.encode(&event, binding) else {
                 continue;
             };
@@ -146,7 +146,7 @@ fn decoders_answer_whatever_they_are_given() {
 }
 
 #[test]
-fn deep_and_long_bodies_are_answered() {
+fn deeply_nested_and_very_long_bodies_return_an_error() {
     let deep = "[".repeat(200_000);
     let nested = format!(
         "{{\"data\":{}1{}}}",

@@ -1,5 +1,5 @@
-//! The messages that codecs write, byte for byte. Other services read them: a change of one of these
-//! files breaks somebody.
+//! Golden files with the exact messages that the codecs write. Other services read these formats,
+//! so changing a file is a breaking change.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use relaybus::codec::{Binding, CloudEvents, Codec, JsonEnvelope, Message, TimeFo
 
 use crate::{bare_event, full_event};
 
-/// A message as the files have it.
+/// Renders a message in the format of the golden files.
 fn shown(message: &Message<'_>) -> String {
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).unwrap().to_owned();
     let mut out = String::new();
@@ -38,7 +38,7 @@ fn shown(message: &Message<'_>) -> String {
     out
 }
 
-/// What is written is the file, and what was written is the event again.
+/// Checks that the encoded event matches the golden file and decodes to the same event.
 fn check(golden: &str, codec: &dyn Codec, binding: Binding, event: &Envelope) {
     let mut message = codec.encode(event, binding).unwrap();
     assert_eq!(shown(&message), golden);
@@ -46,11 +46,11 @@ fn check(golden: &str, codec: &dyn Codec, binding: Binding, event: &Envelope) {
     assert_eq!(&codec.decode(&message).unwrap(), event);
 }
 
-/// Headers of which one has a name of the protocol's.
+/// Event headers, one of which collides with a CloudEvents attribute name.
 const HEADERS: [(&str, &str); 2] = [("traceparent", "00-ab-cd-01"), ("CE_id", "my own")];
 
 #[test]
-fn binary_mode_on_kafka() {
+fn binary_mode_on_kafka_matches_its_golden_file() {
     check(
         include_str!("golden/kafka_binary.txt"),
         &CloudEvents::Binary,
@@ -60,7 +60,7 @@ fn binary_mode_on_kafka() {
 }
 
 #[test]
-fn an_event_without_a_key_and_with_a_full_second() {
+fn an_event_without_a_key_or_fractional_seconds_matches_its_golden_file() {
     check(
         include_str!("golden/kafka_binary_bare.txt"),
         &CloudEvents::Binary,
@@ -70,7 +70,7 @@ fn an_event_without_a_key_and_with_a_full_second() {
 }
 
 #[test]
-fn structured_mode_on_kafka() {
+fn structured_mode_on_kafka_matches_its_golden_file() {
     check(
         include_str!("golden/kafka_structured.txt"),
         &CloudEvents::Structured,
@@ -80,7 +80,7 @@ fn structured_mode_on_kafka() {
 }
 
 #[test]
-fn binary_mode_on_rabbitmq() {
+fn binary_mode_on_rabbitmq_matches_its_golden_file() {
     check(
         include_str!("golden/amqp_binary.txt"),
         &CloudEvents::Binary,
@@ -90,7 +90,7 @@ fn binary_mode_on_rabbitmq() {
 }
 
 #[test]
-fn structured_mode_on_rabbitmq() {
+fn structured_mode_on_rabbitmq_matches_its_golden_file() {
     check(
         include_str!("golden/amqp_structured.txt"),
         &CloudEvents::Structured,
@@ -100,7 +100,7 @@ fn structured_mode_on_rabbitmq() {
 }
 
 #[test]
-fn the_envelope_of_mass_transit() {
+fn a_mass_transit_envelope_matches_its_golden_file() {
     let codec = JsonEnvelope::typed_by(body("messageType.0"))
         .id(body("messageId"))
         .payload("message")
@@ -121,7 +121,7 @@ fn the_envelope_of_mass_transit() {
 }
 
 #[test]
-fn a_flat_envelope_without_keys_and_headers() {
+fn a_flat_envelope_without_keys_and_headers_matches_its_golden_file() {
     let codec = JsonEnvelope::typed_by(body("type"))
         .id_or_broker_id(body("id"))
         .payload("data")
@@ -145,7 +145,7 @@ fn a_flat_envelope_without_keys_and_headers() {
         .build()
         .unwrap();
     let mut event = full_event(&[("userId", "u-7")]);
-    // The format has no place for these.
+    // The flat format does not carry these fields.
     event.key = None;
     event.causation_id = None;
     check(

@@ -1,4 +1,4 @@
-//! JSON envelopes: every option of the mapping, and mappings that cannot be.
+//! `JsonEnvelope`: every mapping option, and invalid mappings.
 
 use relaybus::Envelope;
 use relaybus::codec::{
@@ -35,7 +35,7 @@ fn named(event_type: &'static str, name: &str) -> WireType {
 }
 
 #[test]
-fn the_bare_payload_with_everything_in_headers() {
+fn a_bare_payload_with_metadata_in_headers_round_trips() {
     let codec = JsonEnvelope::typed_by(header("event-type"))
         .broker_id()
         .whole_body()
@@ -50,13 +50,13 @@ fn the_bare_payload_with_everything_in_headers() {
         assert_eq!(message.text().unwrap(), PAYLOAD);
         let mut expected = event.clone();
         if binding == Binding::Amqp {
-            // It has no key of its own, and whole seconds.
+            // AMQP has no record key, and its timestamps are whole seconds.
             expected.key = None;
             expected.occurred_at = message.timestamp.unwrap();
         }
         assert_eq!(codec.decode(&message).unwrap(), expected);
     }
-    // Records of others have no id but their position.
+    // A record from another producer has no id, so its position is used.
     let foreign = record("1").with_header("event-type", "a.v1");
     assert_eq!(
         codec.decode(&foreign).unwrap().id.as_str(),
@@ -65,7 +65,7 @@ fn the_bare_payload_with_everything_in_headers() {
 }
 
 #[test]
-fn whole_numbers_are_texts_and_large_ones_are_none() {
+fn a_small_integer_id_is_read_as_a_string_and_invalid_fields_are_rejected() {
     let codec = basic().build().unwrap();
     let read = |body| codec.decode(&record(body));
     let event = read(r#"{"type":"a.v1","id":42,"data":null}"#).unwrap();
@@ -98,7 +98,7 @@ fn whole_numbers_are_texts_and_large_ones_are_none() {
 }
 
 #[test]
-fn older_messages_may_have_no_id() {
+fn a_missing_id_can_fall_back_to_the_broker_id() {
     let codec = JsonEnvelope::typed_by(body("type"))
         .id_or_broker_id(body("id"))
         .payload("data")
@@ -110,7 +110,7 @@ fn older_messages_may_have_no_id() {
 }
 
 #[test]
-fn times_in_three_formats() {
+fn timestamps_round_trip_in_all_three_formats() {
     for (format, written, millis) in [
         (
             TimeFormat::Rfc3339,
@@ -142,7 +142,7 @@ fn times_in_three_formats() {
 }
 
 #[test]
-fn fields_that_nobody_mapped_are_kept_in_the_payload() {
+fn unmapped_fields_are_kept_in_the_payload() {
     let codec = basic()
         .headers_at_top_level()
         .other_fields("wire")
@@ -181,7 +181,7 @@ fn fields_that_nobody_mapped_are_kept_in_the_payload() {
 }
 
 #[test]
-fn headers_cannot_take_the_place_of_other_values() {
+fn event_headers_that_collide_with_mapped_or_reserved_headers_are_rejected() {
     let codec = JsonEnvelope::typed_by(header("event-type"))
         .id(header("message-id"))
         .whole_body()
@@ -219,7 +219,7 @@ fn values_that_an_event_lacks_are_left_out() {
 }
 
 #[test]
-fn names_of_types_on_the_wire() {
+fn event_types_map_to_wire_names_and_collisions_are_rejected() {
     let codec = basic()
         .wire_types([named("order.placed.v1", "Order Placed")])
         .build()
@@ -238,7 +238,7 @@ fn names_of_types_on_the_wire() {
     );
     assert_eq!(codec.decode(&message).unwrap().event_type, event.event_type);
 
-    // Catalogs and routes may name the same, or more.
+    // Catalogs and routes may repeat the codec's wire names and add more.
     let more = codec
         .with_wire_types(&[
             named("order.placed.v1", "Order Placed"),
@@ -258,7 +258,7 @@ fn names_of_types_on_the_wire() {
 }
 
 #[test]
-fn a_fixed_type_carries_one_type() {
+fn a_codec_with_a_fixed_type_rejects_other_event_types() {
     let codec = JsonEnvelope::fixed_type(EventType::from_static("order.placed.v1"))
         .id(body("id"))
         .payload("data")
@@ -274,7 +274,7 @@ fn a_fixed_type_carries_one_type() {
 }
 
 #[test]
-fn mappings_that_cannot_be_are_refused_when_they_are_built() {
+fn invalid_mappings_are_rejected_by_build() {
     let bare = || JsonEnvelope::typed_by(header("t")).broker_id().whole_body();
     for (mapping, word) in [
         (basic().key(body("id")), "`id`"),

@@ -1,4 +1,4 @@
-//! Codecs: the bytes that they write, what they read and refuse, and messages that are no such thing.
+//! Tests of the codecs: the bytes that they write, and the messages that they decode or reject.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -17,7 +17,7 @@ use relaybus::clock::Timestamp;
 use relaybus::codec::{Codec, Message};
 use relaybus::event::{EventId, EventType, Headers, OrderingKey, RawPayload};
 
-/// A payload that every careless rewriting changes.
+/// A payload whose text changes if a codec parses and reserializes it.
 const PAYLOAD: &str = r#"{"total":12.50,"big":12345678901234567890,"name":"Zoë","note":null}"#;
 
 /// 2026-05-01T10:00:00.123Z.
@@ -33,7 +33,7 @@ fn bare_event(id: &str) -> Envelope {
     )
 }
 
-/// An event that has everything.
+/// An event with every optional field set.
 fn full_event(headers: &[(&str, &str)]) -> Envelope {
     let mut event = bare_event("e-1");
     event.key = Some(OrderingKey::new("order-1").unwrap());
@@ -44,7 +44,7 @@ fn full_event(headers: &[(&str, &str)]) -> Envelope {
     event
 }
 
-/// Why a message cannot be read.
+/// Returns the reason why the codec rejects the message.
 fn refusal(codec: &dyn Codec, message: &Message<'_>) -> String {
     match codec.decode(message) {
         Ok(event) => panic!("{message:?} was read as {event:?}"),

@@ -1,4 +1,4 @@
-//! Plain JSON of producers that know nothing of events.
+//! `PlainJson`, which decodes JSON messages that have no event envelope.
 
 use relaybus::clock::Timestamp;
 use relaybus::codec::{
@@ -36,7 +36,7 @@ fn defaults_come_from_the_record() {
 }
 
 #[test]
-fn functions_find_the_rest() {
+fn extractor_functions_supply_the_id_key_source_and_time() {
     let codec = PlainJson::typed_by(fixed("order.placed.v1"))
         .id(from_field("order.number"))
         .key(from_field("customer"))
@@ -48,14 +48,14 @@ fn functions_find_the_rest() {
     assert_eq!((event.id.as_str(), &*event.source), ("42", "legacy"));
     assert_eq!(event.key.unwrap().as_str(), "c-1");
     assert_eq!(event.occurred_at, Timestamp::EPOCH);
-    // What they do not find is the default's.
+    // The default applies when an extractor finds nothing.
     let event = codec.decode(&record("{}")).unwrap();
     assert_eq!(event.id.as_str(), "kafka:orders:3:17");
 }
 
 /// The default id is the record's position, under which an event that is sent twice is handled twice.
 #[test]
-fn a_field_that_is_there_is_never_replaced_by_the_default() {
+fn a_present_field_is_never_replaced_by_the_default() {
     let codec = PlainJson::typed_by(fixed("order.placed.v1"))
         .id(from_field("id"))
         .key(from_field("id"));
@@ -73,7 +73,7 @@ fn a_field_that_is_there_is_never_replaced_by_the_default() {
 }
 
 #[test]
-fn cloud_events_come_from_the_same_topic() {
+fn the_plain_json_codec_also_decodes_cloud_events() {
     let codec = PlainJson::typed_by(fixed("unknown.v1"));
     let event = bare_event("e-1");
     for mode in [CloudEvents::Binary, CloudEvents::Structured] {
@@ -87,7 +87,7 @@ fn cloud_events_come_from_the_same_topic() {
 }
 
 #[test]
-fn a_message_that_nothing_identifies_is_refused() {
+fn a_message_without_a_type_or_id_is_rejected() {
     let codec = PlainJson::typed_by(from_field("type"));
     let message = Message::amqp("orders").with_timestamp(TIME);
     assert_eq!(

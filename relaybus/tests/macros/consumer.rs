@@ -53,7 +53,7 @@ async fn ship(
 #[consumer(OrderPlaced, retry(attempts = 5), timeout = false, companion = Never)]
 async fn r#never() {}
 
-/// Makes a consumer in a macro by example.
+/// Declares a handler from inside a `macro_rules!` macro.
 macro_rules! consumer_of {
     ($name:ident, $event:ty, $id:literal) => {
         #[consumer($event, id = $id)]
@@ -92,7 +92,7 @@ fn every_consumer_is_registered_under_its_id() {
 }
 
 #[test]
-fn settings_are_the_attributes() {
+fn handler_options_come_from_the_attribute() {
     let ship = entry("shipping.ship").unwrap();
     let retry = RetryOverrides {
         attempts: Some(Attempts::Unlimited),
@@ -121,7 +121,7 @@ fn settings_are_the_attributes() {
 }
 
 #[test]
-fn needs_follow_the_arguments() {
+fn a_handlers_dependencies_are_derived_from_its_arguments() {
     let ship = entry("shipping.ship").unwrap();
     let [Needs::State(state), Needs::Nothing, Needs::Event] = ship.needs else {
         panic!("unexpected needs {:?}", ship.needs)
@@ -131,7 +131,7 @@ fn needs_follow_the_arguments() {
 }
 
 #[test]
-fn the_location_is_the_attributes() {
+fn the_registered_source_location_is_the_line_of_the_attribute() {
     let location = entry("macros::consumer::plain").unwrap().location;
     let (path, line) = location.rsplit_once(':').unwrap();
     assert!(
@@ -153,7 +153,7 @@ fn the_function_stays_callable() {
 }
 
 #[test]
-fn events_decode_once_for_all_handlers() {
+fn handlers_of_one_event_type_share_a_decode_function() {
     let [plain, ship] = [
         entry("macros::consumer::plain").unwrap(),
         entry("shipping.ship").unwrap(),

@@ -174,7 +174,7 @@ fn an_empty_key_is_an_error() {
 }
 
 #[test]
-fn validation_is_the_functions() {
+fn validate_calls_the_function_named_in_the_attribute() {
     assert!(ByFunction { number: 99 }.validate().is_ok());
     let error = ByFunction { number: 100 }.validate().unwrap_err();
     assert_eq!(error.downcast_ref(), Some(&TooMuch(100)));

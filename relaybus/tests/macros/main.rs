@@ -1,4 +1,4 @@
-//! The expansion of the macros at run time.
+//! Runtime tests of the code that the macros generate.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

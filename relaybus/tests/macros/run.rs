@@ -1,5 +1,5 @@
-//! Handlers of the macros, run by the bus on the in-memory store: every argument has its value,
-//! and errors arrive.
+//! Runs handlers declared with the macros on the in-memory store, and checks their arguments and
+//! errors.
 
 use std::sync::Mutex;
 
@@ -105,7 +105,7 @@ async fn run(list: HandlerList<Memory>) -> (RelayBus<MemoryStore>, Vec<String>) 
 }
 
 #[tokio::test]
-async fn every_argument_has_its_value() {
+async fn every_handler_argument_receives_its_value() {
     let (_, lines) = run(handlers![owned, payload, borrowed, any, Depot]).await;
     let expected = [
         "any true",
@@ -118,7 +118,7 @@ async fn every_argument_has_its_value() {
 }
 
 #[tokio::test]
-async fn a_handlers_error_is_the_deliverys() {
+async fn a_handlers_error_is_stored_with_its_delivery() {
     let (bus, lines) = run(handlers![failing]).await;
     assert!(lines.is_empty());
     let mut query = DeliveryQuery::default();
@@ -130,7 +130,7 @@ async fn a_handlers_error_is_the_deliverys() {
 }
 
 #[test]
-fn settings_reach_the_bus() {
+fn the_bus_lists_handlers_under_the_ids_from_their_attributes() {
     let bus = RelayBus::builder(MemoryStore::new())
         .provide(Log::default())
         .handlers(handlers![failing, borrowed]);

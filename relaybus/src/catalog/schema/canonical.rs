@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn two_sides_that_differ_in_required_fields_are_one_schema_and_come_apart_again() {
+    fn read_and_write_schemas_that_differ_in_required_fields_merge_and_split_again() {
         let reads_ = canonical(
             &json!({ "properties": { "a": { "required": ["x"] }, "b": true }, "required": ["a"] }),
         );
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_side_without_required_fields_comes_back_too() {
+    fn a_schema_without_required_fields_survives_a_merge_and_split() {
         let (none, one) = (
             json!({ "type": "object" }),
             json!({ "required": ["a"], "type": "object" }),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn sides_that_differ_in_more_are_not_merged() {
+    fn schemas_that_differ_beyond_required_fields_are_not_merged() {
         assert_eq!(
             merged(&json!({ "type": "string" }), &json!({ "type": "integer" })),
             None

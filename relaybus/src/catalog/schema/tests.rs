@@ -1,4 +1,5 @@
-//! Schemas, snapshots and documents of a catalog whose events have what serde offers.
+//! JSON Schemas, snapshots and AsyncAPI documents of a catalog whose events use many serde
+//! features.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -62,7 +63,7 @@ enum OrderEvents {
 }
 
 #[test]
-fn the_schema_of_the_whole_has_each_event_with_its_names() {
+fn the_catalog_schema_lists_each_event_with_its_type_wire_name_and_key() {
     let schema = OrderEvents::json_schema();
     assert_eq!(schema["title"], "orders");
     let expected = json!([
@@ -91,7 +92,7 @@ fn the_schema_of_the_whole_has_each_event_with_its_names() {
 }
 
 #[test]
-fn a_snapshot_says_both_sides_once_and_comes_back_from_its_text() {
+fn a_snapshot_merges_read_and_write_schemas_and_round_trips_through_text() {
     let snapshot = CatalogSnapshot::of::<OrderEvents>();
     let text = snapshot.to_text();
     let file: Value = serde_json::from_str(&text).unwrap();
@@ -128,7 +129,7 @@ fn a_snapshot_says_both_sides_once_and_comes_back_from_its_text() {
 }
 
 #[test]
-fn texts_that_are_no_snapshots_are_refused() {
+fn invalid_snapshot_text_is_rejected() {
     for (text, why) in [
         ("", "it is not JSON"),
         ("{\n<<<<<<< HEAD\n}\n", "it contains merge conflict markers"),
@@ -233,7 +234,7 @@ fn every_reference_leads_somewhere(document: &Value) {
     }
 }
 
-/// The fields of an object of the specification: those it must have, then those it may have.
+/// Checks the fields of an AsyncAPI object against its required and optional fields.
 fn has_only(object: &Value, must: &[&str], may: &[&str]) {
     let object = object.as_object().unwrap();
     for field in must {
@@ -325,7 +326,7 @@ fn is_asyncapi(document: &Value) {
 }
 
 #[test]
-fn a_document_has_channels_operations_and_messages() {
+fn an_asyncapi_document_has_channels_operations_and_messages() {
     let document = AsyncApi::new("Orders", "1.0.0")
         .description("Takes orders")
         .sends(
@@ -373,7 +374,7 @@ fn a_document_has_channels_operations_and_messages() {
 }
 
 #[test]
-fn a_document_of_a_route_has_its_destination_and_wire_names() {
+fn the_asyncapi_document_of_a_route_has_its_destination_and_wire_names() {
     let route = Route::catalog(produce::<OrderEvents>(), "rabbitmq")
         .wire_type::<OrderPlaced>("Order Placed");
     let document = AsyncApi::new("Orders", "1.0.0")
@@ -395,7 +396,7 @@ fn a_document_of_a_route_has_its_destination_and_wire_names() {
 }
 
 #[test]
-fn a_document_of_a_catalog_alone_sends_each_event_to_a_channel_of_its_own() {
+fn the_asyncapi_document_of_a_catalog_has_one_channel_per_event() {
     let document = AsyncApi::of_catalog::<OrderEvents>("2.0.0").to_json();
     is_asyncapi(&document);
     assert_eq!(
@@ -416,7 +417,7 @@ fn a_document_of_a_catalog_alone_sends_each_event_to_a_channel_of_its_own() {
 }
 
 #[test]
-fn events_of_one_name_and_destinations_of_one_key_stay_apart() {
+fn colliding_event_and_destination_names_get_distinct_asyncapi_keys() {
     #[catalog(schema, name = "others")]
     enum Others {
         OrderPlaced(OrderChanged<Customer>),

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn handlers_are_dry_only_while_the_store_wakes_by_name() {
+    fn handlers_are_marked_as_out_of_work_only_if_wake_ups_name_their_handler() {
         let mut scope = Scope::default();
         assert_eq!(claim(&mut scope, false, true), (false, [true, true]));
         scope.wake(Some(&A));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wake_up_during_a_series_gets_one_claim_after_it() {
+    fn a_wake_up_during_consecutive_claims_causes_one_more_claim() {
         for (woken, dry) in [(Some(&A), [false, true]), (None, [false, false])] {
             let mut scope = Scope::default();
             assert_eq!(claim(&mut scope, true, true), (false, [false, false]));

@@ -46,7 +46,7 @@ fn capacity(slots: usize, sweeps: bool, now: Timestamp) -> Capacity<'static> {
     }
 }
 
-/// What a dispatcher does around the planner, without slots or completions.
+/// A minimal dispatcher around the planner, without slots or completions.
 struct World {
     store: MemoryStore,
     session: MemorySession,
@@ -340,7 +340,7 @@ fn no_handler_waits_for_the_backlog_of_another() {
 }
 
 #[test]
-fn an_idle_poll_is_one_claim_and_a_drain_wastes_few() {
+fn an_idle_poll_makes_one_claim_and_a_drain_makes_few_extra_claims() {
     let mut world = World::new();
     world.drain(10, true);
     assert_eq!(world.claims, 1);

@@ -1,5 +1,5 @@
-//! Events that are stored ahead of the next turn: by a clock that was set, or by threads that read
-//! it in another order than they came to the store.
+//! Events whose timestamp is later than the next claim's. This happens when the clock jumps, or
+//! when threads reach the store in a different order than they read the clock.
 
 use super::*;
 use crate::clock::{Clock, SystemClock};
@@ -9,24 +9,25 @@ fn store_at(store: &MemoryStore, events: Vec<NewEvent>, now: i64) {
 }
 
 #[test]
-fn what_is_stored_just_ahead_of_a_turn_is_due_and_stays_in_order() {
+fn events_timestamped_just_after_a_claim_are_due_and_stay_in_order() {
     let store = MemoryStore::new();
     let mut worker = Worker::new(&store, 0);
     let of = |id, key| event(id, key, &["h"], 103);
     let events = vec![of("a", Some("k")), of("b", None), of("c", Some("k"))];
     store_at(&store, events, 103);
-    // What was delayed stays delayed.
+    // An explicitly delayed event still waits for its due time.
     store_at(&store, vec![event("later", None, &["h"], 102)], 101);
     let runs = worker.claim("h", 10, 1, 100);
     assert_eq!(shown(&runs), [["a/0/0"], ["b/0/0"]]);
-    // The next of the key comes to the front while the clock is still behind.
+    // The key's next event can be claimed while the worker's clock is still behind.
     let first = &runs[0].deliveries[0];
     assert_eq!(worker.complete(first, RunPart::Last, 101), Settled::Applied);
     assert_eq!(shown(&worker.claim("h", 10, 1, 101)), [["c/0/0"]]);
     assert_eq!(shown(&worker.claim("h", 10, 1, 102)), [["later/0/0"]]);
 }
 
-/// How long 50 turns take that each find an event which was stored `ahead` of them.
+/// Measures 50 dispatch cycles, each of which claims an event timestamped `ahead` microseconds in
+/// its future.
 fn turns(store: &MemoryStore, worker: &mut Worker, now: &mut i64, ahead: i64) -> Duration {
     let clock = SystemClock::default();
     let began = clock.monotonic();
@@ -47,7 +48,7 @@ fn turns(store: &MemoryStore, worker: &mut Worker, now: &mut i64, ahead: i64) ->
 }
 
 #[test]
-fn what_is_stored_just_ahead_of_a_turn_costs_no_walk_over_the_others() {
+fn claiming_an_event_timestamped_just_after_the_claim_scans_no_other_events() {
     let store = MemoryStore::new();
     let others = (0..20_000).map(|number| event(&number.to_string(), None, &["other"], 0));
     store_at(&store, others.collect(), 0);

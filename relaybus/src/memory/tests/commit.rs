@@ -1,4 +1,4 @@
-//! Transactions: all or nothing, in one step.
+//! Transactions of the in-memory store commit atomically.
 
 use super::*;
 use crate::store::{AppendOutcome, CommitError, StoreTransaction};
@@ -20,7 +20,7 @@ fn commit(store: &MemoryStore, tx: MemoryTransaction) -> std::result::Result<(),
 }
 
 #[test]
-fn nothing_is_seen_before_the_commit_and_positions_follow_commits() {
+fn events_are_invisible_until_committed_and_are_ordered_by_commit() {
     let store = MemoryStore::new();
     let mut worker = Worker::new(&store, 0);
     let (mut early, mut late, mut gone) = (begin(&store), begin(&store), begin(&store));
@@ -38,7 +38,7 @@ fn nothing_is_seen_before_the_commit_and_positions_follow_commits() {
 }
 
 #[test]
-fn answers_to_appends_count_what_is_stored_and_what_is_staged() {
+fn append_outcomes_account_for_committed_and_uncommitted_deliveries() {
     let store = MemoryStore::new();
     publish(&store, vec![event("a", None, &["g"], 0)]);
     let mut tx = begin(&store);
@@ -63,7 +63,7 @@ fn answers_to_appends_count_what_is_stored_and_what_is_staged() {
 }
 
 #[test]
-fn of_two_transactions_with_one_id_the_second_adds_only_what_is_missing() {
+fn a_second_commit_of_the_same_event_id_adds_only_missing_deliveries() {
     let store = MemoryStore::new();
     let (mut one, mut two) = (begin(&store), begin(&store));
     append(&store, &mut one, event("a", None, &["g"], 0));
@@ -136,7 +136,7 @@ fn of_two_commits_of_one_completion_only_one_takes_effect() {
 }
 
 #[test]
-fn a_transaction_completes_a_whole_run_whatever_the_order() {
+fn one_transaction_can_complete_several_deliveries_of_a_run() {
     let store = MemoryStore::new();
     publish(
         &store,
@@ -159,7 +159,7 @@ fn a_transaction_completes_a_whole_run_whatever_the_order() {
 }
 
 #[test]
-fn who_sees_a_delivery_sees_what_the_commit_did() {
+fn on_commit_effects_are_visible_before_the_delivery_can_be_claimed() {
     let store = MemoryStore::new();
     let rows = Arc::new(Mutex::new(Vec::new()));
     let count = 2_000;
@@ -191,7 +191,7 @@ fn who_sees_a_delivery_sees_what_the_commit_did() {
 }
 
 #[test]
-fn the_closures_run_with_everything_applied_and_nobody_looking() {
+fn on_commit_callbacks_run_in_order_under_the_stores_lock() {
     let store = MemoryStore::new();
     let mut tx = begin(&store);
     append(&store, &mut tx, event("a", None, &["h"], 0));
@@ -209,7 +209,7 @@ fn the_closures_run_with_everything_applied_and_nobody_looking() {
 }
 
 #[test]
-fn a_panic_on_commit_leaves_the_store_whole() {
+fn a_panic_in_an_on_commit_callback_leaves_the_store_consistent() {
     let store = MemoryStore::new();
     let mut tx = begin(&store);
     append(&store, &mut tx, event("a", None, &["h"], 0));
@@ -220,7 +220,7 @@ fn a_panic_on_commit_leaves_the_store_whole() {
 }
 
 #[test]
-fn wakes_for_what_is_due_and_for_nothing_else() {
+fn watchers_are_woken_only_for_due_deliveries() {
     let store = MemoryStore::new();
     let woken = Arc::new(Mutex::new(0));
     let count = woken.clone();

@@ -4,7 +4,7 @@ use super::*;
 use crate::store::{PurgeRequest, Purged};
 
 #[test]
-fn attempts_saturate() {
+fn the_attempt_counter_saturates() {
     let store = MemoryStore::new();
     publish(&store, vec![event("a", None, &["h"], 0)]);
     let mut worker = Worker::new(&store, 0);

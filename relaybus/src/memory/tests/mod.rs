@@ -21,7 +21,7 @@ use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::{ClaimRequest, Claimed, HandlerSlots, NewEvent, Requeued, Run, RunPart};
 
-/// The answer of a store call: none of them ever waits.
+/// Returns the result of a store call, which never suspends on the in-memory store.
 fn done<T>(call: impl Future<Output = T>) -> T {
     call.now_or_never()
         .expect("the in-memory store never suspends")
@@ -116,7 +116,7 @@ fn publish(store: &MemoryStore, events: Vec<NewEvent>) -> Appended {
     appended
 }
 
-/// What runs hold, as `id/claims/attempts`.
+/// Formats each delivery of the runs as `id/claims/attempts`.
 fn shown(runs: &[Run]) -> Vec<Vec<String>> {
     let one = |claimed: &Claimed| {
         format!(
@@ -146,7 +146,7 @@ fn buried() -> Verdict {
 /// The pending deliveries of a key, and the ones a session holds.
 type KeyParts = (BTreeMap<i64, Timestamp>, SmallVec<[i64; 4]>);
 
-/// One handler's indexes, as the events say they must be.
+/// One handler's expected indexes, derived from the stored events.
 #[derive(Default)]
 struct Derived {
     counts: Counts,
@@ -241,7 +241,7 @@ fn check_queue(queue: &state::Queue, mut derived: Derived) {
 }
 
 #[test]
-fn refuses_production_only_there_and_only_by_default() {
+fn the_store_refuses_to_run_in_production_unless_allowed() {
     // The environment of a running test must not change, so the test runs itself again.
     let refused =
         |store: MemoryStore| done(store.setup()).is_err() && done(store.verify()).is_err();
@@ -252,7 +252,7 @@ fn refuses_production_only_there_and_only_by_default() {
         }
         Err(_) => {
             assert!(!refused(MemoryStore::new()));
-            let test = "memory::tests::refuses_production_only_there_and_only_by_default";
+            let test = "memory::tests::the_store_refuses_to_run_in_production_unless_allowed";
             let status = std::process::Command::new(std::env::current_exe().unwrap())
                 .args(["--exact", test])
                 .env(CHILD, "1")
@@ -268,7 +268,7 @@ fn refuses_production_only_there_and_only_by_default() {
 const CHILD: &str = "RELAYBUS_TEST_CHILD";
 
 #[test]
-fn handles_of_another_store_are_refused() {
+fn transactions_and_sessions_of_another_store_are_rejected() {
     let (store, other) = (MemoryStore::new(), MemoryStore::new());
     let mut worker = Worker::new(&other, 0);
     let mut tx = done(other.begin(&TransactionOptions::default())).unwrap();

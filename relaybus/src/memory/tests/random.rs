@@ -1,21 +1,21 @@
-//! Random histories: whatever the operations and their order, the indexes agree with the events,
-//! tokens are new, keys keep their order, and in the end nothing is left over.
+//! Random sequences of operations. The indexes must agree with the events, fencing tokens must be
+//! unique, keys must keep their order, and no delivery may be left at the end.
 
 use super::*;
 use crate::store::{CommitError, StoreTransaction};
 
-/// What the outside world knows.
+/// The store, its workers, and the results that they have observed.
 struct World {
     store: MemoryStore,
     rng: fastrand::Rng,
     now: i64,
     published: usize,
     workers: Vec<Worker>,
-    /// Claimed and not settled by the worker of that number, in the order of each run.
+    /// The claimed runs that are not yet settled, each with the index of its worker.
     claimed: Vec<(usize, Vec<Claimed>)>,
     tokens: HashSet<(EventId, HandlerId, String)>,
-    /// The completions that were answered `Applied`, by the position of the event, which is
-    /// never used twice.
+    /// The completions that returned `Applied`, identified by the event's unique position and the
+    /// handler.
     completed: HashSet<(i64, HandlerId)>,
 }
 
@@ -198,7 +198,7 @@ impl World {
         let mut tx = done(self.store.begin(&TransactionOptions::default())).unwrap();
         let settled = done(self.store.complete_in(&mut tx, &completed, at(self.now))).unwrap();
         if self.rng.u8(0..4) == 0 {
-            // Somebody may take the session over before the commit.
+            // Another worker may take the session over before the commit.
             let other = self.rng.usize(0..self.workers.len());
             let mut sweep = TurnRequest::new(at(self.now));
             sweep.sweep = true;
@@ -260,7 +260,7 @@ impl World {
         assert!(answers.iter().all(|answer| *answer == Requeued::Requeued));
     }
 
-    /// Everybody stops; one worker finishes what is left.
+    /// Lets every lease expire, then completes the remaining deliveries with one new worker.
     fn drain(&mut self) {
         self.claimed.clear();
         self.now += 10_000;

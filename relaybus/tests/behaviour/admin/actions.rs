@@ -1,4 +1,5 @@
-//! Pauses, hand-overs and purges, what is refused, and the commands of actions.
+//! Admin actions: pauses, hand-overs and purges, rejected actions, and the CLI command of each
+//! action.
 
 use relaybus::DispatcherOptions;
 use relaybus::admin::{Action, Count, Why};
@@ -10,7 +11,7 @@ use super::shop::{Shop, dead_of, hand_over, id, maria, says, started, target};
 use crate::kit::{ms, pass, secs};
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_stops_a_run_in_its_middle() {
+async fn a_pause_takes_effect_in_the_middle_of_a_run() {
     for (order, text, slots) in [
         (Order::Strict, None, 1),
         (Order::Strict, Some("k"), 8),
@@ -63,7 +64,7 @@ async fn a_plan_that_had_nothing_to_do_does_nothing_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_worker_did_since_the_plan_stands() {
+async fn giving_up_skips_a_delivery_that_a_worker_claimed_after_the_plan() {
     let shop = Shop::new();
     shop.publish("h#e", "takes 5").await;
     let plan = shop
@@ -77,7 +78,7 @@ async fn what_a_worker_did_since_the_plan_stands() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_goes_in_order_and_can_be_taken_back() {
+async fn a_hand_over_keeps_key_order_and_can_be_reversed() {
     let shop = Shop::new();
     shop.publish_many("old#k:", 600, "").await;
     let plan = shop.plan(hand_over("old", "typo")).await;
@@ -90,7 +91,7 @@ async fn a_hand_over_goes_in_order_and_can_be_taken_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_warns_of_what_is_lost() {
+async fn a_hand_over_plan_warns_about_duplicates_unhandled_types_and_pauses() {
     let shop = Shop::new();
     shop.publish("old#both", "").await;
     shop.publish("new#both", "").await;
@@ -109,7 +110,7 @@ async fn a_hand_over_warns_of_what_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_that_deletes_dead_letters_asks_as_a_discard_does() {
+async fn a_hand_over_that_deletes_dead_letters_needs_the_same_confirmation_as_a_discard() {
     let shop = Shop::new();
     shop.publish_many("old#a", 600, "dies no").await;
     shop.publish_many("old#both", 101, "dies no").await;
@@ -128,7 +129,7 @@ async fn a_hand_over_that_deletes_dead_letters_asks_as_a_discard_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resume_tells_when_another_pause_remains() {
+async fn a_resume_warns_when_another_pause_remains() {
     let shop = Shop::new();
     for text in [None, Some("k")] {
         shop.act(Action::Pause(target("h", text))).await;
@@ -154,7 +155,7 @@ async fn a_resume_tells_when_another_pause_remains() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_does_harm_is_refused_when_planned_and_when_done() {
+async fn unsafe_actions_are_rejected_at_planning_and_at_execution() {
     let shop = Shop::new();
     shop.publish("h#e", "fails no").await;
     let old = shop.plan(hand_over("h", "i")).await;
@@ -177,7 +178,7 @@ async fn what_does_harm_is_refused_when_planned_and_when_done() {
     }
     assert_eq!(shop.admin.actions(None, 5).await.unwrap(), []);
     shop.act(Action::Pause(target("h", None))).await;
-    // A pause is not enough: the worker may not have heard of it.
+    // A pause does not make the hand-over safe, because the worker may not have seen the pause yet.
     shop.admin.act(old.clone(), &maria(), "").await.unwrap_err();
     worker.stop().await.unwrap();
     let mut renamed = old.clone();
@@ -187,7 +188,7 @@ async fn what_does_harm_is_refused_when_planned_and_when_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_purge_goes_by_the_time_of_its_plan() {
+async fn a_purge_measures_age_from_the_time_of_its_plan() {
     let shop = Shop::new();
     shop.publish_many("h#old", 600, "").await;
     shop.publish("h#dead", "dies no").await;
@@ -226,7 +227,7 @@ fn commands_are_safe_to_paste() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_ends_where_it_is_when_the_old_handler_comes_back() {
+async fn a_hand_over_stops_when_a_worker_runs_the_old_handler_again() {
     let shop = Shop::new();
     shop.publish_many("old#e", 1_100, "takes 400").await;
     let plan = shop.plan(hand_over("old", "new")).await;

@@ -1,4 +1,5 @@
-//! Which messages are one kind of error: those of a paragraph of `error_ids.txt`, and no others.
+//! Grouping errors by fingerprint. Each paragraph of `error_ids.txt` must form exactly one error
+//! group.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,7 @@ fn kind(of: &str, name: &str, message: &str) -> ErrorId {
 }
 
 #[test]
-fn messages_fall_together_by_their_cause() {
+fn error_messages_are_grouped_by_cause() {
     let (mut firsts, mut wrong) = (HashMap::new(), Vec::new());
     for group in include_str!("error_ids.txt").split("\n\n") {
         let first = group.lines().next().unwrap();
@@ -32,7 +33,7 @@ fn messages_fall_together_by_their_cause() {
 }
 
 #[test]
-fn handler_and_name_count_and_further_lines_do_not() {
+fn the_fingerprint_uses_the_handler_the_error_name_and_only_the_first_line() {
     let id = kind("h", "Error", "no");
     assert_ne!(kind("i", "Error", "no"), id);
     assert_ne!(kind("h", "TimeoutError", "no"), id);
@@ -40,7 +41,7 @@ fn handler_and_name_count_and_further_lines_do_not() {
 }
 
 #[test]
-fn a_message_may_be_cut_anywhere() {
+fn a_message_truncated_at_any_character_can_be_fingerprinted() {
     let text = "é'ü' “ä\\“ /ö/µ status:5µs a://😀 订1单 x_Ü \"\\é";
     for (place, _) in text.char_indices() {
         let (front, back) = text.split_at(place);

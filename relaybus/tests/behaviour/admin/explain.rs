@@ -1,4 +1,4 @@
-//! Every reason why a delivery is where it is, and that its remedy helps.
+//! `Admin::explain`: every reason for a delivery's state, and that the suggested remedy works.
 
 use relaybus::admin::{Action, Count, Why};
 use relaybus::clock::Clock;
@@ -6,7 +6,7 @@ use relaybus::clock::Clock;
 use super::shop::{Shop, dead_of, id, key, says, started, target};
 use crate::kit::{Fault, Probe, builder, crash_with_everything, pass, secs};
 
-/// Expects the sentence, and carries out the first remedy.
+/// Asserts that the explanation contains `words`, and runs its first remedy.
 async fn remedy(shop: &Shop, delivery: &str, words: &str) {
     let mut found = shop.explain(delivery).await;
     says(&found.sentence, words);
@@ -15,7 +15,7 @@ async fn remedy(shop: &Shop, delivery: &str, words: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn remedies_lead_a_delivery_to_its_end() {
+async fn following_the_suggested_remedies_completes_a_delivery() {
     let shop = Shop::new();
     assert_eq!(shop.explain("search.reindex#e").await.why, Why::Unknown);
     shop.publish("other#e", "fails index is locked").await;
@@ -68,7 +68,7 @@ async fn remedies_lead_a_delivery_to_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_has_the_reason_and_the_remedies_of_the_first() {
+async fn a_blocked_delivery_shows_the_reason_and_remedies_of_the_delivery_that_blocks_it() {
     let shop = Shop::new();
     shop.publish("h#k:first", "fails locked").await;
     shop.publish_many("h#k:", 4, "").await;
@@ -99,7 +99,7 @@ async fn a_follower_has_the_reason_and_the_remedies_of_the_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_handler_is_busy_until_its_session_is_ended() {
+async fn a_handler_without_free_slots_is_explained_as_busy_until_its_session_is_ended() {
     let shop = Shop::new();
     shop.publish_many("h#e", 5, "takes 900").await;
     let _worker = started(shop.bus().handler(shop.handler("h").concurrency(2))).await;
@@ -123,7 +123,7 @@ async fn a_full_handler_is_busy_until_its_session_is_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_has_died_is_noticed_with_its_lease() {
+async fn a_crashed_worker_is_detected_when_its_lease_expires() {
     let shop = Shop::new();
     shop.publish("h#held", "").await;
     crash_with_everything(&shop.store, shop.clock.now(), "h").await;
@@ -154,7 +154,7 @@ async fn a_worker_that_has_died_is_noticed_with_its_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_free_worker_does_not_take_is_late() {
+async fn a_due_delivery_that_an_idle_worker_does_not_claim_is_reported_as_late() {
     let shop = Shop::new();
     let probe = Probe::new(shop.store.clone());
     let bus = builder(probe.clone())
@@ -171,7 +171,7 @@ async fn what_a_free_worker_does_not_take_is_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_discard_is_named_only_where_it_may_have_hit() {
+async fn explain_mentions_a_discard_only_if_it_could_have_removed_the_delivery() {
     let shop = Shop::new();
     shop.publish("h#k:dead", "dies no").await;
     shop.publish("h#j:done", "").await;

@@ -1,4 +1,5 @@
-//! What workers report: who they are, their figures over minutes and days, and their versions.
+//! Workers' reports: their identity, their built-in metrics per minute and hour, and their
+//! versions.
 
 use relaybus::DispatcherOptions;
 use relaybus::admin::{Figure, WorkerState};
@@ -49,7 +50,7 @@ async fn attempts_are_counted_and_timed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn minutes_of_workers_are_merged_and_nothing_counts_twice() {
+async fn per_minute_metrics_of_workers_are_merged_without_double_counting() {
     let shop = Shop::new();
     let workers = [shop.worker("h").await, shop.worker("i").await];
     for round in 1..=60 {
@@ -63,14 +64,14 @@ async fn minutes_of_workers_are_merged_and_nothing_counts_twice() {
     assert_eq!(rows(&shop, ReportKind::Minute).await.len(), 7);
     let parts = rows(&shop, ReportKind::WorkerMinute).await;
     assert_eq!(parts.len(), 6);
-    // Whichever of them has merged for all, another goes on.
+    // A new worker continues the merging, whichever worker did it before.
     for worker in workers {
         worker.stop().await.unwrap();
     }
     let _heir = shop.worker("h").await;
     pass(secs(300)).await;
     assert_eq!(rows(&shop, ReportKind::WorkerMinute).await, []);
-    // As if a worker had died while it deleted the parts of a sum.
+    // Simulates a worker that crashed while deleting the rows that it had merged.
     shop.store
         .put_reports(&parts[..1], Existing::Keep)
         .await
@@ -82,7 +83,7 @@ async fn minutes_of_workers_are_merged_and_nothing_counts_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hours_stay_for_ninety_days() {
+async fn hourly_metrics_are_kept_for_ninety_days() {
     let shop = Shop::new();
     let shift = async |round: u64| {
         let worker = shop.worker("h").await;
@@ -93,7 +94,7 @@ async fn hours_stay_for_ninety_days() {
         pass(secs(1)).await;
         worker.stop().await.unwrap();
     };
-    // Shifts that begin and end before, at and behind full hours.
+    // The workers start and stop before, on and after the hour.
     for (round, rest) in (1..).zip([3_100, 0, 3_200, 60, HOUR, 5 * HOUR, DAY, 1_700, 3 * DAY, 0]) {
         shift(round).await;
         pass(secs(rest)).await;
@@ -110,7 +111,7 @@ async fn hours_stay_for_ninety_days() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_version_is_marked_once_when_it_starts_and_when_it_comes_back() {
+async fn a_version_is_recorded_once_per_deployment_including_a_rollback() {
     let shop = Shop::new();
     for (service, version) in [("a", "1"), ("b", "1"), ("a", "1"), ("a", "2"), ("a", "1")] {
         let bus = shop
@@ -122,7 +123,7 @@ async fn a_version_is_marked_once_when_it_starts_and_when_it_comes_back() {
     }
     let mut marks = rows(&shop, ReportKind::Version).await;
     assert_eq!(marks.len(), 4);
-    // A worker that started beside the first, and saw no mark either.
+    // Simulates a second worker that started at the same time and also recorded the version.
     marks[3].at = marks[2].at.after(ms(1));
     shop.store
         .put_reports(&marks, Existing::Keep)
@@ -137,7 +138,7 @@ async fn a_version_is_marked_once_when_it_starts_and_when_it_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_one_with_all_its_sessions_until_it_ends() {
+async fn a_worker_with_several_sessions_is_listed_once_until_it_stops() {
     let shop = Shop::new();
     shop.publish_many("h#e", 40, "takes 20").await;
     let options = DispatcherOptions::default().concurrency(6).sessions(3);
@@ -168,7 +169,7 @@ async fn a_worker_is_one_with_all_its_sessions_until_it_ends() {
         WorkerState::Stopped
     );
 
-    // As if it had died instead.
+    // Restore the worker's last report, as if it had crashed instead of stopping.
     shop.store
         .put_reports(&last_words, Existing::Keep)
         .await

@@ -1,10 +1,10 @@
-//! Levels, and fields that are hidden from every answer.
+//! Access levels, and the redaction of fields in every admin response.
 
 use relaybus::admin::{Action, Actor, Admin, Deliveries, DeliveryStatus, Level};
 
 use super::shop::{Shop, dead_of, id, json, maria, says, target};
 
-/// Every answer that may have an error or a payload in it.
+/// Returns the JSON of every admin response that can contain an error or a payload.
 async fn everything(admin: &Admin) -> String {
     let errors = admin.errors(None, 0..10).await.unwrap();
     let requeue = Action::requeue(dead_of("h").error(errors.kinds[0].id));
@@ -26,8 +26,8 @@ async fn everything(admin: &Admin) -> String {
     all
 }
 
-/// A dead letter and a held key whose errors have this message. Their payloads spell it in escapes,
-/// so that it is found only where an error is shown.
+/// Creates a dead letter and a blocked key whose errors have this message. Their payloads hold the
+/// message as Unicode escapes, so its plain text appears only where an error is shown.
 async fn troubled(fields: &str, message: &str) -> Shop {
     let shop = Shop::new();
     let escaped: String = message
@@ -51,7 +51,7 @@ async fn troubled(fields: &str, message: &str) -> Shop {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hidden_value_is_in_no_answer_however_an_error_quotes_it() {
+async fn a_redacted_value_appears_in_no_response_however_an_error_quotes_it() {
     let long = format!("QQQ{}", "x".repeat(5_000));
     for (fields, message) in [
         (r#""password":"QQQ""#, "wrong: QQQ"),
@@ -77,7 +77,8 @@ async fn a_hidden_value_is_in_no_answer_however_an_error_quotes_it() {
         let admin = shop.admin.clone().hide(["email"]);
         for admin in [admin.clone(), admin.at_most(Level::Look)] {
             assert!(!everything(&admin).await.contains("QQQ"), "{message}");
-            // A search decodes the escapes of the field that spells the message.
+            // A search decodes Unicode escapes, so `does`, which holds the message, must be
+            // redacted too.
             assert_eq!(
                 admin.hide(["does"]).find("QQQ", None).await.unwrap().events,
                 []
@@ -90,7 +91,7 @@ async fn a_hidden_value_is_in_no_answer_however_an_error_quotes_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_else_of_a_payload_is_as_it_was_published() {
+async fn redaction_leaves_the_rest_of_the_payload_unchanged() {
     let shop = Shop::new();
     let payload = |card| {
         format!(
@@ -106,7 +107,7 @@ async fn all_else_of_a_payload_is_as_it_was_published() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_only_look_gets_patterns_and_no_payloads() {
+async fn view_only_access_shows_error_patterns_and_no_payloads() {
     let shop = troubled(r#""town":"Lisbon""#, "no account for \"Alice\"").await;
     let reader = shop.admin.at_most(Level::Read);
     let looker = reader
@@ -123,7 +124,7 @@ async fn who_may_only_look_gets_patterns_and_no_payloads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn acting_takes_the_level_of_both_admin_and_actor() {
+async fn an_action_requires_full_access_for_both_the_admin_and_the_actor() {
     let shop = Shop::new();
     let plan = shop.plan(Action::Pause(target("h", None))).await;
     for (of_admin, of_actor) in [(Level::Read, Level::Act), (Level::Act, Level::Read)] {

@@ -1,4 +1,4 @@
-//! Lists, kinds of errors, and finding.
+//! Admin queries: listing deliveries, error groups and search.
 
 use relaybus::admin::{Count, Deliveries, DeliveryStatus};
 use relaybus::clock::Clock;
@@ -8,7 +8,7 @@ use super::shop::{Shop, handler, id, key, says};
 use crate::kit::{crash_with_everything, pass, secs, start_time};
 
 #[tokio::test(start_paused = true)]
-async fn pages_go_through_all_handlers() {
+async fn pagination_covers_the_deliveries_of_all_handlers() {
     let shop = Shop::new();
     shop.publish("b#held", "").await;
     crash_with_everything(&shop.store, shop.clock.now(), "b").await;
@@ -49,7 +49,7 @@ async fn pages_go_through_all_handlers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_filter_without_an_index_stops_and_goes_on() {
+async fn an_unindexed_filter_limits_its_scan_and_continues_on_the_next_page() {
     let shop = Shop::new();
     shop.publish_many("h#e", 2_100, "").await;
     let odd = EventType::from_static("odd.v1");
@@ -69,7 +69,7 @@ async fn a_filter_without_an_index_stops_and_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kinds_of_errors_are_counted_and_paged() {
+async fn error_groups_are_counted_and_paginated() {
     let shop = Shop::new();
     for (word, count) in [("few", 2), ("most", 40), ("many", 25), ("one", 1)] {
         for n in 0..count {
@@ -102,7 +102,7 @@ async fn kinds_of_errors_are_counted_and_paged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whatever_is_in_hand_finds_its_event() {
+async fn find_locates_an_event_by_any_of_its_ids_or_by_payload_text() {
     let shop = Shop::new();
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     shop.publish_with(
@@ -159,7 +159,8 @@ async fn only_a_uuid_may_be_shortened() {
         &resolve("h#0193d2b9").await.unwrap_err().to_string(),
         "several events",
     );
-    // An action on an invoice that is not there must not hit another.
+    // A custom id is not a prefix: an action on the missing `invoice-12` must not affect
+    // `invoice-123`.
     shop.publish("h#invoice-123", "").await;
     assert_eq!(resolve("h#invoice-12").await.unwrap(), id("h#invoice-12"));
 }

@@ -1,4 +1,4 @@
-//! Operating a bus: the model of `relaybus::admin`, and what workers report for it.
+//! Tests of `relaybus::admin`, and of the worker reports that it reads.
 
 mod actions;
 mod error_ids;

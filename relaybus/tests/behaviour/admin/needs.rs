@@ -1,4 +1,4 @@
-//! What wants a person, and what does not.
+//! `Admin::needs`: which situations are reported as problems that need an operator.
 
 use relaybus::admin::{Action, Count, NeedKind};
 use relaybus::clock::Timestamp;
@@ -14,7 +14,7 @@ async fn kinds(shop: &Shop) -> Vec<NeedKind> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delays_and_a_few_retries_need_nobody() {
+async fn delays_and_a_few_retries_are_not_reported_as_problems() {
     let shop = Shop::new();
     assert_eq!(shop.needs().await, []);
     let _worker = shop.worker("h").await;
@@ -53,7 +53,7 @@ async fn retries_stay_a_problem_long_after_their_attempts_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn needs_come_worst_first_and_their_remedies_end_them() {
+async fn problems_are_sorted_by_severity_and_their_remedies_resolve_them() {
     let shop = Shop::new();
     shop.act(Action::Pause(target("daily", None))).await;
     let names = ["billing", "crm", "daily", "search.index"];
@@ -255,7 +255,7 @@ async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_held_key_is_found_among_failures_that_hold_nobody_up() {
+async fn a_blocked_key_is_found_among_failures_that_block_nothing() {
     let shop = Shop::new();
     for n in 0..40 {
         shop.publish(&format!("h#k{n}:0"), "fails no").await;
@@ -282,7 +282,7 @@ async fn a_held_key_is_found_among_failures_that_hold_nobody_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_had_the_event_too_is_no_successor() {
+async fn no_hand_over_is_suggested_to_a_handler_that_also_received_the_event() {
     let shop = Shop::new();
     shop.publish("mail.confirm#e", "").await;
     shop.publish("mail.confirmed#e", "").await;
@@ -292,7 +292,7 @@ async fn a_handler_that_had_the_event_too_is_no_successor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_buries_its_backlog_is_failing() {
+async fn a_handler_that_dead_letters_its_backlog_is_reported_as_failing() {
     let shop = Shop::new();
     let _worker = shop.worker("h").await;
     shop.publish_many("h#e", 12, "dies no").await;

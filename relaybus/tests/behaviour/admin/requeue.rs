@@ -1,4 +1,4 @@
-//! Actions on many dead letters: what they select, their pace and order, and doing them twice or in parts.
+//! Bulk actions on dead letters: selection, rate and order, and repeated or interrupted actions.
 
 use relaybus::MemoryStore;
 use relaybus::admin::{Action, Actor, Admin, Count, DeadLetters, Level, NeedKind};
@@ -10,7 +10,7 @@ use relaybus::store::EventStore;
 use super::shop::{Shop, dead_of, id, key, maria, says};
 use crate::kit::{ms, pass, secs, start_time};
 
-/// Takes a second to tell that it has no clock: so there is one before each step of an action.
+/// A store whose `server_time` takes one second, which delays each step of an action.
 struct Slow(MemoryStore);
 
 impl EventStore for Slow {
@@ -35,7 +35,7 @@ async fn due_at(shop: &Shop, delivery: &str) -> Timestamp {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_selection_has_only_what_was_dead_when_it_was_planned() {
+async fn an_action_affects_only_deliveries_that_were_dead_when_it_was_planned() {
     let shop = Shop::new();
     shop.publish_many("h#d", 3, "dies no").await;
     shop.drain("h").await;
@@ -53,7 +53,7 @@ async fn a_selection_has_only_what_was_dead_when_it_was_planned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_part_of_a_selection_narrows_it() {
+async fn each_filter_narrows_a_dead_letter_selection() {
     let shop = Shop::new();
     shop.publish_many("h#crowd", 600, "dies crowd").await;
     shop.drain("h").await;
@@ -93,7 +93,7 @@ async fn each_part_of_a_selection_narrows_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_are_tried_once_however_often_the_plan_is_sent() {
+async fn a_trial_requeue_runs_once_however_often_its_plan_is_submitted() {
     let shop = Shop::new();
     shop.publish_many("h#k:", 30, "dies no").await;
     shop.drain("h").await;
@@ -125,7 +125,7 @@ async fn the_first_are_tried_once_however_often_the_plan_is_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spread_keeps_its_pace_and_the_order_of_a_key() {
+async fn a_spread_requeue_keeps_its_rate_and_key_order() {
     let shop = Shop::new();
     shop.publish_many("h#k:", 600, "dies no").await;
     shop.drain("h").await;
@@ -151,7 +151,7 @@ async fn a_spread_keeps_its_pace_and_the_order_of_a_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_interrupted_action_is_continued_by_anybody_at_its_pace() {
+async fn another_operator_can_continue_an_interrupted_requeue_at_the_same_rate() {
     let shop = Shop::new();
     shop.publish_many("h#d", 1_100, "dies no").await;
     shop.drain("h").await;
@@ -179,7 +179,7 @@ async fn an_interrupted_action_is_continued_by_anybody_at_its_pace() {
             "relaybus actions continue 1"
         )
     );
-    // These die again, behind the end of the selection.
+    // The requeued deliveries are dead-lettered again, too late to be part of the selection.
     shop.drain("h").await;
 
     let done = shop
@@ -208,7 +208,7 @@ async fn an_interrupted_action_is_continued_by_anybody_at_its_pace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_who_carry_out_one_plan_at_once_do_it_once() {
+async fn a_plan_that_two_operators_submit_concurrently_runs_once() {
     let shop = Shop::new();
     shop.publish_many("h#d", 1_105, "dies no").await;
     shop.drain("h").await;
@@ -226,7 +226,7 @@ async fn two_who_carry_out_one_plan_at_once_do_it_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_action_that_is_abandoned_ends_where_it_is() {
+async fn an_abandoned_action_skips_its_remaining_steps() {
     let shop = Shop::new();
     shop.publish_many("h#d", 1_600, "dies no").await;
     shop.drain("h").await;

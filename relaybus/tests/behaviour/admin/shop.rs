@@ -1,4 +1,5 @@
-//! A store with an operator, and workers whose handlers do what each event tells them.
+//! The fixture of the admin tests: a store, an `Admin`, and workers whose handlers behave as each
+//! event's payload specifies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -69,7 +70,7 @@ impl Shop {
         })
     }
 
-    /// A bus whose retries do not come by themselves while a test looks on.
+    /// A bus builder with retry delays so long that no retry becomes due during a test.
     pub(super) fn bus(&self) -> RelayBusBuilder<MemoryStore> {
         let year = secs(365 * 86_400);
         RelayBus::builder(self.store.clone())
@@ -83,12 +84,12 @@ impl Shop {
             })
     }
 
-    /// Starts a worker, and gives it a second.
+    /// Starts a worker and lets it run for one second.
     pub(super) async fn worker(&self, name: &str) -> RelayBus<MemoryStore> {
         started(self.bus().handler(self.handler(name))).await
     }
 
-    /// Runs what is due for a handler, and leaves no worker.
+    /// Runs the handler's due deliveries on a temporary worker.
     pub(super) async fn drain(&self, name: &str) {
         let bus = self.bus().handler(self.handler(name)).build().unwrap();
         bus.drain().await.unwrap();
@@ -101,7 +102,7 @@ impl Shop {
         self.publish_with(delivery, &payload, |_| {}).await;
     }
 
-    /// Stores events whose ids end with these numbers.
+    /// Stores `count` events whose delivery ids are `stem` followed by a sequence number.
     pub(super) async fn publish_many(&self, stem: &str, count: usize, does: &str) {
         for n in 0..count {
             self.publish(&format!("{stem}{n:04}"), does).await;
@@ -141,7 +142,7 @@ impl Shop {
         self.admin.plan(action).await.unwrap()
     }
 
-    /// Carries out a plan that has been to a browser and back.
+    /// Executes a plan after a JSON round trip, as the dashboard would.
     pub(super) async fn confirm(&self, plan: &Plan) -> ActionRecord {
         let plan = serde_json::from_str(&json(plan)).unwrap();
         self.admin.act(plan, &maria(), "on call").await.unwrap()
@@ -155,7 +156,7 @@ impl Shop {
         self.admin.needs().await.unwrap()
     }
 
-    /// The ids of the events of all pages.
+    /// Lists the matching deliveries across all pages, and returns their event ids.
     pub(super) async fn list(&self, narrow: impl FnOnce(&mut Deliveries)) -> Vec<String> {
         let (mut query, mut all) = (Deliveries::default(), Vec::new());
         narrow(&mut query);

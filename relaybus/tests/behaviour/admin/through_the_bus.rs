@@ -12,7 +12,7 @@ use crate::kit::{
     Note, Placed, Seen, builder, deliveries, memory, note, pass, placed, secs, start_time,
 };
 
-/// Handles orders; those with a number below 100 are refused for good.
+/// A handler that permanently rejects orders with a number below 100.
 fn picky() -> Handler {
     Handler::new("orders", |event: Envelope<Placed>, _| async move {
         if event.payload.number < 100 {
@@ -69,7 +69,7 @@ async fn statistics_count_by_status() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deliveries_are_listed_by_what_they_are_page_by_page() {
+async fn deliveries_are_listed_with_filters_and_pagination() {
     let bus = with_dead_letters(MemoryStore::new()).await;
     let list =
         async |query: DeliveryQuery| bus.list_deliveries(&query).await.unwrap().deliveries.len();
@@ -125,7 +125,7 @@ impl ParseType for str {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_dead_letters_are_requeued_with_all_their_attempts() {
+async fn a_requeue_accepts_only_dead_letters_and_resets_their_attempts() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let bus = memory()

@@ -95,8 +95,9 @@ impl Run {
         (0..self.service.consumers.len()).filter(is_late).collect()
     }
 
-    /// The exception: when a burst needs every slot, the oracle makes later events wait for it, which the bystander's bound
-    /// forbids. The burst must then do as well as if it came after all other work, without the fifth that may be idle.
+    /// Checks a long wait against a weaker bound. When a burst needs every slot, the oracle makes
+    /// later events wait, but the bus must keep serving other handlers. The burst is therefore
+    /// compared with an oracle that runs it last, on four fifths of the slots.
     fn unexplained_wait(&self, consumer: usize) -> Option<String> {
         let slots = self.service.slots - self.service.slots / 5;
         let oracle = oracle::starts(&self.service, &self.traffic, slots, Some(consumer));

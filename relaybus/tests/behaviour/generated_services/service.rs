@@ -21,7 +21,7 @@ pub(super) struct Service {
     /// The duration of each of the worker's store calls.
     pub(super) latency: Duration,
     pub(super) wakes_by_name: bool,
-    /// The most that the traffic needs on average, as a part of the slots.
+    /// The highest average load of the traffic, as a fraction of the slots.
     pub(super) load: f64,
     pub(super) streams: Vec<Stream>,
     pub(super) consumers: Vec<Consumer>,
@@ -45,10 +45,10 @@ pub(super) struct Consumer {
     pub(super) kind: Kind,
     /// A handler's own limit.
     pub(super) concurrency: Option<usize>,
-    /// The mean duration of a call, and the part of it by which a call may be shorter or longer.
+    /// The mean duration of a call. A call may be shorter or longer by the fraction `spread`.
     pub(super) call: Duration,
     pub(super) spread: f64,
-    /// The part of the first attempts that fails.
+    /// The fraction of first attempts that fail.
     pub(super) failing: f64,
 }
 

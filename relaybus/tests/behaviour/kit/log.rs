@@ -1,4 +1,4 @@
-//! What is logged while a test runs, on its own thread.
+//! Captures the log output of a test's own thread.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -8,8 +8,8 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::DefaultGuard;
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
-/// The lines logged since it was made, as `message field=value ..`, and behind ` in ` the span that
-/// each was logged in.
+/// The captured log lines, each as `message field=value ..`, followed by ` in ` and its span if it
+/// has one.
 pub(crate) struct Logged {
     heard: Arc<Mutex<Heard>>,
     _guard: DefaultGuard,
@@ -23,15 +23,16 @@ struct Heard {
 }
 
 impl Logged {
-    /// Lines at `warn` and above.
+    /// Captures lines at `warn` and above.
     pub(crate) fn capture() -> Self {
         Self::up_to(Level::WARN)
     }
 
-    /// Lines and spans at this level and above.
+    /// Captures lines and spans at this level and above.
     pub(crate) fn up_to(level: Level) -> Self {
-        // Of one subscriber alone, `tracing` asks the thread that comes by a line first, which may be
-        // another test's, and never again; of two it asks both.
+        // With only one subscriber, `tracing` caches whether a log call is enabled from the first
+        // thread that reaches it, which may belong to another test. A second subscriber makes it
+        // consult all subscribers.
         static SECOND: LazyLock<Dispatch> =
             LazyLock::new(|| Dispatch::new(Capture(Level::ERROR, Arc::default())));
         LazyLock::force(&SECOND);

@@ -34,7 +34,7 @@ pub(crate) struct Placed {
     pub(crate) number: u32,
 }
 
-/// Another event of the same keys.
+/// A second event type that uses the same ordering keys.
 #[derive(Event, Serialize, Deserialize, Debug, Clone, PartialEq)]
 #[event("order.shipped.v1", key = order_id)]
 pub(crate) struct Shipped {
@@ -73,7 +73,7 @@ pub(crate) fn start_time() -> Timestamp {
     START.parse().unwrap()
 }
 
-/// A builder of a bus whose time is tokio's: for tests that start paused.
+/// A bus builder that uses tokio's clock, for tests that start with time paused.
 pub(crate) fn builder<S: EventStore>(store: S) -> RelayBusBuilder<S> {
     RelayBus::builder(store)
         .clock(VirtualClock::starting_at(start_time()))
@@ -84,14 +84,14 @@ pub(crate) fn memory() -> RelayBusBuilder<MemoryStore> {
     builder(MemoryStore::new())
 }
 
-/// The message that building fails with.
+/// Returns the error message with which `build` fails.
 pub(crate) fn refusal<S: EventStore>(builder: RelayBusBuilder<S>) -> String {
     let error = builder.build().map(drop).unwrap_err();
     assert_eq!(error.code(), "RELAYBUS_CONFIGURATION", "{error}");
     error.to_string()
 }
 
-/// Retries that come soon, at most `attempts` in all.
+/// A retry policy with short delays and at most `attempts` attempts.
 pub(crate) fn soon(attempts: u32) -> RetryPolicy {
     RetryPolicy {
         attempts: Some(attempts),
@@ -140,15 +140,15 @@ pub(crate) async fn deliveries<S: EventStore>(bus: &RelayBus<S>) -> Vec<Delivery
         .deliveries
 }
 
-/// A worker that claims what is due for `handler`, for 30 s, and then dies without a word. Returns
-/// how much that was.
+/// Simulates a worker that claims the due deliveries of `handler` with a 30 s lease and then
+/// crashes. Returns how many it claimed.
 pub(crate) async fn crash_with_everything(
     store: &MemoryStore,
     now: Timestamp,
     handler: &str,
 ) -> usize {
     let handler = HandlerId::new(handler).unwrap();
-    // The clock that only passes began with the tests' virtual time.
+    // The monotonic clock starts at the beginning of the test's virtual time.
     let steady = Timestamp::EPOCH.after(now.since(start_time()));
     let mut request = SessionRequest::new("doomed", vec![handler.clone()], secs(30), now);
     request.steady = steady;
@@ -161,7 +161,7 @@ pub(crate) async fn crash_with_everything(
     turn.runs.iter().map(|run| run.deliveries.len()).sum()
 }
 
-/// What happened, in order. Clones share it.
+/// An ordered record of observed values, shared between clones.
 #[derive(Debug)]
 pub(crate) struct Seen<T = String>(Arc<(Mutex<Vec<T>>, Notify)>);
 
@@ -183,7 +183,7 @@ impl<T: Clone + Debug> Seen<T> {
         self.0.1.notify_waiters();
     }
 
-    /// As `push`, as the future of a handler that does nothing else.
+    /// Like `push`, but returns a ready future, so that it can be a handler's whole body.
     pub(crate) fn handled(&self, what: impl Into<T>) -> std::future::Ready<()> {
         self.push(what);
         std::future::ready(())
@@ -197,7 +197,7 @@ impl<T: Clone + Debug> Seen<T> {
         self.0.0.lock().unwrap().len()
     }
 
-    /// Waits until `count` things have happened.
+    /// Waits until `count` values have been recorded.
     pub(crate) async fn until(&self, count: usize) {
         let reached = async {
             loop {

@@ -1,5 +1,4 @@
-//! The in-memory store with somebody watching: it records every call and fails or holds
-//! those it is told to.
+//! A wrapper of the in-memory store that records every call, and can fail or delay selected calls.
 
 use std::collections::HashMap;
 use std::collections::VecDeque;
@@ -18,24 +17,24 @@ use tokio::time::Instant;
 
 use super::Seen;
 
-/// What happens to a call.
+/// A fault to inject into a store call.
 #[derive(Clone)]
 pub(crate) enum Fault {
-    /// It fails before it did anything.
+    /// The call fails without taking effect.
     Fail,
-    /// It does its work, and its answer is lost.
+    /// The call takes effect, but its response is lost.
     LoseAnswer,
-    /// It never answers and does nothing.
+    /// The call never returns and has no effect.
     Hang,
-    /// It waits for a permit first.
+    /// The call first waits for a permit.
     Wait(Arc<Semaphore>),
-    /// It takes this long.
+    /// The call takes this long.
     Delay(Duration),
-    /// The session is gone.
+    /// The call reports that the session is lost.
     SessionLost,
 }
 
-/// One call of the dispatcher's.
+/// The record of one dispatch cycle (`EventStore::turn`).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Take {
     /// Virtual time since the store was made.
@@ -44,9 +43,9 @@ pub(crate) struct Take {
     /// The limit of the claim, if it had one.
     pub(crate) claim: Option<usize>,
     pub(crate) renew: bool,
-    /// Settlements sent before it.
+    /// The number of settlements sent before this cycle.
     pub(crate) settlements: usize,
-    /// Deliveries that it handed out.
+    /// The number of deliveries that this cycle claimed.
     pub(crate) claimed: usize,
 }
 
@@ -94,7 +93,7 @@ impl Probe {
         }
     }
 
-    /// The names of the calls so far, but for those of ordinary turns.
+    /// The names of the calls so far, except for ordinary dispatch cycles.
     pub(crate) fn calls(&self) -> &Seen {
         &self.shared.calls
     }
@@ -121,14 +120,16 @@ impl Probe {
         self.shared.admin_uses.count()
     }
 
-    /// Those of the sessions that were opened, in their order.
+    /// The lease alarm of each session, in the order in which the sessions were opened.
     pub(crate) fn alarms(&self) -> &Seen<LeaseAlarm> {
         &self.shared.alarms
     }
 
-    /// The next call of this name, after those that were told before, ends so. With any fault,
-    /// `pass over` is a claim that has not come to what is due, and `delete completed` a turn whose
-    /// completions find that somebody has deleted their deliveries. `wake by name` sets `Turn::wakes_by_name`.
+    /// Queues a fault for the next call with this name.
+    ///
+    /// Three special names ignore the kind of fault. `pass over` makes a claim miss the due
+    /// deliveries, `delete completed` makes completions find their deliveries deleted, and `wake by
+    /// name` sets `Turn::wakes_by_name`.
     pub(crate) fn once(&self, call: &'static str, fault: Fault) {
         self.shared
             .once
@@ -139,7 +140,7 @@ impl Probe {
             .push_back(fault);
     }
 
-    /// Every call of this name ends so.
+    /// Injects the fault into every call with this name.
     pub(crate) fn always(&self, call: &'static str, fault: Fault) {
         self.shared.always.lock().unwrap().insert(call, fault);
     }

@@ -1,5 +1,5 @@
-//! A broker in memory: it keeps what it was sent, refuses what it is told to, and hands in what
-//! a test receives.
+//! A fake broker that records sent events, fails sends on request, and lets a test deliver events
+//! to the inbox.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,16 +13,16 @@ use relaybus::{
 
 use super::Seen;
 
-/// A transport and what happened to it. Clones share it.
+/// A transport that records its calls. Clones share the record.
 #[derive(Clone)]
 pub(crate) struct Broker(Arc<Inner>);
 
 struct Inner {
     name: &'static str,
-    /// `destination type key` of each attempt to send, and of each that was confirmed.
+    /// Each send attempt, as `destination type key`.
     attempts: Seen,
     sent: Seen<(String, Envelope)>,
-    /// The events of each request.
+    /// The number of events in each request.
     requests: Seen<usize>,
     takes_runs: AtomicBool,
     answers: Mutex<VecDeque<Answer>>,
@@ -91,7 +91,7 @@ impl Broker {
             .extend((0..count).map(|_| Answer::Confirm));
     }
 
-    /// The next send fails so.
+    /// Makes the next send fail with `error`.
     pub(crate) fn refuse(&self, error: Error) {
         self.0
             .answers
@@ -100,7 +100,7 @@ impl Broker {
             .push_back(Answer::Refuse(error));
     }
 
-    /// The next send never answers.
+    /// Makes the next send hang.
     pub(crate) fn hang(&self) {
         self.0.answers.lock().unwrap().push_back(Answer::Hang);
     }
@@ -153,7 +153,7 @@ impl Broker {
 }
 
 impl Broker {
-    /// How often it was connected.
+    /// How many times the transport was connected.
     pub(crate) fn connected(&self) -> usize {
         self.0.connected.load(Ordering::SeqCst)
     }

@@ -88,7 +88,7 @@ async fn a_removed_handler_is_a_problem_until_it_is_unsubscribed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_no_worker_takes_can_be_unsubscribed() {
+async fn a_subscription_can_be_removed_only_if_no_worker_handles_it() {
     let service = Service::new();
     service.subscribe("h", &[PLACED, SHIPPED]).await;
     let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;

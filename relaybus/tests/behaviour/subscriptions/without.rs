@@ -95,7 +95,7 @@ async fn events_from_before_the_first_start_are_reported_although_many_follow() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_member_keeps_what_a_running_member_of_its_service_handles() {
+async fn an_old_worker_stores_received_events_that_only_a_newer_worker_handles() {
     let service = Service::new();
     let old = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     let (handler, handled) = recording("h", &[PLACED, SHIPPED]);

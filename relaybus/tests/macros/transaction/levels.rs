@@ -1,5 +1,5 @@
-//! The in-memory store as if it had isolation levels: it notes what it was asked for, and commits
-//! fail when they are told to.
+//! A wrapper of the in-memory store that simulates isolation levels. It records the requested
+//! levels, and can make commits fail.
 
 use std::any::{Any, TypeId};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use relaybus::store::{
 };
 use relaybus::{Error, MemoryStore, Result, clock::Timestamp, store::EventStore};
 
-/// What the store was asked to begin: the level and the budget of each transaction.
+/// The isolation level and the timeout of each transaction that was begun.
 type Begun = Vec<(Option<IsolationLevel>, Option<Duration>)>;
 
 #[derive(Clone, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct Levels {
 #[derive(Default)]
 struct Shared {
     begun: Mutex<Begun>,
-    /// How the next commits end.
+    /// The failures to inject into the next commits.
     refusals: Mutex<Vec<Refusal>>,
 }
 
@@ -33,7 +33,7 @@ struct Shared {
 pub(crate) enum Refusal {
     /// The database could not serialize the transaction.
     Serialization,
-    /// As that, and it is not known whether it committed.
+    /// A serialization failure after which the commit's outcome is unknown.
     InDoubt,
 }
 
@@ -48,7 +48,7 @@ impl Levels {
     }
 }
 
-/// A transaction; it lends the one inside.
+/// A transaction that exposes the wrapped in-memory transaction as its handle.
 pub(crate) struct LevelTransaction {
     inner: MemoryTransaction,
     shared: Arc<Shared>,

@@ -1,5 +1,5 @@
-//! `#[transaction]` at run time: it opens or joins, reruns what could not be serialized, and
-//! announces what committed.
+//! `#[transaction]` at run time: opening or joining a transaction, retrying serialization failures,
+//! and notifications after the commit.
 
 #![allow(
     clippy::unwrap_used,
@@ -56,7 +56,7 @@ async fn stored<S: EventStore>(bus: &RelayBus<S>) -> u64 {
     bus.statistics().await.unwrap().pending
 }
 
-/// Publishes through the erased bus or a typed one, whatever the handle.
+/// Publishes a note, and then fails if its text is `bad`.
 #[transaction]
 async fn write(
     tx: &mut MemoryTransaction,
@@ -82,7 +82,7 @@ async fn write_two(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bus_opens_and_a_handle_joins() {
+async fn passing_a_bus_opens_a_transaction_and_passing_a_handle_joins_one() {
     let bus = bus_of(MemoryStore::new());
     assert_eq!(write(&bus, &bus, "four").await.unwrap(), 4);
     assert_eq!(stored(&bus).await, 1);
@@ -147,7 +147,7 @@ impl Service {
     clippy::disallowed_methods,
     reason = "the call must run in a task of its own"
 )]
-async fn methods_borrow_themselves_and_can_be_spawned() {
+async fn transaction_methods_can_borrow_self_and_be_spawned() {
     let service = Arc::new(Service {
         bus: bus_of(MemoryStore::new()),
         runs: AtomicU32::new(0),
@@ -168,7 +168,7 @@ async fn methods_borrow_themselves_and_can_be_spawned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_typed_bus_opens_for_the_erased_handle_and_an_erased_bus_too() {
+async fn typed_and_erased_buses_both_open_a_type_erased_transaction() {
     let bus = bus_of(MemoryStore::new());
     let mut service = Service {
         bus: bus.clone(),
@@ -190,7 +190,7 @@ async fn hang(tx: &mut MemoryTransaction, bus: &RelayBus<MemoryStore>, reached: 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_future_and_an_overrun_roll_back() {
+async fn a_dropped_or_timed_out_transaction_rolls_back() {
     let bus = bus_of(MemoryStore::new());
     let reached = Notify::new();
     tokio::select! {
@@ -203,7 +203,7 @@ async fn a_dropped_future_and_an_overrun_roll_back() {
     assert_eq!(stored(&bus).await, 0);
 }
 
-/// An error of an application, which carries one of ours.
+/// An application error that can wrap a relaybus error.
 #[derive(Debug, PartialEq)]
 enum AppError {
     Limit,
@@ -222,7 +222,7 @@ impl IsSerializationFailure for AppError {
     }
 }
 
-/// Counts its runs, and what it says to the first ones.
+/// Counts how often a transaction's body runs.
 #[derive(Clone, Default)]
 struct Runs(Arc<AtomicU32>);
 
@@ -254,7 +254,7 @@ async fn reserve(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_serialization_failure_runs_it_again_in_a_new_transaction() {
+async fn a_serialization_failure_reruns_the_function_in_a_new_transaction() {
     let store = Levels::default();
     let bus = bus_of(store.clone());
     let runs = Runs::default();
@@ -311,7 +311,7 @@ async fn committed(_tx: &mut MemoryTransaction, runs: &mut u32) -> Result<(), Ap
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_else_is_run_again() {
+async fn only_serialization_failures_above_read_committed_are_retried() {
     let bus = bus_of(Levels::default());
     let runs = Runs::default();
     assert_eq!(check(&bus, &runs, "limit").await, Err(AppError::Limit));
@@ -346,7 +346,7 @@ async fn nothing_else_is_run_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_without_levels_says_so() {
+async fn a_store_without_isolation_levels_returns_a_configuration_error() {
     let bus = bus_of(MemoryStore::new());
     let error = committed(&bus, &mut 0).await.unwrap_err();
     assert_eq!(error, AppError::Bus("RELAYBUS_CONFIGURATION", false));
@@ -378,7 +378,7 @@ async fn plain(tx: &mut MemoryTransaction, bus: &RelayBus<Levels>) -> Result {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_level_joins_only_its_own() {
+async fn joining_a_transaction_of_another_isolation_level_is_rejected() {
     let bus = bus_of(Levels::default());
     outer(&bus, &bus, false).await.unwrap();
     assert_eq!(stored(&bus).await, 1);
@@ -404,14 +404,14 @@ async fn a_level_joins_only_its_own() {
     assert_eq!(stored(&bus).await, 2);
 }
 
-/// The transaction inside of that of the store with levels.
+/// Returns the in-memory transaction that a `LevelTransaction` wraps.
 fn relaybus_inner(tx: &mut levels::LevelTransaction) -> &mut MemoryTransaction {
     use relaybus::store::HandleOf as _;
     tx.handle()
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_handle_decides_and_not_what_runs_around() {
+async fn the_isolation_check_uses_the_passed_handle_and_not_the_enclosing_transaction() {
     let bus = bus_of(Levels::default());
     let result: Result = bus
         .transaction_at(IsolationLevel::Serializable, 1, async |_| {
@@ -435,7 +435,7 @@ async fn the_handle_decides_and_not_what_runs_around() {
     nested.unwrap();
 }
 
-/// Notes the publishes that it is told of.
+/// An observer that records whether each reported publish succeeded.
 #[derive(Default)]
 struct Told(Mutex<Vec<bool>>);
 
@@ -450,7 +450,7 @@ impl Observer for Told {
 }
 
 #[tokio::test(start_paused = true)]
-async fn observers_hear_of_a_level_only_after_the_commit_that_counts() {
+async fn publishes_at_an_isolation_level_are_reported_only_after_the_final_commit() {
     let told = Arc::new(Told::default());
     let count = || std::mem::take(&mut *told.0.lock().unwrap()).len();
     let notes = Handler::new("notes", |_: Envelope<Note>, _| async {});

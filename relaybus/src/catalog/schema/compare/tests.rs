@@ -1,4 +1,4 @@
-//! Changes of a payload and of an event, and what is said about each.
+//! How the snapshot comparison classifies and describes changes to payloads and events.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +33,8 @@ fn compared(old: &Value, new: &Value) -> Comparison {
     catalog([("placed.v1", event(old))]).compare(&catalog([("placed.v1", event(new))]))
 }
 
-/// The changes without their event, and for whom: `D` for deployed consumers, `S` for stored
-/// events, `P` for publishers that are not upgraded, `L` for later ones.
+/// Describes each change, with a letter for each affected party: `D` for deployed consumers, `S`
+/// for stored events, `P` for publishers that are not upgraded, `L` for later publishers.
 fn said(old: &Value, new: &Value) -> Vec<String> {
     let letter = |(audience, _): &(Audience, String)| match audience {
         Audience::DeployedConsumers => 'D',
@@ -62,7 +62,7 @@ fn int(format: &str) -> Value {
     json!({ "type": "integer", "format": format })
 }
 
-/// Each line: the old field, the new one, and what is said.
+/// Checks cases that consist of the old schema, the new schema and the expected changes.
 fn check(cases: &[(Value, Value, &[&str])]) {
     for (old, new, expected) in cases {
         assert_eq!(said(old, new), *expected, "\nold: {old}\nnew: {new}");
@@ -81,7 +81,7 @@ fn check_field(cases: &[(Value, Value, &[&str])]) {
 }
 
 #[test]
-fn fields_that_come_and_go() {
+fn added_and_removed_fields_are_classified() {
     let object = |properties: Value, required: Value| json!({ "type": "object", "properties": properties, "required": required });
     let one = || object(json!({ "a": text() }), json!(["a"]));
     let with_optional = || object(json!({ "a": text(), "b": text() }), json!(["a"]));
@@ -136,7 +136,7 @@ fn fields_that_come_and_go() {
 }
 
 #[test]
-fn payloads_that_refuse_what_they_do_not_know() {
+fn changes_to_payloads_that_reject_unknown_fields_are_classified() {
     let open = |fields: &[&str]| {
         let properties: serde_json::Map<String, Value> = fields
             .iter()
@@ -181,7 +181,7 @@ fn payloads_that_refuse_what_they_do_not_know() {
 }
 
 #[test]
-fn types() {
+fn field_type_changes_are_classified() {
     let nullable = json!({ "type": ["string", "null"] });
     let nullable_reference = json!({ "anyOf": [{ "type": "string" }, { "type": "null" }] });
     check_field(&[
@@ -250,7 +250,7 @@ fn types() {
 }
 
 #[test]
-fn ranges_of_numbers() {
+fn numeric_range_and_precision_changes_are_classified() {
     let number = |format: &str| json!({ "type": "number", "format": format });
     check_field(&[
         (
@@ -292,7 +292,7 @@ fn ranges_of_numbers() {
 }
 
 #[test]
-fn rules_of_texts() {
+fn string_constraint_changes_are_classified() {
     let with = |key: &str, value: Value| {
         let mut schema = text();
         schema[key] = value;
@@ -338,7 +338,7 @@ fn rules_of_texts() {
 }
 
 #[test]
-fn lists_maps_and_tuples() {
+fn changes_to_lists_maps_and_tuples_are_classified() {
     let list = |items: Value| json!({ "type": "array", "items": items });
     let map = |values: Value| json!({ "type": "object", "additionalProperties": values });
     let tuple = |items: Value, length: u8| json!({ "type": "array", "prefixItems": items, "minItems": length, "maxItems": length });
@@ -385,7 +385,7 @@ fn lists_maps_and_tuples() {
 }
 
 #[test]
-fn enums_of_names() {
+fn changes_to_enums_without_data_are_classified() {
     let names = |names: &[&str]| json!({ "type": "string", "enum": names });
     let with_documentation = json!({ "oneOf": [names(&["x"]), { "const": "y", "description": "why", "type": "string" }] });
     check_field(&[
@@ -418,7 +418,7 @@ fn enums_of_names() {
 }
 
 #[test]
-fn enums_with_data_however_serde_writes_them() {
+fn enums_with_data_are_compared_in_each_serde_representation() {
     let external = |name: &str, data: Value| json!({ "type": "object", "properties": { name: data }, "required": [name], "additionalProperties": false });
     let internal = |name: &str, field: &str, data: Value| json!({ "type": "object", "properties": { "kind": { "type": "string", "const": name }, field: data }, "required": ["kind", field] });
     let one_of = |variants: &[Value]| json!({ "oneOf": variants });
@@ -464,7 +464,7 @@ fn enums_with_data_however_serde_writes_them() {
 }
 
 #[test]
-fn untagged_enums_are_paired_by_what_reads_them() {
+fn untagged_variants_are_matched_by_their_fields() {
     let object = |field: &str, schema: Value| json!({ "type": "object", "properties": { field: schema }, "required": [field] });
     let any_of = |variants: &[Value]| json!({ "anyOf": variants });
     check_field(&[
@@ -491,7 +491,7 @@ fn untagged_enums_are_paired_by_what_reads_them() {
 }
 
 #[test]
-fn untagged_enums_of_numbers_texts_and_lists_are_read_by_any_that_does() {
+fn untagged_numbers_strings_and_lists_match_any_variant_that_decodes_them() {
     let any_of = |kinds: &[Value]| json!({ "anyOf": kinds });
     let list = |items: Value| json!({ "type": "array", "items": items });
     let uuid = || json!({ "type": "string", "format": "uuid" });
@@ -518,7 +518,7 @@ fn untagged_enums_of_numbers_texts_and_lists_are_read_by_any_that_does() {
 }
 
 #[test]
-fn references_are_followed_and_may_go_in_circles() {
+fn references_are_followed_even_if_they_are_cyclic() {
     let node = |value: Value| {
         json!({
             "$ref": "#/$defs/Node",
@@ -580,7 +580,7 @@ fn references_are_followed_and_may_go_in_circles() {
 }
 
 #[test]
-fn what_it_cannot_follow_counts_as_changed_when_it_is_not_the_same() {
+fn any_change_to_an_unsupported_schema_rule_is_breaking() {
     let rule = |limit: u8| {
         json!({ "if": { "$ref": "#/$defs/Title" }, "$defs": { "Title": {
         "type": "object", "description": "why", "properties": { "title": { "maxLength": limit } }
@@ -626,7 +626,7 @@ fn what_it_cannot_follow_counts_as_changed_when_it_is_not_the_same() {
 }
 
 #[test]
-fn fields_by_pattern() {
+fn changes_to_pattern_properties_are_classified() {
     let by = |pattern: &str, schema: Value| json!({ "type": "object", "patternProperties": { pattern: schema }, "additionalProperties": false });
     check_field(&[
         (
@@ -652,7 +652,7 @@ fn fields_by_pattern() {
 }
 
 #[test]
-fn values_of_one_kind_come_and_go_one_by_one() {
+fn enum_values_of_one_json_type_are_compared_individually() {
     let values = |values: Value| json!({ "enum": values });
     check_field(&[
         (
@@ -682,7 +682,7 @@ fn values_of_one_kind_come_and_go_one_by_one() {
 }
 
 #[test]
-fn what_never_fitted_has_not_changed() {
+fn an_existing_mismatch_of_read_and_write_schemas_is_not_a_change() {
     let never_fitted = || EventSnapshot {
         writes: a(int("int8")),
         ..event(&a(text()))
@@ -705,7 +705,7 @@ fn placed() -> CatalogSnapshot {
 }
 
 #[test]
-fn an_event_that_is_called_or_ordered_otherwise() {
+fn changes_to_an_events_names_and_ordering_key_are_reported() {
     let changed = |change: &dyn Fn(&mut EventSnapshot)| {
         let mut event = event(&a(text()));
         change(&mut event);
@@ -740,7 +740,7 @@ fn an_event_that_is_called_or_ordered_otherwise() {
 }
 
 #[test]
-fn events_that_come_and_go() {
+fn adding_an_event_is_compatible_and_removing_one_is_breaking() {
     let payload = a(text());
     let two = catalog([
         ("placed.v1", event(&payload)),
@@ -766,7 +766,7 @@ fn events_that_come_and_go() {
 }
 
 #[test]
-fn an_event_of_another_type() {
+fn renamed_event_types_and_catalogs_are_reported() {
     let payload = a(text());
     let retyped = placed()
         .compare(&catalog([("placed.v2", event(&payload))]))
@@ -811,7 +811,7 @@ fn an_event_of_another_type() {
 }
 
 #[test]
-fn the_worst_comes_first_and_says_what_breaks() {
+fn changes_are_sorted_by_severity_and_explain_what_breaks() {
     let old = json!({ "type": "object", "properties": { "a": text(), "s": { "enum": ["x"] } }, "required": ["a", "s"] });
     let new = json!({ "type": "object", "properties": { "a": text(), "b": text(), "c": text(), "s": { "enum": ["x", "y"] } }, "required": ["a", "b", "s"] });
     let comparison = compared(&old, &new);
