@@ -1,10 +1,11 @@
-//! Crates whose handlers the linker dropped are named, with the line that links them.
+//! `check_linked_handlers` reports crates whose handlers the linker dropped, with the `use` line
+//! that links them.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-/// This program links no crate of that example, which has consumers in two of them.
+/// Two crates of the `two-services` example have handlers, and this test program links neither.
 #[test]
-fn crates_that_nothing_names_are_told() {
+fn unlinked_crates_with_handlers_are_reported() {
     // On Windows, `canonicalize` would add a prefix that Cargo's paths lack.
     let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let example = package.with_file_name("examples").join("two-services");

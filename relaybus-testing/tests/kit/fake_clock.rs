@@ -1,4 +1,4 @@
-//! The fake clock: what moves, what stays, and when timers run.
+//! `FakeClock`: how its time advances, and when its timers fire.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -93,7 +93,7 @@ async fn timers_run_at_their_own_time_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_loop_ticks_through_the_whole_stretch() {
+async fn one_advance_runs_every_tick_of_a_sleep_loop() {
     let clock = FakeClock::controlling_timers(START);
     let ticks = Arc::new(Mutex::new(Vec::new()));
     let ticker = tokio::spawn({
@@ -143,7 +143,7 @@ async fn a_dropped_timer_is_forgotten() {
 struct Reminder {}
 
 #[tokio::test]
-async fn a_bus_lives_by_a_clock_that_owns_its_timers() {
+async fn a_fake_clock_that_controls_timers_drives_the_delays_and_retries_of_a_bus() {
     let clock = FakeClock::controlling_timers(START);
     let reminders = Recorder::<Reminder>::new();
     reminders.fail_next(1);
@@ -175,7 +175,7 @@ async fn a_bus_lives_by_a_clock_that_owns_its_timers() {
 }
 
 #[test]
-fn a_start_that_is_no_time_is_refused() {
+fn an_invalid_start_time_is_rejected() {
     let refused =
         std::panic::catch_unwind(|| FakeClock::controlling_timers("tomorrow")).unwrap_err();
     let message = refused.downcast_ref::<String>().unwrap();

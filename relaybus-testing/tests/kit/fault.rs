@@ -1,4 +1,5 @@
-//! The faulty store: what reaches the store, what the caller hears, and that a seed repeats.
+//! `FaultyStore`: which calls reach the inner store, what the caller gets back, and that a seed
+//! reproduces its faults.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -20,7 +21,7 @@ use relaybus_testing::store_suite::kit::{
 };
 use relaybus_testing::{StoreFactory, store_contract};
 
-/// A faulty store without faults is a store.
+/// Creates a `FaultyStore` with no faults, which must pass the store contract.
 struct Faultless;
 
 impl StoreFactory for Faultless {
@@ -93,7 +94,7 @@ async fn a_call_fails_before_or_after_it_took_effect() {
 }
 
 #[tokio::test]
-async fn a_commit_ends_in_three_ways_that_are_not_commits() {
+async fn a_commit_can_fail_lose_its_request_or_lose_its_response() {
     let store = store(FaultPlan::new());
     for (fault, committed) in [
         (Fault::Fail, 0),
@@ -115,7 +116,7 @@ async fn a_commit_ends_in_three_ways_that_are_not_commits() {
 }
 
 #[tokio::test]
-async fn what_a_lost_turn_claimed_comes_back_uncharged() {
+async fn deliveries_of_a_lost_claim_response_return_without_counting_an_attempt() {
     let store = Arc::new(store(FaultPlan::new()));
     store
         .append_alone(&batch(
@@ -179,7 +180,7 @@ async fn delays_are_virtual_and_hanging_calls_hang() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_given_up_is_lost() {
+async fn deliveries_of_a_timed_out_claim_can_be_claimed_again() {
     let store = Arc::new(store(FaultPlan::new()));
     store
         .append_alone(&batch([event("e1")], at(0)))
@@ -200,7 +201,7 @@ async fn an_answer_that_is_given_up_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_ends_every_call_and_keeps_what_was_done() {
+async fn a_crash_hangs_every_call_and_keeps_the_stored_data() {
     let memory = Arc::new(MemoryStore::new());
     let store = FaultyStore::sharing(Arc::clone(&memory), FaultPlan::new());
     store
@@ -231,7 +232,7 @@ async fn a_crash_ends_every_call_and_keeps_what_was_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seed_repeats_and_spares_what_it_should() {
+async fn a_seed_reproduces_its_faults_and_spared_operations_never_fail() {
     let story = |seed: u64| async move {
         let plan = FaultPlan::new()
             .seeded(seed)
@@ -270,7 +271,7 @@ async fn a_seed_repeats_and_spares_what_it_should() {
 }
 
 #[tokio::test]
-async fn it_can_be_erased_and_lends_what_the_inner_store_lends() {
+async fn a_type_erased_faulty_store_provides_the_inner_stores_transaction_handles() {
     let store = store(FaultPlan::new());
     let erased = AnyStore::new(Arc::new(store.clone()));
     let mut tx = erased.begin(&TransactionOptions::default()).await.unwrap();

@@ -1,4 +1,4 @@
-//! A built context says what the bus's own context says.
+//! A `HandlerContext` built for a test matches the one that the bus creates.
 
 use std::future::ready;
 use std::sync::{Arc, Mutex};

@@ -31,7 +31,7 @@ fn placed(order_id: &str) -> OrderPlaced {
 }
 
 #[tokio::test]
-async fn a_route_rides_out_an_outage() {
+async fn a_route_recovers_from_a_broker_outage() {
     let clock = FakeClock::new("2026-01-01T00:00:00Z");
     let transport = InMemoryTransport::new("kafka");
     let bus = RelayBus::builder(MemoryStore::new())
@@ -96,7 +96,7 @@ async fn a_lost_acknowledgement_fails_the_send_but_the_broker_keeps_the_message(
 }
 
 #[tokio::test]
-async fn a_refused_event_ends_in_the_dead_letters_of_the_bus() {
+async fn an_event_that_the_broker_rejects_is_dead_lettered() {
     let transport = InMemoryTransport::new("kafka");
     let bus = RelayBus::builder(MemoryStore::new())
         .source("shop")
@@ -129,7 +129,7 @@ fn incoming(id: &str) -> Envelope<RawPayload> {
 }
 
 #[tokio::test]
-async fn a_subscription_stores_once_and_hands_on_everything() {
+async fn a_subscription_deduplicates_events_and_preserves_their_envelopes() {
     let transport = InMemoryTransport::new("kafka");
     let shipping = Recorder::<OrderPlaced>::new();
     let store = FaultyStore::new(MemoryStore::new(), FaultPlan::new());
@@ -150,8 +150,8 @@ async fn a_subscription_stores_once_and_hands_on_everything() {
         "RELAYBUS_CONFIGURATION"
     );
     bus.start().await.unwrap();
-    // The store is away for two tries, and loses the answer of the third: the message is repeated,
-    // the event is not.
+    // The store is unavailable for two tries and loses its response to the third. The message is
+    // redelivered, but the event is stored only once.
     for fault in [Fault::Fail, Fault::LoseRequest, Fault::LoseAnswer] {
         faults.next(Op::AppendAlone, fault);
     }
@@ -197,7 +197,7 @@ async fn a_subscription_stores_once_and_hands_on_everything() {
     assert!(transport.is_closed() && !transport.is_ready());
 }
 
-/// Sends as the bus does.
+/// Sends one event through the transport, as the bus would.
 async fn send(transport: &InMemoryTransport, event: &Envelope) -> relaybus::Result {
     let progress = Progress::default();
     transport
@@ -206,7 +206,7 @@ async fn send(transport: &InMemoryTransport, event: &Envelope) -> relaybus::Resu
 }
 
 #[tokio::test]
-async fn readiness_and_closing() {
+async fn the_transport_reports_readiness_and_rejects_sends_after_closing() {
     let transport = InMemoryTransport::new("kafka");
     assert!(transport.is_ready());
     transport.set_ready(false);
@@ -270,7 +270,7 @@ async fn events_travel_under_the_names_that_a_catalog_gives_them() {
 }
 
 #[tokio::test]
-async fn wire_names_belong_to_one_bus_and_come_before_use() {
+async fn wire_names_are_rejected_if_the_transport_has_names_or_was_already_used() {
     let named = InMemoryTransport::new("kafka");
     let _bus = naming(&named).unwrap();
     let error = naming(&named).unwrap_err();

@@ -40,7 +40,7 @@ async fn closing_a_session_wakes_the_watchers() {
 }
 
 #[tokio::test]
-async fn the_token_of_another_session_settles_nothing() {
+async fn a_session_cannot_settle_a_delivery_with_another_sessions_token() {
     let store: Arc<MemoryStore> = store_with([event("a")]).await;
     let mut one: Worker<MemoryStore> = Worker::open(&store, &["h"], at(1)).await;
     let mut two: Worker<MemoryStore> = Worker::open(&store, &["h"], at(1)).await;

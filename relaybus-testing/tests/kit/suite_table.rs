@@ -1,5 +1,4 @@
-//! The table of the contract suite names every case that is written, in every file,
-//! and nothing twice.
+//! Checks that the contract suite's table lists every case of every file exactly once.
 
 use std::collections::BTreeSet;
 
@@ -84,7 +83,7 @@ fn the_table_names_every_case_once() {
 }
 
 #[test]
-fn every_file_of_cases_is_looked_at() {
+fn every_file_with_contract_cases_is_checked() {
     let modules: BTreeSet<&str> = include_str!("../../src/store_suite/mod.rs")
         .lines()
         .filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'))

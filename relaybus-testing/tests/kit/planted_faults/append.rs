@@ -1,4 +1,4 @@
-//! Faults of storing: what goes in is not what was given.
+//! Planted faults in `append`, which store something other than the given events.
 
 use relaybus::store::{AppendBatch, AppendOutcome, Appended, DeliveryId, NewEvent};
 use relaybus::{
@@ -44,7 +44,7 @@ impl Mutant {
         Ok(appended)
     }
 
-    /// The batch as this store gets it wrong.
+    /// Returns a copy of the batch with the planted fault applied.
     pub(crate) fn spoiled(&self, batch: &AppendBatch) -> AppendBatch {
         let mut spoiled = batch.clone();
         match self.fault {

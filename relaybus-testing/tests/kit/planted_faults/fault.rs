@@ -6,7 +6,7 @@ macro_rules! faults {
         /// What is wrong with a [`Mutant`](super::store::Mutant).
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Fault {
-            /// Nothing: the store as it should be.
+            /// No fault: the store behaves correctly.
             None,
             $($fault,)*
         }

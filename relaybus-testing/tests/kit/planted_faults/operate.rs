@@ -1,4 +1,4 @@
-//! Faults of what operators ask and change.
+//! Planted faults in admin queries and actions.
 
 use std::ops::Range;
 use std::time::Duration;

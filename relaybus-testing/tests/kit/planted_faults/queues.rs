@@ -1,4 +1,4 @@
-//! Faults of queues, rate limits and erasing.
+//! Planted faults in queues, rate limits and payload erasure.
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;

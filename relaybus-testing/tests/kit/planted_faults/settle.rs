@@ -1,4 +1,4 @@
-//! Faults of ends: settlements that do something else, and sessions that end badly.
+//! Planted faults in settling deliveries and closing sessions.
 
 use relaybus::store::{Completed, Lease, RunPart, Settled, Settlement, TurnRequest, Verdict};
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};

@@ -1,5 +1,4 @@
-//! The store with a planted fault: everything goes to an in-memory store, through one
-//! place that spoils it.
+//! A wrapper that forwards every call to an in-memory store and applies one planted fault.
 
 use std::any::{Any, TypeId};
 use std::collections::{HashMap, HashSet};
@@ -61,7 +60,7 @@ pub(crate) struct Mutant {
     pub(crate) sessions: tokio::sync::Mutex<Sessions>,
 }
 
-/// What the faults need to remember.
+/// State that the faults keep between calls.
 #[derive(Default)]
 pub(crate) struct Notes {
     /// The events by id, as they were stored.
@@ -70,11 +69,11 @@ pub(crate) struct Notes {
     pub(crate) keys: HashMap<String, OrderingKey>,
     /// The last lease of each delivery.
     pub(crate) leases: HashMap<DeliveryId, Lease>,
-    /// Deliveries that show an attempt too many.
+    /// Deliveries whose attempt count is reported one too high.
     pub(crate) overcharged: HashSet<DeliveryId>,
-    /// Deliveries that stay with a session which does not know of them.
+    /// Deliveries that remain claimed by a session that no longer tracks them.
     pub(crate) forgotten: HashSet<DeliveryId>,
-    /// Runs that were claimed.
+    /// The number of claimed runs.
     pub(crate) claimed: usize,
 }
 
@@ -182,7 +181,8 @@ impl EventStore for Mutant {
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
         if self.is(Fault::CancelsByDeleting) && timer.body.is_none() {
-            // Like a plain `DELETE`, a take does not see an uncommitted set.
+            // Like a plain `DELETE`, `take_timers` does not see a timer that another transaction
+            // has not committed.
             let deleted: Vec<StoredTimer> = self
                 .inner
                 .take_timers(handle, &[timer.name], Timestamp::MAX)

@@ -1,4 +1,4 @@
-//! Faults of turns: claims, completions and takeovers that go wrong.
+//! Planted faults in the dispatch cycle: claims, completions and takeovers.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ impl Mutant {
         Ok(turn)
     }
 
-    /// Whether the store knows this session still.
+    /// Whether the session still exists in the inner store.
     async fn lives(&self, sessions: &mut Sessions, number: usize) -> bool {
         match sessions.living.get_mut(&number) {
             Some(session) => self
@@ -253,8 +253,8 @@ impl Mutant {
         Ok(())
     }
 
-    /// Hands out only what is among the first deliveries of the table, whether they can be
-    /// handed out or not.
+    /// Keeps only the claims among the table's first `limit` deliveries, so that blocked deliveries
+    /// use up the limit.
     async fn keep_the_first(
         &self,
         turn: &mut Turn,
@@ -283,7 +283,7 @@ impl Mutant {
         Ok(())
     }
 
-    /// A claimed delivery on its way out.
+    /// Applies the fault to a claimed delivery before the caller receives it.
     fn outward(&self, claimed: &mut Claimed) {
         match self.fault {
             Fault::ForgetsAttempts => claimed.attempts = 0,
@@ -312,7 +312,7 @@ impl Mutant {
             .insert(claimed.lease.delivery_id(), claimed.lease.clone());
     }
 
-    /// A lease on its way in.
+    /// Applies the fault to a lease before the inner store receives it.
     pub(crate) fn inward(&self, lease: &Lease) -> Lease {
         let mut lease = lease.clone();
         match self.fault {

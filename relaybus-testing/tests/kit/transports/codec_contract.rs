@@ -1,4 +1,4 @@
-//! The codec contract: it passes what is right, and names every difference.
+//! `CodecContract` accepts a correct codec and reports every mismatch.
 
 use relaybus::Envelope;
 use relaybus::codec::{CloudEvents, JsonEnvelope, Message, body};
@@ -42,7 +42,7 @@ fn a_codec_that_writes_and_reads_the_captured_message_passes() {
 }
 
 #[test]
-fn spaces_and_order_count_unless_json_is_compared() {
+fn whitespace_and_field_order_matter_unless_bodies_are_compared_as_json() {
     let spaced = r#"{ "id":"m-1", "type":"order.placed.v1", "data":{"total": 12.5} }"#;
     let case = CodecCase::new(event(), captured(spaced));
     let error = CodecContract::new(codec()).check(&case).unwrap_err();
@@ -52,7 +52,7 @@ fn spaces_and_order_count_unless_json_is_compared() {
 }
 
 #[test]
-fn every_difference_is_a_line() {
+fn each_mismatch_is_reported_on_its_own_line() {
     let mut other = event();
     other.source = "shop".into();
     other.key = None;
@@ -69,7 +69,7 @@ fn every_difference_is_a_line() {
 }
 
 #[test]
-fn a_case_may_have_one_direction() {
+fn a_case_can_check_only_encoding_or_only_decoding() {
     let contract = CodecContract::new(CloudEvents::Binary);
     let case = CodecCase::new(event(), captured(BODY));
     assert_eq!(
@@ -81,7 +81,7 @@ fn a_case_may_have_one_direction() {
         1
     );
     assert!(contract.check(&case.clone().only_written()).is_err());
-    // What a message cannot carry is said.
+    // `read_as` gives the expected event when the message cannot carry every field.
     let contract = CodecContract::new(codec());
     let mut sent = event();
     sent.source = "shop".into();

@@ -1,5 +1,5 @@
-//! The transport contract on the in-memory transport, and whether it bites: faults are planted in it,
-//! one at a time, and a named case must fail for each, and pass without it.
+//! The transport contract on the in-memory transport, and mutation tests of that contract. A named
+//! contract case must fail with each planted fault and pass without it.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -112,32 +112,56 @@ macro_rules! planted_faults {
 }
 
 planted_faults! {
-    it_is_never_ready: NeverReady => connection::a_transport_that_only_sends_gets_ready;
-    it_stays_ready: StaysReady => connection::a_closed_transport_takes_nothing;
-    it_sends_when_closed: SendsWhenClosed => connection::a_closed_transport_takes_nothing;
+    catches_a_transport_that_is_never_ready:
+        NeverReady => connection::a_transport_that_only_sends_gets_ready;
+    catches_a_transport_that_stays_ready_after_closing:
+        StaysReady => connection::a_closed_transport_takes_nothing;
+    catches_a_transport_that_sends_when_closed:
+        SendsWhenClosed => connection::a_closed_transport_takes_nothing;
 
-    it_loses_events: LosesEvents => sending::an_event_arrives_whole;
-    it_drops_headers: DropsHeaders => sending::an_event_arrives_whole;
-    it_forgets_keys: ForgetsKeys => sending::an_event_arrives_whole;
-    it_reformats_payloads: ReformatsPayloads => sending::a_payload_arrives_byte_for_byte;
-    it_reverses_runs: ReversesRuns => sending::events_of_a_key_arrive_in_order;
-    it_tries_for_ever: TriesForEver => sending::what_can_never_be_sent_is_refused_for_good;
-    it_goes_on_behind_a_failure: GoesOnBehindAFailure => sending::nothing_overtakes_an_event_that_failed;
-    it_confirms_too_much: ConfirmsTooMuch => sending::nothing_overtakes_an_event_that_failed;
-    it_blames_neighbours: BlamesNeighbours => sending::a_refused_event_takes_no_neighbour_along;
-    it_confirms_without_a_broker: ConfirmsWithoutABroker => sending::a_broker_that_is_away_loses_nothing;
-    it_gives_up_without_a_broker: GivesUpWithoutABroker => sending::a_broker_that_is_away_loses_nothing;
+    catches_a_transport_that_loses_events:
+        LosesEvents => sending::an_event_arrives_whole;
+    catches_a_transport_that_drops_headers:
+        DropsHeaders => sending::an_event_arrives_whole;
+    catches_a_transport_that_forgets_keys:
+        ForgetsKeys => sending::an_event_arrives_whole;
+    catches_a_transport_that_reformats_payloads:
+        ReformatsPayloads => sending::a_payload_arrives_byte_for_byte;
+    catches_a_transport_that_reverses_runs:
+        ReversesRuns => sending::events_of_a_key_arrive_in_order;
+    catches_a_transport_that_retries_permanent_errors:
+        TriesForEver => sending::what_can_never_be_sent_is_refused_for_good;
+    catches_a_transport_that_keeps_sending_after_a_failed_event:
+        GoesOnBehindAFailure => sending::nothing_overtakes_an_event_that_failed;
+    catches_a_transport_that_confirms_unsent_events:
+        ConfirmsTooMuch => sending::nothing_overtakes_an_event_that_failed;
+    catches_a_transport_that_fails_other_events_with_a_rejected_one:
+        BlamesNeighbours => sending::a_refused_event_takes_no_neighbour_along;
+    catches_a_transport_that_confirms_without_a_broker:
+        ConfirmsWithoutABroker => sending::a_broker_that_is_away_loses_nothing;
+    catches_a_transport_that_gives_up_without_a_broker:
+        GivesUpWithoutABroker => sending::a_broker_that_is_away_loses_nothing;
 
-    it_reverses_batches: ReversesBatches => receiving::messages_come_in_order;
-    it_acknowledges_too_early: AcknowledgesTooEarly => receiving::a_batch_that_cannot_be_stored_comes_again;
-    it_buries_what_failed: BuriesWhatFailed => receiving::a_batch_that_cannot_be_stored_comes_again;
-    it_skips_what_waits: AcknowledgesTooEarly => receiving::nothing_overtakes_a_batch_that_waits;
-    it_loses_what_it_held: AcknowledgesTooEarly => receiving::what_was_not_stored_comes_to_the_next_of_its_group;
-    it_stops_at_a_refusal: StopsAtARefusal => receiving::what_can_never_be_stored_is_a_dead_letter;
-    it_drops_the_dead: DropsTheDead => receiving::what_can_never_be_stored_is_a_dead_letter;
-    it_hides_invalid_messages: HidesInvalidMessages => receiving::a_message_that_is_no_event_is_a_dead_letter;
-    it_has_no_groups: HasNoGroups => receiving::a_group_shares_its_messages;
-    it_has_one_group: HasOneGroup => receiving::each_group_gets_every_message;
-    it_names_another_destination: NamesAnotherDestination =>
-        receiving::a_subscription_may_have_several_destinations;
+    catches_a_transport_that_reverses_batches:
+        ReversesBatches => receiving::messages_come_in_order;
+    catches_a_transport_that_acknowledges_too_early:
+        AcknowledgesTooEarly => receiving::a_batch_that_cannot_be_stored_comes_again;
+    catches_a_transport_that_dead_letters_on_a_store_failure:
+        BuriesWhatFailed => receiving::a_batch_that_cannot_be_stored_comes_again;
+    catches_a_transport_that_skips_a_waiting_batch:
+        AcknowledgesTooEarly => receiving::nothing_overtakes_a_batch_that_waits;
+    catches_a_transport_that_loses_unstored_messages:
+        AcknowledgesTooEarly => receiving::what_was_not_stored_comes_to_the_next_of_its_group;
+    catches_a_transport_that_stops_at_a_rejected_message:
+        StopsAtARefusal => receiving::what_can_never_be_stored_is_a_dead_letter;
+    catches_a_transport_that_drops_dead_letters:
+        DropsTheDead => receiving::what_can_never_be_stored_is_a_dead_letter;
+    catches_a_transport_that_hides_invalid_messages:
+        HidesInvalidMessages => receiving::a_message_that_is_no_event_is_a_dead_letter;
+    catches_a_transport_that_ignores_consumer_groups:
+        HasNoGroups => receiving::a_group_shares_its_messages;
+    catches_a_transport_that_merges_consumer_groups:
+        HasOneGroup => receiving::each_group_gets_every_message;
+    catches_a_transport_that_reports_the_wrong_destination:
+        NamesAnotherDestination => receiving::a_subscription_may_have_several_destinations;
 }

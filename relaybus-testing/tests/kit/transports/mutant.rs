@@ -242,7 +242,7 @@ impl Transport for Mutant {
     }
 }
 
-/// Between the transport and the inbox: a transport that gets receiving wrong.
+/// Wraps the inbox to simulate a transport with a fault in receiving.
 #[derive(Debug)]
 struct SpoiledInbox {
     inner: Inbox,

@@ -1,4 +1,4 @@
-//! The table of the contract suite names every case that is written, and nothing twice.
+//! Checks that the transport contract's table lists every case exactly once.
 
 use std::collections::BTreeSet;
 
