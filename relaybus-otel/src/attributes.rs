@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_success_makes_no_second_list() {
+    fn successful_attempts_reuse_the_cached_attribute_list() {
         let list = |event_type| ended(Shape::Processed.of("ship", event_type), None);
         let first = list("a.v1");
         assert_ne!(first, list("b.v1"));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_destinations_are_not_kept() {
+    fn the_attribute_cache_is_bounded_however_many_destinations_exist() {
         let first = Rc::downgrade(&Shape::Place.of("rabbitmq", "first"));
         assert!(first.upgrade().is_some());
         for number in 0..MOST_KEPT {

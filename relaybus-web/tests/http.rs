@@ -1,5 +1,5 @@
-//! The dashboard by its requests: who gets in, what they see and may do, and a store that is away.
-//! `relaybus-cli` has the tests with a browser.
+//! HTTP tests of the dashboard: authentication, access levels, and an unavailable store. The
+//! browser tests are in `relaybus-cli`.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 #[path = "http/incidents.rs"]
@@ -39,7 +39,8 @@ const MARIA: &str = "authorization: Basic bWFyaWE6b3Blbg==";
 const JSON: &str = "content-type: application/json";
 const FORM: &str = "content-type: application/x-www-form-urlencoded";
 const PAUSE: &str = r#"{"do":"pause","handler":"mail"}"#;
-/// The first is the overview, whose path is empty.
+/// The dashboard's read-only paths, separated by spaces. The first is the overview, whose path is
+/// empty.
 const READABLE: &str = " /handlers /handlers?id=mail&span=90d /figures /deliveries?status=dead /delivery?id=mail%23e-1 \
     /dead /dead?handler=mail /keys /workers /find?q=e-1 /actions /save /api/v1/overview /api/v1/figures /api/v1/keys \
     /api/v1/deliveries?status=dead /api/v1/delivery?id=mail%23e-1 /api/v1/errors /api/v1/actions /api/v1/find?q=e-1 \
@@ -51,7 +52,7 @@ struct Joined {
     about: Box<serde_json::value::RawValue>,
 }
 
-/// With one dead letter, whose error quotes its payload.
+/// A bus with one dead letter, whose error quotes its payload.
 async fn bus() -> RelayBus<MemoryStore> {
     let refuses = |_: Envelope<Joined>, _| async {
         Err::<(), _>(Error::non_retryable("nightingale of 'Leipzig' is unknown"))
@@ -85,7 +86,7 @@ fn dashboard(admin: Admin) -> Dashboard<Access> {
         .hide(["nickname"])
 }
 
-/// Nested under `/ops`. With a body it is a `POST`.
+/// Sends a request to the router, nested under `/ops`. Uses `POST` if there is a body.
 async fn ask(
     router: &Router,
     path: &str,
@@ -111,7 +112,7 @@ async fn page(router: &Router, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn only_who_is_named_gets_in() {
+async fn only_authenticated_users_get_access() {
     let router = &dashboard(bus().await.admin()).router();
     for path in READABLE.split(' ').chain(["/plan", "/payload?id=e-1"]) {
         for wrong in [
@@ -151,7 +152,7 @@ async fn only_who_is_named_gets_in() {
 }
 
 #[tokio::test]
-async fn neither_a_reader_nor_a_foreign_site_acts_and_a_plan_is_done_once() {
+async fn read_only_and_cross_site_actions_are_rejected_and_a_plan_runs_once() {
     let admin = bus().await.admin();
     let router = &dashboard(admin.clone()).router();
     let read_only = &dashboard(admin.clone()).read_only().router();
@@ -195,10 +196,11 @@ async fn neither_a_reader_nor_a_foreign_site_acts_and_a_plan_is_done_once() {
 }
 
 #[tokio::test]
-async fn a_hidden_field_is_in_no_answer_and_no_log_and_who_looks_reads_no_payload() {
+async fn redacted_fields_reach_no_response_or_log_and_view_only_users_see_no_payload() {
     let router = &dashboard(bus().await.admin()).router();
     let file = tempfile::NamedTempFile::new().unwrap();
-    // For all threads: the others would switch the line off for this one too.
+    // The subscriber is global, because other test threads would otherwise disable the log call for
+    // this thread too.
     tracing_subscriber::fmt()
         .with_max_level(tracing::Level::TRACE)
         .with_writer(file.reopen().unwrap())
@@ -266,7 +268,8 @@ async fn no_parameter_breaks_a_page() {
     assert_eq!(back.2["location"], "/ops");
 }
 
-/// Each reading begins by asking for the time. It counts that, and hangs when told to.
+/// A store that counts `server_time` calls, with which each dashboard refresh begins, and that can
+/// be made to hang.
 #[derive(Clone)]
 struct Watched(MemoryStore, Arc<(AtomicUsize, AtomicBool)>);
 
@@ -289,7 +292,7 @@ impl EventStore for Watched {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_reading_serves_all_and_stays_when_the_store_hangs() {
+async fn viewers_share_one_cached_overview_which_is_still_served_when_the_store_hangs() {
     let store = Watched(bus().await.store().clone(), Arc::default());
     let ((readings, hangs), router) = (&*store.1, &dashboard(Admin::over(store.clone())).router());
     let viewers =
@@ -312,7 +315,7 @@ async fn one_reading_serves_all_and_stays_when_the_store_hangs() {
 }
 
 #[tokio::test]
-async fn without_tables_the_page_says_how_to_make_them() {
+async fn a_store_without_tables_shows_the_setup_command() {
     let folder = tempfile::tempdir().unwrap();
     let store = relaybus_stores::SqliteStore::open(folder.path().join("new.db"))
         .await
@@ -323,7 +326,7 @@ async fn without_tables_the_page_says_how_to_make_them() {
 }
 
 #[tokio::test]
-async fn probes_need_no_sign_in_and_tell_strangers_nothing() {
+async fn health_probes_need_no_sign_in_and_show_anonymous_callers_no_details() {
     let bus = bus().await;
     let router = &dashboard(bus.admin()).probes(&bus).router();
     assert_eq!(ask(router, "/health", &[], "").await.0, 503);
@@ -335,7 +338,7 @@ async fn probes_need_no_sign_in_and_tell_strangers_nothing() {
 
 #[cfg(feature = "prometheus")]
 #[tokio::test]
-async fn a_registry_is_served() {
+async fn the_metrics_route_serves_a_prometheus_registry() {
     let registry = prometheus::Registry::new();
     let gauge = prometheus::IntGauge::new("orders", "Orders").unwrap();
     registry.register(Box::new(gauge)).unwrap();
@@ -347,7 +350,7 @@ async fn a_registry_is_served() {
 }
 
 #[tokio::test]
-async fn a_shared_reading_shows_each_viewer_the_error_of_their_level() {
+async fn cached_errors_are_redacted_for_each_viewers_access_level() {
     let router = &dashboard(bus().await.admin()).router();
     for path in ["/dead", "/handlers?id=mail"] {
         for who in [LOOK, TOKEN, LOOK] {

@@ -95,7 +95,7 @@ fn every_planted_fault_and_nothing_else_is_found() {
 }
 
 #[test]
-fn json_has_places_paths_and_counts() {
+fn json_output_matches_its_snapshot() {
     let output = shop(&["--json"]);
     assert_eq!(output.status.code(), Some(1));
     compare("shop.json", &output);
@@ -113,7 +113,7 @@ fn tests_are_left_out_unless_they_are_asked_for() {
 }
 
 #[test]
-fn cargo_starts_it_as_a_subcommand() {
+fn the_lint_runs_as_a_cargo_subcommand() {
     let manifest = here("tests/fixtures/shop/Cargo.toml");
     let arguments = [
         "relaybus",

@@ -1,4 +1,4 @@
-// A person at the dashboard. `RELAYBUS_SCREENSHOTS` names a folder for pictures of the pages.
+// Drives the dashboard as a user would. `RELAYBUS_SCREENSHOTS` names a folder for screenshots.
 import assert from "node:assert/strict";
 import { createServer, get } from "node:http";
 import { createRequire } from "node:module";
@@ -15,7 +15,7 @@ page.on("console", (message) => message.type() === "error" && complaints.push(me
 await page.goto(link);
 const base = page.url();
 
-// With scripts, nothing is clicked: the tab key must lead there.
+// Focuses `target`. With JavaScript enabled, it must be reachable with the Tab key alone.
 async function reach(target) {
   if (scripts === "off") return target.focus();
   const element = await target.elementHandle();
@@ -185,7 +185,7 @@ async function live() {
   await page.getByLabel("All 120", { exact: true }).check();
   await page.getByLabel("Reason", { exact: true }).fill("half a sen");
 
-  // Another port of this machine is the nearest foreigner: the browser sends the cookie along.
+  // Another port on this host is the hardest cross-origin case, because the browser still sends the cookie.
   const other = await context.newPage();
   await other.goto(`${base}/handlers?id=billing.invoice`);
   await other.getByText("Pause…").click();

@@ -14,7 +14,7 @@ use crate::incident_drill::{Evening, HOSTILE, SECRET, installed};
 use crate::subscriptions::subscribe;
 
 const CHROMIUM: &str = "chromium-headless-shell";
-/// Neither has a dependency.
+/// The npm packages that the browser script needs. Neither has dependencies.
 const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.14.1"];
 
 pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
@@ -47,7 +47,7 @@ pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
 }
 
 #[test]
-fn every_page_is_accessible_and_harmless() {
+fn every_page_is_accessible_and_renders_hostile_data_safely() {
     let evening = Evening::on_sqlite();
     evening.turn_hostile();
     subscribe(
@@ -106,7 +106,7 @@ fn an_expired_login_asks_to_sign_in_again() {
 }
 
 #[test]
-fn the_view_is_live_and_no_foreign_site_acts() {
+fn pages_update_live_and_cross_site_actions_are_rejected() {
     let evening = Evening::on_sqlite();
     browse(&evening, "live", "on");
     assert_eq!(
@@ -152,7 +152,7 @@ fn every_action(scripts: &str) {
 }
 
 #[test]
-fn the_evening_is_mended_with_the_keyboard_alone() {
+fn the_incident_drill_is_resolved_with_only_the_keyboard() {
     every_action("on");
 }
 

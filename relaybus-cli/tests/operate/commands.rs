@@ -1,4 +1,4 @@
-//! Commands in a shell: what they print, what they change, and how they end.
+//! CLI commands run from a shell: their output, their effects and their exit codes.
 
 use relaybus::admin::words::{is_deceptive, shell_word};
 use relaybus::admin::{Action, DeadLetters, DeliveryId, HandlerId, PauseTarget, Plan};
@@ -10,7 +10,7 @@ use crate::blocker::Blocker;
 use crate::incident_drill::{Evening, HOSTILE, SECRET, until};
 use crate::subscriptions::subscribe;
 
-/// A `*` stands for any part of a line.
+/// Whether `line` matches `pattern`, in which `*` matches any text.
 fn fits(pattern: &str, line: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == line,
@@ -21,7 +21,7 @@ fn fits(pattern: &str, line: &str) -> bool {
 }
 
 #[test]
-fn the_transcript_holds() {
+fn command_output_matches_the_recorded_transcript() {
     let evening = Evening::on_sqlite();
     subscribe(
         &evening,
@@ -81,7 +81,8 @@ fn commands_that_only_read_work_while_another_transaction_holds_the_write_lock()
     }
 }
 
-/// Nothing is typed but what `status` prints, and what that prints.
+/// Resolves the incident using only the commands that `status` suggests, and the commands that
+/// those suggest in turn.
 fn drill(evening: &Evening) {
     let offered = |text: String| -> Vec<String> {
         text.lines()
@@ -129,7 +130,7 @@ fn killed_requeue<'a>(evening: &'a Evening, block: impl FnOnce() -> Blocker<'a>)
     let status = requeue.wait().unwrap();
     assert_eq!(status.code(), None, "the CLI ended before the kill");
     drop(blocker);
-    // The server may still be at a commit that was sent.
+    // The server may still be processing a commit that the CLI sent before it was killed.
     until(|| match (record().unwrap().count, evening.dead()) {
         (count, dead) if count + dead == 1_620 => Ok(()),
         other => Err(format!("recorded and dead: {other:?}")),
@@ -152,20 +153,20 @@ fn killed_requeue<'a>(evening: &'a Evening, block: impl FnOnce() -> Blocker<'a>)
 }
 
 #[test]
-fn the_evening_is_mended_on_sqlite() {
+fn the_incident_drill_is_resolved_on_sqlite() {
     drill(&Evening::on_sqlite());
     let evening = Evening::on_sqlite();
     killed_requeue(&evening, || Blocker::sqlite(&evening));
 }
 
 #[test]
-fn a_trial_that_fails_again_says_so_by_its_exit_code() {
+fn a_trial_requeue_that_fails_again_exits_with_code_1() {
     let line = "relaybus dead requeue billing.invoice --first 2 --yes";
     assert!(Evening::on_sqlite().sh(1, line).contains("0 done"));
 }
 
 #[test]
-fn an_interrupted_discard_is_abandoned_and_what_was_saved_is_discarded() {
+fn an_interrupted_discard_can_be_abandoned_and_saved_dead_letters_discarded() {
     let evening = Evening::on_sqlite();
     evening.bury_more(1_000);
     let number = evening.interrupt_a_discard();
@@ -204,7 +205,7 @@ fn variables_of(database: &TestDatabase) -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn the_evening_is_mended_on_postgres() {
+fn the_incident_drill_is_resolved_on_postgres() {
     drill(&evening_in(&TestDatabase::postgres()));
     let database = TestDatabase::postgres();
     let evening = evening_in(&database);
@@ -256,7 +257,7 @@ fn the_evening_is_mended_on_mongodb() {
 }
 
 #[test]
-fn hostile_data_is_only_shown_and_a_hidden_field_nowhere() {
+fn hostile_data_is_printed_safely_and_redacted_fields_stay_hidden() {
     let (evening, word) = (Evening::on_sqlite(), shell_word(HOSTILE));
     evening.turn_hostile();
     evening.sh(
@@ -319,7 +320,7 @@ fn hostile_data_is_only_shown_and_a_hidden_field_nowhere() {
 }
 
 #[test]
-fn the_command_of_an_action_is_that_action_behind_a_shell() {
+fn the_printed_command_of_an_action_plans_the_same_action_in_a_shell() {
     let evening = Evening::on_sqlite();
     let handler = HandlerId::new("it's odd").unwrap();
     subscribe(&evening, handler.as_str(), &["order.placed.v1"]);

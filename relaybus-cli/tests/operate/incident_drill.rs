@@ -120,7 +120,8 @@ impl Evening {
         evening
     }
 
-    /// One more dead letter and one more held key, with the worst in their ids, keys, payloads and errors.
+    /// Adds a dead letter and a blocked key, with hostile text in their ids, keys, payloads and
+    /// errors.
     pub(crate) fn turn_hostile(&self) {
         self.runtime.block_on(async {
             let dead = self
@@ -140,7 +141,7 @@ impl Evening {
         self.until_stuck(121, 2);
     }
 
-    /// So many more dead letters, which take an action several steps.
+    /// Adds `count` dead letters, so that an action on them needs several steps.
     pub(crate) fn bury_more(&self, count: u64) {
         let more: EventBatch = (0..count).map(|_| placed("")).collect();
         self.runtime
@@ -190,7 +191,8 @@ impl Evening {
         self.world.is_back.store(true, Ordering::SeqCst);
     }
 
-    /// Everything was handled once, and the key in its order.
+    /// Waits until no delivery is left, then checks that each event was handled once and in key
+    /// order.
     pub(crate) fn until_mended(&self) {
         until(|| {
             let left = self.runtime.block_on(self.bus.statistics()).unwrap();
@@ -203,7 +205,7 @@ impl Evening {
         assert_eq!((calls.len(), revisions), (120 + 18 + 8, (1..=8).collect()));
     }
 
-    /// A program that finds `relaybus` and its store.
+    /// Builds a command whose environment has `relaybus` on the path and names the drill's store.
     pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let ours = Path::new(env!("CARGO_BIN_EXE_relaybus"))
             .parent()
@@ -220,7 +222,7 @@ impl Evening {
         command
     }
 
-    /// What a line of a shell prints, which must end with this code.
+    /// Runs a shell command, asserts its exit code, and returns its output.
     #[track_caller]
     pub(crate) fn sh(&self, code: i32, line: &str) -> String {
         let output = self.command("bash").args(["-c", line]).output().unwrap();
@@ -265,7 +267,7 @@ fn service(store: impl EventStore, world: &Arc<World>, search: &str) -> RelayBus
             (event.payload.revision == 1).then(|| error.into()),
         )
     });
-    // A wait is any part of this, and must outlast the test.
+    // With jitter, a retry delay is a random fraction of this, and it must outlast the test.
     let long = Some(Duration::from_secs(3_000 * 86_400));
     let bus = RelayBus::builder(store)
         .source("orders")

@@ -16,7 +16,7 @@ use crate::incident_drill::{Evening, until};
 
 const ID: &str = "01a2af68-1c40-7c3a-9f55-2a41c0e7d8b1";
 
-/// Its handlers fail with `error`.
+/// An event whose handlers fail with the message in `error`.
 #[derive(Event, Serialize, Deserialize)]
 #[event("payment.due.v1", key = key)]
 struct Due {

@@ -1,4 +1,5 @@
-//! The real program on real stores with real workers: in a shell, on a terminal, and through a browser.
+//! End-to-end tests of the CLI with real stores and workers: in a shell, on a terminal, and through
+//! a browser.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,

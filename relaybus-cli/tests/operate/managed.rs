@@ -1,4 +1,4 @@
-//! The default build reaches databases as their providers offer them.
+//! The CLI's default build can connect to managed databases, with TLS and `mongodb+srv` URLs.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ fn relaybus(command: &str, store: &str) -> (bool, String) {
 }
 
 #[test]
-fn postgres_over_tls() {
+fn the_cli_connects_to_postgres_over_tls() {
     let (files, folder) = (Certificates::new().unwrap(), Folder::new("tls").unwrap());
     let [certificate, key, rules]: [PathBuf; 3] =
         ["crt", "key", "hba"].map(|name| folder.path().join(name));

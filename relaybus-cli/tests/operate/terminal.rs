@@ -1,4 +1,5 @@
-//! Questions and the live view on a real terminal of 60 columns: keys in, screen out.
+//! Confirmation prompts and the live view on a real terminal of 60 columns. The tests press keys
+//! and read the screen.
 
 use crate::incident_drill::{Evening, installed, until};
 
@@ -54,7 +55,7 @@ impl Drop for Terminal<'_> {
 }
 
 #[test]
-fn an_action_asks_and_a_large_discard_wants_its_number() {
+fn an_action_asks_for_confirmation_and_a_large_discard_requires_typing_its_count() {
     let (evening, discard) = (
         Evening::on_sqlite(),
         "relaybus dead discard billing.invoice",
@@ -70,7 +71,7 @@ fn an_action_asks_and_a_large_discard_wants_its_number() {
 }
 
 #[test]
-fn the_evening_is_mended_in_the_live_view() {
+fn the_incident_drill_is_resolved_in_the_live_view() {
     let evening = Evening::on_sqlite();
     evening.services_are_back();
     let terminal = Terminal::run(&evening, "relaybus top");

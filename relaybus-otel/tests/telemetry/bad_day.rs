@@ -1,4 +1,4 @@
-//! A bus that meets everything that has a metric, under virtual time.
+//! A scenario in virtual time in which a bus triggers every metric.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) struct Placed {}
 #[event("invoice.created.v1")]
 pub(crate) struct Invoiced {}
 
-/// The answer is the bus, stopped: its gauges last as long as it does.
+/// Runs the scenario and returns the stopped bus. Its gauges exist until it is dropped.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 pub(crate) async fn live_through(telemetry: &Telemetry) -> RelayBus {
     let broker = InMemoryBroker::new();

@@ -1,4 +1,4 @@
-//! OTLP, as a collector reads it: every metric, and one trace through two outboxes and RabbitMQ.
+//! OTLP export to a real collector: every metric, and one trace through two outboxes and RabbitMQ.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tracing_subscriber::{filter::Targets, prelude::*};
 use crate::bad_day::{Invoiced, Placed, live_through};
 
 #[test]
-fn every_metric_arrives() {
+fn every_metric_reaches_the_collector() {
     let collector = Collector::start().unwrap();
     let exporter = MetricExporter::builder()
         .with_http()
@@ -85,7 +85,7 @@ async fn place_an_order(telemetry: &Telemetry, broker: &str) {
     let folder = Folder::new("trace").unwrap();
     let own = format!("trace-{}", std::process::id());
     let service = async |name: &str| {
-        // Its name is not its system.
+        // The transport's name deliberately differs from its messaging system, `rabbitmq`.
         let transport = RabbitMqTransport::builder(broker)
             .name("broker")
             .exchange(&own)
@@ -125,7 +125,8 @@ async fn bill(_: Envelope<Placed>, context: HandlerContext) -> relaybus::Result 
     write.instrument(info_span!("write the invoice")).await
 }
 
-/// What is at the end of this path of lists, in all batches.
+/// Follows `path` through the nested arrays of every received batch, and returns the innermost
+/// items.
 fn received(collector: &Collector, path: [&str; 3]) -> Vec<Value> {
     let batches = collector.received();
     let batches = batches

@@ -1,5 +1,5 @@
-//! Real buses report to the SDK, and the SDK to a collector. That Prometheus answers the dashboard's
-//! queries is a test of the quickstart.
+//! Tests in which real buses report to the OpenTelemetry SDK, and the SDK to a collector. The
+//! quickstart's tests run the dashboard's Prometheus queries.
 #![allow(clippy::disallowed_methods, reason = "the tests own their runtimes")]
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! What is counted, as the SDK exports it.
+//! The metrics that the OpenTelemetry SDK exports.
 
 use opentelemetry::KeyValue;
 use opentelemetry_sdk::metrics::data::{AggregatedMetrics, Metric, MetricData};
@@ -23,7 +23,8 @@ impl Meters {
         Telemetry::global().meter_provider(&self.0)
     }
 
-    /// A line for each series, in order. Kind, unit and attributes must be the declared ones.
+    /// Returns one line per series of the metric, sorted. Checks that the kind, unit and attributes
+    /// match the declaration.
     fn series(&self, declared: names::Metric) -> Vec<String> {
         self.1.reset();
         self.0.force_flush().unwrap();
@@ -91,7 +92,7 @@ fn after_a_bad_day() -> Meters {
 }
 
 #[test]
-fn attempts_are_counted_by_how_they_end() {
+fn attempts_are_counted_by_outcome() {
     let meters = after_a_bad_day();
     let attempts = [
         "relaybus invoice.created.v1 hangs process process RELAYBUS_LEASE_LOST: 1 to 30",
@@ -113,7 +114,7 @@ fn attempts_are_counted_by_how_they_end() {
 }
 
 #[test]
-fn work_on_the_store_is_counted() {
+fn store_operations_are_counted() {
     let meters = after_a_bad_day();
     let published = [
         "relaybus invoice.created.v1: 1",
@@ -156,7 +157,7 @@ fn sends_and_receives_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gauges_follow_the_backlog_and_are_absent_when_nobody_knows_it() {
+async fn gauges_follow_the_backlog_and_are_absent_while_it_is_unknown() {
     let meters = Meters::new();
     let gauges = || {
         let gauges = names::METRICS

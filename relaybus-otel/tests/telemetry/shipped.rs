@@ -1,4 +1,5 @@
-//! What ships beside the code: the page names what the code names, and the rules pass their tests.
+//! Checks that the telemetry documentation matches the code, and that the shipped alert rules pass
+//! their tests.
 
 use relaybus_otel::names::{ATTRIBUTES, METRICS};
 use relaybus_servers::{prometheus::promtool, run};
@@ -16,7 +17,7 @@ fn first_column(heading: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn the_page_has_the_names_of_the_code() {
+fn the_docs_list_exactly_the_declared_metrics_and_attributes() {
     let rows = METRICS.iter().map(|metric| {
         let (name, unit, what) = (metric.name, metric.unit, metric.description);
         let kind = format!("{:?}", metric.kind).to_lowercase();
@@ -31,7 +32,7 @@ fn the_page_has_the_names_of_the_code() {
 }
 
 #[test]
-fn each_alert_of_the_page_fires_and_stays_quiet() {
+fn every_documented_alert_has_a_rule_that_passes_its_promtool_tests() {
     let rules = include_str!("../../dashboards/relaybus.rules.yml").lines();
     let alerts: Vec<_> = rules
         .filter_map(|line| line.trim().strip_prefix("- alert: "))

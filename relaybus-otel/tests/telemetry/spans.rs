@@ -1,4 +1,4 @@
-//! Spans of what fails, and contexts that come from strangers.
+//! Spans of failed operations, and trace contexts that come from other services.
 
 use opentelemetry::baggage::BaggageExt;
 use opentelemetry::trace::{FutureExt, SpanContext, SpanId, Status, TraceContextExt, TraceFlags};
@@ -31,7 +31,7 @@ fn attribute(span: &SpanData, name: &str) -> String {
     pair.map_or("-".to_owned(), |pair| pair.value.to_string())
 }
 
-/// Publishes and handles an event inside `caller`. The answer is the context that the handler had.
+/// Publishes and handles an event inside `caller`. Returns the trace context that the handler saw.
 #[tokio::main(flavor = "current_thread")]
 async fn handle(telemetry: &Telemetry, caller: Context, headers: &[(&str, &str)]) -> Context {
     let (tell, seen) = std::sync::mpsc::channel();
@@ -62,7 +62,7 @@ fn caller(flags: TraceFlags, state: &str) -> Context {
 }
 
 #[test]
-fn each_attempt_is_a_child_of_the_publish_and_tells_its_error() {
+fn each_attempt_span_is_a_child_of_the_publish_span_and_records_its_error() {
     let (telemetry, named) = traced();
     live_through(&telemetry);
     let publish = &named("publish")[0];
@@ -97,7 +97,7 @@ fn each_attempt_is_a_child_of_the_publish_and_tells_its_error() {
 }
 
 #[test]
-fn the_callers_state_and_its_choice_not_to_sample_reach_the_handler() {
+fn the_callers_trace_state_and_sampling_decision_reach_the_handler() {
     let (telemetry, named) = traced();
     let seen = handle(&telemetry, caller(TraceFlags::NOT_SAMPLED, "a=1,b=2"), &[]);
     assert_eq!(seen.span().span_context().trace_id(), 7.into());
@@ -106,7 +106,7 @@ fn the_callers_state_and_its_choice_not_to_sample_reach_the_handler() {
 }
 
 #[test]
-fn a_broken_parent_starts_a_trace() {
+fn an_invalid_traceparent_starts_a_new_trace() {
     for parent in ["", "00-é-ü-01", &"0-".repeat(5_000)] {
         let (telemetry, named) = traced();
         let _outlives_the_span = handle(
@@ -123,7 +123,7 @@ fn a_broken_parent_starts_a_trace() {
 }
 
 #[test]
-fn a_broken_state_costs_neither_the_publish_nor_the_trace() {
+fn an_invalid_tracestate_breaks_neither_the_publish_nor_the_trace() {
     let (telemetry, _) = traced();
     let seen = handle(&telemetry, caller(TraceFlags::SAMPLED, "a=\0"), &[]);
     assert_eq!(seen.span().span_context().trace_id(), 7.into());
@@ -143,7 +143,7 @@ fn another_propagator_carries_baggage() {
 }
 
 #[test]
-fn a_span_that_is_dropped_was_cancelled() {
+fn a_dropped_span_is_recorded_as_cancelled() {
     let (telemetry, named) = traced();
     drop(telemetry.tracer().publish(&[Placed::TYPE]));
     let span = &named("publish order.placed.v1")[0];

@@ -1,4 +1,4 @@
-//! `cargo relaybus catalog` on a package with two catalogs: what it says, what it writes,
+//! `cargo relaybus catalog` on a package with two catalogs: its output, the files that it writes,
 //! and its exit codes.
 
 #![allow(
@@ -21,10 +21,10 @@ fn shelf() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/shelf")
 }
 
-/// A folder with snapshots of a test's own, deleted at its end.
+/// A temporary folder for one test's snapshots. It is deleted when the test ends.
 struct Schemas(PathBuf);
 
-/// What a run said and how it ended.
+/// The exit code and output of one CLI run.
 #[derive(Debug, PartialEq)]
 struct Ended {
     code: Option<i32>,
@@ -37,11 +37,11 @@ impl Schemas {
         let path =
             std::env::temp_dir().join(format!("relaybus-shelf-{name}-{}", std::process::id()));
         fs::create_dir_all(&path).unwrap();
-        // The shown paths are those that the system has for it.
+        // The CLI prints canonical paths.
         Self(path.canonicalize().unwrap())
     }
 
-    /// The snapshots of the package as it is.
+    /// Copies the fixture package's committed snapshots, which are up to date.
     fn committed(name: &str) -> Self {
         let schemas = Self::empty(name);
         for file in ["books.json", "readers.json"] {
@@ -60,8 +60,8 @@ impl Schemas {
         fs::write(self.0.join(name), format!("{file:#}\n")).unwrap();
     }
 
-    /// As if readers had not been asked for their name yet, and a returned book had
-    /// always been good.
+    /// Edits the snapshot to look like an older version, without the `reader` field and with `good`
+    /// as the only condition of a returned book.
     fn make_older(&self) {
         self.change("books.json", |file| {
             let lent = &mut file["events"]["book.lent.v1"]["payload"];
@@ -220,7 +220,7 @@ fn a_breaking_change_fails_and_is_written_only_when_accepted() {
 }
 
 #[test]
-fn json_has_each_change_with_whom_it_concerns() {
+fn json_output_lists_each_change_and_who_is_affected() {
     let schemas = Schemas::committed("json");
     schemas.make_older();
     let report: Value = serde_json::from_str(&schemas.run(&["check", "--json"]).stdout).unwrap();
@@ -245,7 +245,7 @@ fn json_has_each_change_with_whom_it_concerns() {
 }
 
 #[test]
-fn a_change_to_roll_out_with_care_passes_and_fails_when_strict() {
+fn a_caution_level_change_fails_only_in_strict_mode() {
     let schemas = Schemas::committed("care");
     schemas.change("books.json", |file| {
         let condition =
@@ -269,7 +269,7 @@ fn a_change_to_roll_out_with_care_passes_and_fails_when_strict() {
 }
 
 #[test]
-fn an_earlier_revision_is_what_a_release_promised() {
+fn check_against_compares_with_the_snapshots_of_a_git_revision() {
     let schemas = Schemas::committed("revision");
     schemas.make_older();
     fs::remove_file(schemas.0.join("readers.json")).unwrap();
@@ -305,7 +305,7 @@ fn an_earlier_revision_is_what_a_release_promised() {
 }
 
 #[test]
-fn a_snapshot_that_was_moved_is_still_what_a_release_promised_and_one_that_is_gone_breaks() {
+fn check_against_follows_a_moved_snapshot_and_reports_a_removed_one_as_breaking() {
     let schemas = Schemas::committed("moved");
     schemas.make_older();
     fs::rename(schemas.0.join("books.json"), schemas.0.join("library.json")).unwrap();
@@ -351,7 +351,7 @@ fn a_snapshot_that_was_moved_is_still_what_a_release_promised_and_one_that_is_go
 }
 
 #[test]
-fn line_breaks_of_a_checkout_change_nothing() {
+fn crlf_line_endings_in_a_snapshot_are_not_a_change() {
     let schemas = Schemas::committed("breaks");
     for file in ["books.json", "readers.json"] {
         let text = fs::read_to_string(schemas.0.join(file)).unwrap();
@@ -396,7 +396,7 @@ fn schemas_are_printed_or_written() {
 }
 
 #[test]
-fn what_is_not_there_is_said() {
+fn an_unknown_catalog_or_package_and_an_invalid_snapshot_are_errors() {
     let schemas = Schemas::committed("unknown");
     let catalog = schemas.run(&["check", "--catalog", "Readers"]);
     assert_eq!(catalog.code, Some(2));

@@ -12,7 +12,7 @@ use worker::{OLD, WORK};
 
 struct Incident {
     name: &'static str,
-    /// The only store on which it can happen.
+    /// Set if the incident can happen on only one store.
     only_on: Option<Store>,
     /// Causes the incident, and returns texts that the problem must contain.
     begin: fn(&mut Site) -> Vec<String>,
@@ -199,7 +199,8 @@ const INCIDENTS: [Incident; 11] = [
     },
 ];
 
-/// It takes five minutes, so only the release gate runs it. The core's tests have it in virtual time.
+/// This incident takes five minutes, so only the release gate runs it. The core's tests cover it in
+/// virtual time.
 const HUNG: Incident = Incident {
     name: "a hung attempt",
     only_on: None,

@@ -1,4 +1,5 @@
-//! The place of one incident: a database, worker processes, a publisher without handlers, and an operator's shell.
+//! The environment of one incident: a database, worker processes, a publisher without handlers, and
+//! an operator's shell.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -257,7 +258,8 @@ impl Site {
         self.release.take().unwrap()(self);
     }
 
-    /// What a line of a shell prints. The exit code says only whether there is a problem or nothing to do.
+    /// Runs a shell command and returns its output. Accepts the exit code that only means that
+    /// there is a problem, or nothing to do.
     fn sh(&self, line: &str) -> String {
         let programs: &Path = Path::new(env!("CARGO_BIN_EXE_relaybus")).parent().unwrap();
         let mut shell = Command::new("/bin/sh");
@@ -313,7 +315,8 @@ impl Site {
         }
     }
 
-    /// A few retries are no problem, and would run by themselves with an ordinary retry policy.
+    /// Runs the waiting retries now. `status` does not report a few retries as a problem, and with
+    /// an ordinary retry policy they would run automatically.
     pub(super) fn run_retries(&self) {
         let totals = self
             .runtime
