@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_id_comes_back() {
+    fn every_id_survives_encoding_and_decoding() {
         let long = "x".repeat(1024);
         for id in [
             "0193a3c4-1b2d-7c3e-8f40-123456789abc",

@@ -414,7 +414,7 @@ SELECT 1
     }
 
     #[test]
-    fn parameters_are_numbered_as_they_are_first_named() {
+    fn parameters_are_numbered_in_order_of_first_use() {
         assert_eq!(
             templates().statement("claim", &[]).text(),
             "SELECT a::int, b[first:last], ':no', '{}' FROM \"app\".events\n\
@@ -430,7 +430,7 @@ SELECT 1
     }
 
     #[test]
-    fn rows_have_parameters_of_their_own_and_come_where_the_order_says() {
+    fn each_row_gets_its_own_parameters_in_the_declared_order() {
         assert_eq!(
             templates().statement("insert", &[("rows", 2)]).text(),
             "INSERT INTO \"app\".events SELECT $5, * FROM (VALUES ($1, $2), ($3, $4)) WHERE at > $5 AND $6;"
@@ -439,7 +439,7 @@ SELECT 1
 
     #[cfg(feature = "sqlite")]
     #[test]
-    fn parameters_in_their_order_need_no_number() {
+    fn parameters_that_appear_in_order_are_written_without_numbers() {
         let templates = templates().with_anonymous_parameters();
         assert_eq!(
             templates.statement("insert", &[("rows", 2)]).text(),
@@ -448,7 +448,7 @@ SELECT 1
     }
 
     #[test]
-    fn binds_fit_by_name_number_and_order() {
+    fn bound_values_must_match_the_parameters_in_name_count_and_order() {
         let insert = templates().statement("insert", &[("rows", 2)]);
         let matches = |names| bound(names).matches(&insert.binds);
         assert!(matches(&[
@@ -467,7 +467,7 @@ SELECT 1
     }
 
     #[test]
-    fn a_text_that_nobody_sends_is_found() {
+    fn an_unused_template_is_reported() {
         let templates = templates();
         let sent = [
             templates.statement("claim", &[]),
@@ -478,7 +478,7 @@ SELECT 1
 
     #[test]
     #[should_panic(expected = "cannot build the SQL statement `clam`")]
-    fn a_text_that_there_is_not_fails_the_first_test() {
+    fn an_unknown_template_name_panics() {
         templates().statement("clam", &[]);
     }
 }

@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_surplus_stays_unless_another_wants_more_than_is_free() {
+    fn a_worker_keeps_surplus_lanes_unless_a_peer_wants_more_than_are_free() {
         for (other, left) in [
             (peer(56, false), 200),
             (peer(56, true), 128),

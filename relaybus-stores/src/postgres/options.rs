@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_checked() {
+    fn invalid_schema_names_and_overlong_prefixes_are_rejected() {
         for good in ["mybus", "_x", "a1", &"s".repeat(63)] {
             assert!(of(good, "relaybus_").is_ok(), "{good}");
         }
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_url_is_refused_without_showing_it() {
+    fn a_bad_url_is_rejected_without_showing_it() {
         for url in [
             "mysql://app:secret@h/d",
             "postgres://app:secret@h:port/d",
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn outside_of_a_runtime_it_is_an_error() {
+    fn building_a_store_outside_a_tokio_runtime_is_an_error() {
         let error = PostgresStore::builder("postgresql://h/d")
             .build()
             .unwrap_err();

@@ -422,7 +422,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_text_is_sent() {
+    fn every_sql_template_is_used_and_fully_expanded() {
         let names = Names {
             schema: "app".to_owned(),
             prefix: "bus_".to_owned(),

@@ -137,7 +137,7 @@ async fn takes_break(store: &SqliteStore) -> bool {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_break_that_was_used_brings_the_next_one_forward() {
+async fn a_worker_pauses_again_sooner_if_another_connection_wrote_during_its_break() {
     use futures_util::FutureExt;
     use sqlx::{ConnectOptions, Executor};
     use std::time::Duration;
@@ -167,7 +167,7 @@ async fn a_break_that_was_used_brings_the_next_one_forward() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_backlog_takes_breaks_only_beside_other_connections() {
+async fn a_busy_worker_pauses_only_if_other_connections_exist() {
     use sqlx::{ConnectOptions, Connection, Executor};
     let always: bool = !crate::machine::IS_LINUX;
     let (_folder, bus) = bus().await;

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_names_handlers_and_lanes() {
+    fn the_wake_up_payload_lists_handlers_and_lanes() {
         let targets = WakeTargets::from_text("00000001ffffffff:00ff");
         assert_eq!(targets.to_text(), "00000001ffffffff:00ff");
         let intersects = |handler, lane| targets.intersects(handler, [lane].into_iter().collect());
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_unknown_or_overlong_text_is_everything() {
+    fn an_empty_malformed_or_overlong_payload_wakes_everything() {
         let hashes = (0..=MAX_HANDLERS).map(|hash| format!("{hash:08x}"));
         let overlong: String = hashes.chain([":00".to_owned()]).collect();
         for text in [

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_was_waited_for_in_vain_is_remembered_for_a_second() {
+    fn a_key_whose_lock_wait_timed_out_is_remembered_for_a_second() {
         let held = ContendedKeys::default();
         assert!(
             !held.overlaps(&batch(&[Some("a")], 0)),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_is_forgotten() {
+    fn expired_keys_are_pruned() {
         let held = ContendedKeys::default();
         for number in 0..1_000 {
             held.add(&batch(&[Some(&number.to_string())], number));

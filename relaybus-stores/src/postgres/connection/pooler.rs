@@ -360,7 +360,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn before_the_first_look_nothing_is_prepared() {
+    fn statements_are_not_prepared_before_the_check_for_a_pooler() {
         let link = ServerLink::new(true);
         assert_eq!(
             link.features(),

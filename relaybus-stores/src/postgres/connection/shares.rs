@@ -98,7 +98,7 @@ mod tests {
     use super::shares;
 
     #[test]
-    fn the_application_has_a_connection_of_its_own() {
+    fn the_shares_leave_a_connection_for_the_application() {
         for (connections, handlers, publishes) in
             [(16, 10, 4), (10, 7, 2), (4, 2, 1), (3, 1, 1), (1, 1, 1)]
         {

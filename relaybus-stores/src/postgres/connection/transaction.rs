@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mark_and_the_budget_travel_with_begin() {
+    fn begin_sets_the_transaction_marker_and_the_timeouts() {
         let mut options = TransactionOptions::default();
         assert_eq!(settings_text(&options, 17), MARK);
         options.budget = Some(Duration::from_millis(1500));

@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_numbers_never_change() {
+    fn key_hashes_never_change() {
         // Deliveries store these hashes, so a different hash function would break the order between a key's old and new
         // events.
         assert_eq!(key_hash(""), -3_750_763_034_362_895_579);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn times_come_back() {
+    fn timestamps_survive_conversion_to_postgres_and_back() {
         for micros in [
             -62_000_000_000_000_000,
             -1,

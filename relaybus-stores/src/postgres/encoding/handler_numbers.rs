@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_follows_from_its_name() {
+    fn a_handler_number_is_derived_from_the_handler_name() {
         // Deliveries store these numbers. With a different hash function, a name that is registered again after a
         // restore would get a different number than running processes have cached.
         assert_eq!(of(&[], &["a", "b"]), of(&[(7, "c")], &["a", "b"]));
@@ -346,7 +346,7 @@ mod tests {
     const ORDERS_SHIP: i16 = 14_360;
 
     #[test]
-    fn a_name_that_meets_another_takes_the_next_number() {
+    fn a_name_whose_hash_collides_takes_the_next_number() {
         let (first, _) = of(&[], &["a"])[0].clone();
         assert_eq!(
             of(&[(first, "other")], &["a"]),

@@ -90,7 +90,7 @@ impl Turns {
 }
 
 #[test]
-fn a_full_look_is_followed_by_one_behind_its_last_row() {
+fn after_a_full_scan_the_next_scan_starts_after_its_last_row() {
     let mut turns = Turns::begun(1);
     assert!(turns.take(1, |_| unkeyed(LIMIT, -50)).1, "more may be due");
     let (pass, range) = turns.next(2);
@@ -100,7 +100,7 @@ fn a_full_look_is_followed_by_one_behind_its_last_row() {
 }
 
 #[test]
-fn another_one_begins_before_every_open_transaction() {
+fn after_a_partial_scan_the_next_scan_starts_before_the_oldest_open_transaction() {
     let mut turns = Turns::begun(1);
     let open_for = Duration::from_millis(500);
     turns.0.look_back_to(at(1), Some(open_for));
@@ -110,14 +110,14 @@ fn another_one_begins_before_every_open_transaction() {
 }
 
 #[test]
-fn what_a_failed_turn_did_not_learn_is_asked_again() {
+fn the_scan_of_a_failed_cycle_is_repeated() {
     let mut turns = Turns::begun(1);
     turns.take(1, |_| unkeyed(LIMIT, -50));
     assert_eq!(turns.next(2), turns.next(3));
 }
 
 #[test]
-fn a_sweep_begins_each_second_and_takes_turns_with_full_claims() {
+fn a_sweep_begins_each_second_and_alternates_with_full_claims() {
     let mut turns = Turns::begun(1);
     let mut passes = String::new();
     for turn in 1..=8 {
@@ -178,7 +178,7 @@ fn after_a_sweep_of_one_handler(is_partial: bool) -> (Pass, usize) {
 }
 
 #[test]
-fn handlers_take_turns() {
+fn scans_rotate_through_the_handlers() {
     let mut turns = Turns::begun(100);
     let first = turns.take(1, |_| HandlerResult::default()).0.handlers;
     let second = turns.take(2, |_| HandlerResult::default()).0.handlers;
@@ -187,7 +187,7 @@ fn handlers_take_turns() {
 }
 
 #[test]
-fn a_full_claim_is_followed_by_one_of_few_handlers() {
+fn after_a_full_claim_the_next_claim_scans_only_a_few_handlers() {
     let mut turns = Turns::begun(100);
     let serves_five = |first: usize| {
         move |scan: &HandlerScan| match (scan.handler + 100 - first) % 100 {
@@ -203,7 +203,7 @@ fn a_full_claim_is_followed_by_one_of_few_handlers() {
 }
 
 #[test]
-fn every_eighth_full_claim_looks_for_something_keyed() {
+fn every_eighth_full_claim_scans_for_keyed_deliveries() {
     let mut turns = Turns::begun(1);
     turns.take(1, |_| unkeyed(LIMIT, 0));
     let checks =
@@ -220,7 +220,7 @@ fn every_eighth_full_claim_looks_for_something_keyed() {
 }
 
 #[test]
-fn behind_followers_keys_are_looked_up_until_the_next_sweep() {
+fn a_scan_that_finds_only_blocked_deliveries_switches_to_key_lookups_until_the_next_sweep() {
     let mut turns = Turns::begun(1);
     let mut rows = Vec::new();
     while turns.0.handlers[0].find_keys == FindKeys::ByDueTime {

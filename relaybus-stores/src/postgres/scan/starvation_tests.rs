@@ -351,7 +351,7 @@ fn nothing_that_can_be_claimed_is_starved() {
 }
 
 #[test]
-fn the_checker_notices_what_no_sweep_finds() {
+fn the_checker_detects_starvation_when_sweeps_are_broken() {
     let blind = |seed| World {
         is_sweep_blind: true,
         ..World::new(seed)

@@ -454,7 +454,7 @@ mod tests {
     use crate::revision::{MINIMUM_READER, REVISION};
 
     #[test]
-    fn the_list_ends_at_the_revision_of_the_code_and_needs_no_more_than_the_previous_release() {
+    fn the_revision_list_matches_the_current_revision_and_the_minimum_reader() {
         let revisions: Vec<Revision> = REVISIONS.iter().map(|steps| steps.to_vec()).collect();
         assert_eq!(latest(&revisions), REVISION);
         assert_eq!(required(&revisions), MINIMUM_READER);

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_within_a_minute_waits_no_longer_than_its_transaction_took() {
+    fn notifications_repeat_for_a_minute_at_intervals_that_at_most_double() {
         for (later, gap) in [(0, INTERVAL), (2_000, INTERVAL), (100, INTERVAL * 700)] {
             let times: Vec<Duration> = announcements(later, gap);
             assert!(
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn one_publish_is_repeated_only_a_few_times() {
+    fn the_notification_of_one_publish_is_repeated_only_a_few_times() {
         assert_eq!(announcements(0, INTERVAL).len(), 14);
     }
 }

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn deliveries_come_back_one_after_another() {
+    fn packed_deliveries_are_unpacked_in_order() {
         let mut bytes = packed(Some("k:1,"), b"{\"a\":\"\0:,\"}", 5);
         bytes.extend(packed(None, b"\"\xff\"", 6));
         bytes.extend(packed(None, b"{}", 7));
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_body_is_not_there_and_a_cut_value_is_noticed() {
+    fn a_large_body_is_omitted_and_truncated_input_is_an_error() {
         let whole = packed(None, b"\"0123456789\"", 5);
         let small = &whole[..whole.len() - 14];
         let mut unpacker = Unpacker::new(small, 10);

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_json() {
+    fn lists_are_encoded_as_json_arrays() {
         assert_eq!(
             json_list(["a\n", "b\"c", "d\\e"].into_iter()),
             r#"["a\u000a","b\"c","d\\e"]"#
