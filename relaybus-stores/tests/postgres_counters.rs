@@ -1,11 +1,9 @@
-//! Counters of the PostgreSQL store against budgets: statements, round trips, statements parsed,
-//! rows and WAL bytes.
+//! Checks the PostgreSQL store's costs against budgets: statements, round trips, statements parsed, rows and WAL bytes.
 //!
-//! Exact, not timed; the budgets are in `postgres/budgets.txt` and may only go down. A program of
-//! its own, because the WAL is one for the whole server: nothing else may write meanwhile. What the
-//! server does by itself (a checkpoint, cleaning other tables, a snapshot that keeps a page from
-//! being pruned) and a pool's test of a connection after a pause can only add to a counter, so the
-//! least of a few rounds counts.
+//! The costs are counted, not timed. The budgets are in `postgres/budgets.txt` and may only go down. This is a separate
+//! test program because the whole server shares one WAL, so nothing else may write meanwhile. Background activity (a
+//! checkpoint, autovacuum, a snapshot that prevents page pruning, or a pool's health check) can only increase a
+//! counter, so the test uses the minimum of a few rounds.
 #![cfg(feature = "postgres")]
 #![allow(
     clippy::disallowed_methods,
@@ -43,13 +41,13 @@ use sqlx::{AssertSqlSafe, Row};
 use kit::{Schema, Worker, at, connect, fresh, options};
 use proxy::Proxy;
 
-/// Rounds that are made while a counter is above its budget.
+/// The most rounds that the test runs while a counter is above its budget.
 const ROUNDS: usize = 4;
 
-/// A counter's budget; missing it is a failure, and so is a counter without one.
+/// The budget of each counter. The test fails if a counter exceeds its budget or has none.
 struct Budgets {
     most: BTreeMap<String, f64>,
-    /// The least so far.
+    /// The lowest value of each counter so far.
     counted: BTreeMap<String, f64>,
 }
 
@@ -89,7 +87,7 @@ impl Budgets {
     }
 }
 
-/// How far the server's WAL is, in bytes.
+/// Returns the server's current WAL position in bytes.
 async fn wal(connection: &mut PgConnection) -> f64 {
     let row = sqlx::query("SELECT (pg_current_wal_insert_lsn() - '0/0')::float8")
         .fetch_one(connection)
@@ -107,7 +105,7 @@ async fn pages_are_logged(connection: &mut PgConnection) -> bool {
         == "on"
 }
 
-/// Publishes `calls` batches and returns WAL bytes an event, and what was sent for each call.
+/// Publishes `calls` batches. Returns the WAL bytes per event, and the statements, parses and round trips per call.
 async fn publish(
     store: &PostgresStore,
     proxy: &Proxy,
@@ -115,7 +113,7 @@ async fn publish(
     calls: u64,
     batch: impl Fn(u64) -> AppendBatch,
 ) -> (f64, f64, f64, f64) {
-    // Connections prepare their statements.
+    // Warm up, so that the connections prepare their statements.
     for n in 0..8 {
         store.append_alone(&batch(1_000_000 + n)).await.unwrap();
     }
@@ -171,7 +169,7 @@ async fn counters_stay_within_their_budgets() {
     }
 }
 
-/// Counts everything once. Whether WAL was counted.
+/// Measures every counter once. Returns whether the WAL could be measured.
 async fn round(budgets: &mut Budgets) -> bool {
     let schema = Schema::new();
     let proxy = Proxy::start(options()).await;
@@ -308,7 +306,7 @@ async fn one_key_per_event(
     );
 }
 
-/// Makes the batch of a number.
+/// Creates the batch with the given number.
 type Batches = Box<dyn Fn(u64) -> AppendBatch>;
 
 async fn publishing(
@@ -348,8 +346,8 @@ async fn publishing(
                 )
             }),
         ),
-        // By number `h`, which has the most, is the first: where pages of the indexes split is part
-        // of what is counted.
+        // These names give `h`, which has the most deliveries, the lowest handler number. That affects where index
+        // pages split, and so the WAL size.
         (
             "publish for five",
             200,
@@ -386,7 +384,7 @@ async fn dispatching(
 ) {
     let mut worker = Worker::new(store, &["h"], at(1)).await;
     let mut done: Vec<Completed> = Vec::new();
-    // The first turns prepare and sweep, and meet what is keyed.
+    // Warm up: the first cycles prepare statements, sweep, and discover the keyed deliveries.
     for _ in 0..8 {
         let turn = worker.turn(&done, limit, 20, at(1)).await.unwrap();
         done = kit::completions(&turn.runs);
@@ -442,7 +440,7 @@ async fn rows(watch: &mut PgConnection, schema: &str, budgets: &mut Budgets) {
         {
             break;
         }
-        // sleep: as above.
+        // sleep: polls until the server has updated its statistics.
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
     let of = |table: &str| {

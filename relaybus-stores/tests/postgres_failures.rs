@@ -1,8 +1,7 @@
-//! The PostgreSQL store on a server that fails: restarted, its connections ended, read-only, out of
-//! connections, disk or patience.
+//! The PostgreSQL store on a failing server: restarts, terminated connections, read-only mode, exhausted connections, a
+//! full disk and timeouts.
 //!
-//! Each test has a server of its own, of the programs that `cargo xtask services up`
-//! finds or installs.
+//! Each test starts its own server, from the programs that `cargo xtask services up` finds or installs.
 #![cfg(all(unix, feature = "postgres"))]
 #![allow(
     clippy::disallowed_methods,

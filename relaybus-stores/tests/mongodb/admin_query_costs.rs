@@ -17,8 +17,8 @@ use relaybus_stores::MongoStore;
 
 use crate::kit::*;
 
-/// For each number five deliveries, all of one time: without a key, of a hot key, failing, dead of one
-/// kind, and dead of one of 1,000 kinds.
+/// Inserts five deliveries for each number, all stored at the same time: one without a key, one of a hot key, a failing
+/// one, a dead letter of a shared error group, and a dead letter of one of 1,000 error groups.
 async fn crowd(store: &MongoStore, numbers: Range<i32>) {
     let (now, later) = (at(0).as_micros(), at(900).as_micros());
     let (text, bucket) = (doc! { "$toString": "$n" }, doc! { "$mod": ["$n", 32] });
@@ -156,7 +156,7 @@ async fn counts(store: &MongoStore, each: u64) {
         )
         .await;
     }
-    // The server reads a batch of kinds ahead, however few are asked for.
+    // The server reads a whole batch of error groups ahead, however few the query requests.
     for (counted, limit, most) in [(20, 1_000, 62_100), (1, 1_000, 5_100), (20, 5, 1_320)] {
         let groups = reads(
             store,

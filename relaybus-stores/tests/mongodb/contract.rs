@@ -1,8 +1,8 @@
-//! The contract suite through a proxy, half of it with a completion history.
+//! Runs the contract suite through a proxy. Half of the cases use a completion history.
 //!
-//! The cases expect each call to succeed, so the proxy does the harm that a store must hide: each
-//! write of a session arrives a second time, late, and the answer to every other commit leaves it
-//! in doubt. `fail_points` has the harm that makes calls fail.
+//! The cases expect each call to succeed, so the proxy injects only faults that a store must hide: each write of a
+//! session arrives a second time, late, and every other commit gets a response that leaves its outcome unknown.
+//! `fail_points` tests the faults that make calls fail.
 
 use std::sync::Mutex;
 
@@ -39,7 +39,7 @@ impl Factory {
                 commits += 1;
                 (commits % 2 == 1).then_some(Fault::Unconfirmed)
             }
-            // Reports have no fence: a late one is mended by the next.
+            // Worker reports are not fenced: the next report overwrites one that arrived late.
             _ if command.get_str(name).ok() == Some("relaybus_reports") => None,
             // A late rate limit restores one that a resume has ended, until it expires.
             _ if command.get_str(name).ok() == Some("relaybus_rate_limits") => None,

@@ -1,4 +1,4 @@
-//! What the hot paths cost: commands, documents written, and entries of indexes read.
+//! The cost of the hot paths: commands sent, documents written and index entries read.
 
 use futures_util::future::join_all;
 use relaybus::store::{
@@ -10,7 +10,7 @@ use relaybus_stores::MongoStore;
 use crate::kit::*;
 use crate::proxy::Proxy;
 
-/// Commands, and documents written, since the last look.
+/// Returns the numbers of commands sent and documents written since the last call.
 fn cost(proxy: &Proxy) -> (usize, i32) {
     let sent = proxy.take();
     (sent.len(), sent.iter().map(|one| one.written).sum())
@@ -22,7 +22,7 @@ fn with_own_keys(count: usize) -> impl Iterator<Item = Draft> {
         .map(|(n, event)| event.key(&format!("k{n}")))
 }
 
-/// A turn of 200 that does not renew.
+/// Runs a dispatch cycle that claims up to 200 runs and does not renew the lease.
 async fn turn(worker: &mut Worker<MongoStore>, done: &[Completed], sweep: bool) -> Turn {
     let slots = ["h", "i"].map(|name| HandlerSlots::new(handler(name), 200));
     let mut request = TurnRequest::new(at(10))
@@ -33,7 +33,7 @@ async fn turn(worker: &mut Worker<MongoStore>, done: &[Completed], sweep: bool) 
 }
 
 #[tokio::test]
-async fn a_publish_costs_one_insert_and_a_document_a_handler() {
+async fn a_publish_costs_one_insert_with_one_document_per_handler() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     append(&*store, fresh(1), at(0)).await;
@@ -61,7 +61,7 @@ async fn a_publish_costs_one_insert_and_a_document_a_handler() {
 }
 
 #[tokio::test]
-async fn publishes_at_one_time_share_an_insert_and_get_their_own_answers() {
+async fn concurrent_publishes_share_an_insert_and_get_their_own_results() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     append(&*store, [event("known")], at(0)).await;
@@ -76,7 +76,7 @@ async fn publishes_at_one_time_share_an_insert_and_get_their_own_answers() {
 }
 
 #[tokio::test]
-async fn a_turn_of_200_costs_three_commands_and_six_at_most() {
+async fn a_dispatch_cycle_of_200_deliveries_costs_three_to_six_commands() {
     let backlogs: [(Vec<Draft>, _); 3] = [
         (fresh(400).collect(), 3),
         (fresh(200).map(|one| one.to(&["h", "i"])).collect(), 5),
@@ -130,13 +130,13 @@ async fn an_idle_poll_is_one_command_a_takeover_six_and_a_purge_three() {
     assert_eq!(cost(&proxy), (3, 50));
 }
 
-/// A sweep, and what it has examined.
+/// Runs a sweep. Returns its result and how many entries the server examined.
 async fn examined(worker: &mut Worker<MongoStore>) -> (Turn, i32) {
     let db = worker.store().db().clone();
     profiled(&db, turn(worker, &[], true)).await
 }
 
-/// `RELAYBUS_MONGODB_CROWD` makes it larger.
+/// Publishes a backlog of 3,000 events, or as many as `RELAYBUS_MONGODB_CROWD` sets.
 async fn crowd(store: &MongoStore, change: impl Fn(Draft) -> Draft) {
     let count =
         std::env::var("RELAYBUS_MONGODB_CROWD").map_or(3_000, |count| count.parse().unwrap());
@@ -146,7 +146,7 @@ async fn crowd(store: &MongoStore, change: impl Fn(Draft) -> Draft) {
 }
 
 #[tokio::test]
-async fn a_claim_reads_what_it_takes_whatever_else_waits() {
+async fn the_reads_of_a_claim_do_not_grow_with_the_backlog() {
     let place = Place::new();
     let store = place.store().await;
     crowd(&store, |one| one.to(&["unknown"])).await;
@@ -164,7 +164,7 @@ async fn a_claim_reads_what_it_takes_whatever_else_waits() {
 }
 
 #[tokio::test]
-async fn followers_of_a_blocked_key_or_of_another_workers_cost_one_window() {
+async fn the_backlog_of_a_blocked_key_costs_each_worker_one_scan_window() {
     let place = Place::new();
     let store = place.store().await;
     append(&*store, [event("head").key("blocked").due(at(900))], at(0)).await;
@@ -214,7 +214,7 @@ async fn thousands_of_blocked_keys_hide_nothing_and_the_search_ends() {
 }
 
 #[tokio::test]
-async fn a_key_that_a_long_walk_has_passed_does_not_wait_for_its_end() {
+async fn a_key_that_a_long_key_scan_has_passed_is_claimed_before_the_scan_ends() {
     let place = Place::new();
     let store = place.store().await;
     let blocked = with_own_keys(3_100).map(|one| one.due(at(900)));
@@ -241,7 +241,7 @@ async fn ascending_keys_that_keep_arriving_do_not_hide_a_late_commit() {
     append(&*store, ascending(2_600), at(0)).await;
     let mut worker = Worker::open(&store, &["h"], at(1)).await;
     let mut claimed = worker.turn(&[], 200, 1, at(10)).await.unwrap();
-    // The walk has passed its key, and the window its due time.
+    // The key scan has already passed this event's key, and the scan by due time has passed its due time.
     append(&*store, [event("late").key("a")], at(-1)).await;
     for second in 11..90 {
         append(&*store, ascending(claimed.runs.len()), at(second)).await;
@@ -274,7 +274,7 @@ async fn reads_per_event_stay_flat_at_ten_times_the_backlog_of_keys() {
 }
 
 #[tokio::test]
-async fn a_walk_skips_the_followers_that_the_window_did_not_show() {
+async fn a_key_scan_skips_a_blocked_backlog_that_lies_beyond_the_scan_window() {
     let place = Place::new();
     let store = place.store().await;
     let blocked = with_own_keys(300).map(|one| one.due(at(900)));

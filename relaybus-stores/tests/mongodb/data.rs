@@ -1,5 +1,5 @@
-//! What is stored: texts that look like operators, the limits of size, and documents that another
-//! program has changed.
+//! Unusual stored data: strings that look like MongoDB operators, size limits, and documents that another program has
+//! changed.
 
 use mongodb::bson::doc;
 use relaybus::event::{EventId, OrderingKey};
@@ -11,7 +11,7 @@ use relaybus_stores::mongodb::MAX_EVENT_BYTES;
 use crate::kit::*;
 
 #[tokio::test]
-async fn no_text_becomes_an_operator_or_a_field() {
+async fn no_string_is_interpreted_as_an_operator_or_a_field_path() {
     let place = Place::new();
     let store = place.store().await;
     let texts = ["$$NOW", "$k", "$ne", ".*", "a.b", r#"{"$gt":""}"#];
@@ -52,12 +52,12 @@ async fn no_text_becomes_an_operator_or_a_field() {
 }
 
 #[tokio::test]
-async fn the_largest_event_runs_and_a_larger_one_is_refused_before_any_command() {
+async fn the_largest_event_runs_and_a_larger_one_is_rejected_before_any_command() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let sized = |id: &str, bytes: usize| {
         let mut draft = event(&id.repeat(1_024)).key(&id.repeat(65_536));
-        // Two quotes, and `{}` for the headers.
+        // The other four bytes are the payload's two quotes and the `{}` of the headers.
         draft.envelope.payload =
             relaybus::event::RawPayload::stored(format!("\"{}\"", "x".repeat(bytes - 4)));
         draft
@@ -71,7 +71,7 @@ async fn the_largest_event_runs_and_a_larger_one_is_refused_before_any_command()
         (refused.code(), proxy.take().len()),
         ("RELAYBUS_EVENT_VALIDATION", 0)
     );
-    // Together they are more than one answer of the server.
+    // Together, the two events do not fit into one server response.
     append_in(
         &*store,
         &mut tx,
@@ -88,7 +88,7 @@ async fn the_largest_event_runs_and_a_larger_one_is_refused_before_any_command()
 }
 
 #[tokio::test]
-async fn ids_of_more_bytes_than_a_command_has_are_sent_in_parts() {
+async fn an_id_list_that_exceeds_the_command_size_limit_is_sent_in_parts() {
     let place = Place::new();
     let store = place.store().await;
     let ids: Vec<EventId> = (0..9_000)
@@ -101,9 +101,9 @@ async fn ids_of_more_bytes_than_a_command_has_are_sent_in_parts() {
     assert_eq!((found.len(), &found[0].envelope.id), (1, &ids[8_999]));
 }
 
-/// `RELAYBUS_MONGODB_CROWD` makes them more.
+/// `RELAYBUS_MONGODB_CROWD` sets the number of keys.
 #[tokio::test]
-async fn one_transaction_has_more_keys_than_a_session_holds() {
+async fn one_transaction_can_publish_more_keys_than_a_session_can_claim() {
     let keys =
         std::env::var("RELAYBUS_MONGODB_CROWD").map_or(4_100, |count| count.parse().unwrap());
     let place = Place::new();
@@ -123,7 +123,7 @@ async fn one_transaction_has_more_keys_than_a_session_holds() {
 }
 
 #[tokio::test]
-async fn an_event_that_cannot_be_read_keeps_nobody_waiting() {
+async fn an_unreadable_event_blocks_no_other_delivery() {
     let place = Place::new();
     let store = place.store().await;
     let events = [
@@ -157,7 +157,7 @@ async fn an_event_that_cannot_be_read_keeps_nobody_waiting() {
 }
 
 #[tokio::test]
-async fn a_purge_goes_past_what_stays_in_steps_of_its_batch() {
+async fn a_purge_advances_past_retained_events_one_batch_at_a_time() {
     let place = Place::new();
     let store = place
         .options()
@@ -181,7 +181,7 @@ async fn a_purge_goes_past_what_stays_in_steps_of_its_batch() {
 }
 
 #[tokio::test]
-async fn events_are_stored_by_the_servers_clock_whatever_the_publishers_says() {
+async fn events_are_timestamped_by_the_servers_clock_and_not_the_publishers() {
     let place = Place::new();
     let store = place.store().await;
     let mut batch = batch(

@@ -1,10 +1,11 @@
-//! Each fault at each command of each operation. The commands are not listed anywhere: the first is
-//! harmed, then the second, until a run ends without having been harmed.
+//! Injects each fault into each command of each operation. The commands are not listed anywhere: the first one gets the
+//! fault, then the second, and so on until the operation ends without reaching the fault.
 //!
-//! The commands after an operation's first eight are those of setup and of listings. Each of them gets one of the faults,
-//! and all of them when `RELAYBUS_EVERY_FAULT` is set.
+//! An operation's first `EXHAUSTIVE` commands get every fault. Each later command gets one of the faults, or all of
+//! them when `RELAYBUS_EVERY_FAULT` is set.
 //!
-//! A call that fails is repeated, as the bus does. What is left must then be as without the fault.
+//! The test retries a failed call, as the bus does. The remaining deliveries must then be the same as without the
+//! fault.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +27,7 @@ const NOT_PRIMARY: i32 = 10_107;
 /// How many commands of an operation always get every fault.
 const EXHAUSTIVE: usize = 3;
 const BOTH: &[&str] = &["h", "i"];
-/// Event, handler and attempts of what each scene begins with.
+/// The deliveries that each scenario starts with, each as its event, handler and attempt count.
 const ALL: &str = "k1 h 0, k2 h 0, u h 0, u i 0";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,7 +117,7 @@ async fn at_each_command(
     unreachable!("the command numbers have no end")
 }
 
-/// Handles all that is left.
+/// Completes all remaining deliveries, and describes them in the format of `ALL`.
 async fn left(mut worker: Worker<MongoStore>) -> String {
     let (mut seen, mut done) = (Vec::new(), Vec::new());
     until("all is handled", async || {
@@ -151,7 +152,7 @@ struct Scene {
     seen: Arc<AtomicUsize>,
 }
 
-/// Who goes on, and what it must find.
+/// The worker that continues after a scenario, and the deliveries that it must find.
 type Played = (Worker<MongoStore>, &'static str);
 
 impl Scene {
@@ -231,7 +232,8 @@ impl Scene {
         (self.worker().await, ALL)
     }
 
-    /// It dies with what it was told, so its document must list exactly that.
+    /// The worker dies after its claim, so its session document must list exactly the deliveries that the claim
+    /// returned.
     async fn claim(&self) -> Played {
         let mut worker = self.worker().await;
         self.arm();
@@ -243,7 +245,7 @@ impl Scene {
     async fn complete(&self) -> Played {
         let (mut worker, turn) = self.holding().await;
         self.arm();
-        // The run of the key, then those without one.
+        // Complete the two keyed deliveries first, then the two without a key.
         for done in completions(&turn).chunks(2) {
             let request = TurnRequest::new(at(2)).completing(done);
             let answers = repeated(async || worker.send(&request).await)
@@ -337,7 +339,7 @@ impl Scene {
         (heir, "k1 h 1, k2 h 0, u h 1, u i 1")
     }
 
-    /// It is not repeated: what it leaves is taken over.
+    /// A failed close is not retried: another worker takes over the session.
     async fn close(&self) -> Played {
         let request = SessionRequest::new(
             fastrand::u64(..).to_string(),
@@ -356,7 +358,7 @@ impl Scene {
         (self.worker().await, ALL)
     }
 
-    /// Completes the key, and buries the others.
+    /// Completes the keyed deliveries, and dead-letters the others.
     async fn with_dead_letters(&self) -> (Worker<MongoStore>, Vec<Completed>) {
         let (mut worker, turn) = self.holding().await;
         let mut done = completions(&turn);

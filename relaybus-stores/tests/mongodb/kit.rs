@@ -1,4 +1,4 @@
-//! What the tests share: a database that ends with its test, and stores on it.
+//! Shared helpers: a temporary database for each test, and stores on it.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub use relaybus_testing::store_suite::kit::{
 
 use crate::proxy::Proxy;
 
-/// Nothing that a test waits for takes longer.
+/// The timeout for anything that a test waits for.
 pub const PATIENCE: Duration = Duration::from_secs(50);
 
 pub fn url() -> &'static str {
@@ -33,7 +33,7 @@ pub fn url() -> &'static str {
     &URL
 }
 
-/// A database, which is dropped with this.
+/// A temporary database, which is deleted when this value is dropped.
 pub struct Place {
     pub url: String,
     pub name: String,
@@ -55,14 +55,14 @@ impl Place {
         MongoOptions::new().database(&self.name)
     }
 
-    /// A store with a client of its own, set up.
+    /// Opens and sets up a store that has its own client.
     pub async fn store(&self) -> Arc<MongoStore> {
         let store = self.options().connect(&self.url).await.unwrap();
         store.setup().await.unwrap();
         Arc::new(store)
     }
 
-    /// The same behind a proxy, which has seen nothing yet.
+    /// Opens and sets up a store behind a proxy, and clears the proxy's record of commands.
     pub async fn proxied(&self) -> (Arc<MongoStore>, Proxy) {
         let (client, proxy) = proxied_client(&self.url).await;
         let store = self.options().with_client(client).unwrap();
@@ -76,7 +76,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         let dropped = async {
             let client = Client::with_uri_str(&self.url).await.unwrap();
-            // A transaction that its test has left open would keep the database for a minute.
+            // Without a timeout, a transaction that the test left open would block this command for a minute.
             let command = doc! { "dropDatabase": 1, "maxTimeMS": 5_000 };
             drop(client.database(&self.name).run_command(command).await);
         };
@@ -128,12 +128,12 @@ pub async fn count(store: &MongoStore, name: &str) -> u64 {
         .unwrap()
 }
 
-/// Events with ids that nobody has used.
+/// Creates events with new random ids.
 pub fn fresh(count: usize) -> impl Iterator<Item = Draft> {
     (0..count).map(|_| event(&format!("{:016x}", fastrand::u64(..))).fresh())
 }
 
-/// The completions of all that a turn has claimed.
+/// Returns a completion for each delivery that a dispatch cycle has claimed.
 pub fn completions(turn: &Turn) -> Vec<Completed> {
     let mut all = Vec::new();
     for run in &turn.runs {
@@ -147,7 +147,7 @@ pub fn completions(turn: &Turn) -> Vec<Completed> {
     all
 }
 
-/// The only step of a new action.
+/// Wraps `change` in a new admin action of one step.
 pub fn step(change: Change) -> Step {
     Step {
         plan: format!("{:032x}", fastrand::u128(..)),
@@ -159,8 +159,8 @@ pub fn step(change: Change) -> Step {
     }
 }
 
-/// What the server's profiler says that the queries of `work` have examined: index entries or
-/// documents, whichever are more.
+/// Runs `work` under the server's profiler. Also returns how many index entries or documents its queries examined,
+/// whichever is greater.
 pub async fn profiled<T>(db: &Database, work: impl Future<Output = T>) -> (T, i32) {
     let profile = db.collection::<Document>("system.profile");
     profile.drop().await.unwrap();
@@ -187,7 +187,7 @@ pub async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
     Wait::at_most(PATIENCE).until(what, is_so).await;
 }
 
-/// Repeats a call that fails for a reason that passes.
+/// Retries a call until it succeeds. Every error must be transient.
 pub async fn repeated<T>(mut call: impl AsyncFnMut() -> Result<T>) -> T {
     let mut value = None;
     until("the call succeeds", async || {

@@ -38,7 +38,7 @@ const MAJORITY: Intended = &[
 ];
 /// The server enforces the bus's `transaction_timeout` on the commit.
 const BUS_TIMEOUT: Intended = &[("maxTimeMS", "25000")];
-/// The same for a handler's timeout.
+/// The server enforces a handler's timeout on the commit.
 const HANDLER_TIMEOUT: Intended = &[("maxTimeMS", "20000")];
 /// Handlers reuse their sessions, so that a takeover knows which ones to kill, and sessions are causally consistent.
 const REUSED: Intended = &[("readConcern.afterClusterTime", "a timestamp")];

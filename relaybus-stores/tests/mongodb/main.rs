@@ -1,7 +1,6 @@
-//! Tests of the MongoDB store: the contract that every store passes, and what only this one can do
-//! wrong.
+//! Tests of the MongoDB store: the contract that every store passes, and behaviour specific to MongoDB.
 //!
-//! Each test has a database of its own on the shared replica set.
+//! Each test has its own database on the shared replica set.
 #![allow(
     clippy::disallowed_methods,
     missing_docs,

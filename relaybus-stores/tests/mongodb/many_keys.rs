@@ -1,4 +1,4 @@
-//! Keys under load: none is hidden by others, and none is read out of its order.
+//! Many ordering keys under load: blocked keys do not starve free ones, and each key keeps its order.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -55,7 +55,7 @@ async fn free_keys_are_found_among_thousands_that_are_blocked() {
         )
     };
     publish(&blocked).delay("1h").in_order().await.unwrap();
-    // Followers on both sides: no window of due deliveries has a free key.
+    // Put blocked deliveries before and after the free keys, so that a scan by due time finds no free key.
     for keys in [&blocked, &free, &blocked] {
         publish(keys).await.unwrap();
     }
@@ -69,7 +69,7 @@ async fn free_keys_are_found_among_thousands_that_are_blocked() {
     assert_eq!(*seen.lock().unwrap(), expected.collect());
 }
 
-/// A read outside of a transaction goes on in a newer snapshot whenever it yields.
+/// A read outside a transaction continues in a newer snapshot whenever the server makes it yield.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_that_yield_at_every_document_keep_the_order_of_keys() {
     const KEYS: usize = 24;

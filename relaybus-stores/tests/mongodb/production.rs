@@ -38,7 +38,7 @@ async fn slow_report(
 }
 
 #[tokio::test]
-async fn a_server_with_low_limits() {
+async fn the_store_handles_a_low_transaction_lifetime_and_pipeline_length_limit() {
     let limits = [
         "--setParameter=transactionLifetimeLimitSeconds=1",
         "--setParameter=internalPipelineLengthLimit=50",

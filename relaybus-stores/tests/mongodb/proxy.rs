@@ -1,5 +1,5 @@
-//! A proxy between a store and the primary that notes each command, and harms those that it is told
-//! to: on the way, or by the server's own fail point.
+//! A proxy between a store and the primary. It records each command and injects faults on request, either in transit or
+//! through the server's fail point.
 
 use std::io::Result;
 use std::sync::{Arc, Mutex};
@@ -9,21 +9,21 @@ use mongodb::bson::{Document, RawDocument, doc};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Header, flags and the kind of the first section, which is the command.
+/// The offset of the command in a message. The header, the flags and the first section's kind come before it.
 const BODY: usize = 21;
 pub const WRITE_CONFLICT: i32 = 112;
 
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// `failCommand` with this data. A server has one such fail point, so it must be the test's own.
+    /// Sets the `failCommand` fail point with this data. A server has only one, so the test needs its own server.
     Point(Document),
-    /// The command runs, and its connection closes instead of an answer.
+    /// The command runs, but its connection closes before the response arrives.
     LostAnswer,
     /// The command runs, and the answer says that no majority has confirmed it in time.
     Unconfirmed,
-    /// The client hears this code, and the command is kept for [`Proxy::deliver`].
+    /// The client gets this error code, and the proxy holds the command until [`Proxy::deliver`].
     Held(i32),
-    /// The command runs, and once more behind the next one of its connection.
+    /// The command runs, and runs again after the next command on its connection.
     Twice,
 }
 
@@ -32,7 +32,8 @@ pub enum Fault {
 pub struct Sent {
     pub name: String,
     pub written: i32,
-    /// A bus sends such reads in the background, so their number depends on time.
+    /// Whether the command reads the store's metadata. A bus does that in the background, so the count depends on
+    /// timing.
     pub reads_meta: bool,
 }
 
@@ -46,7 +47,7 @@ struct Shared {
     held: Mutex<Vec<(TcpStream, Vec<u8>)>>,
 }
 
-/// It ends with the runtime of its test.
+/// A running proxy, which stops with the test's runtime.
 #[derive(Clone)]
 pub struct Proxy {
     pub address: String,
@@ -81,7 +82,7 @@ impl Proxy {
         *self.shared.rule.lock().unwrap() = Box::new(rule);
     }
 
-    /// Harms the next command of this name.
+    /// Injects `fault` into the next command with this name.
     pub fn harm_next(&self, command: &'static str, fault: Fault) {
         let mut fault = Some(fault);
         self.harm(move |name, _| fault.take_if(|_| name == command));
@@ -91,17 +92,17 @@ impl Proxy {
         self.harm(|_, _| None);
     }
 
-    /// What was sent since the last call.
+    /// Returns the commands that were sent since the last call.
     pub fn take(&self) -> Vec<Sent> {
         std::mem::take(&mut self.shared.sent.lock().unwrap())
     }
 
-    /// The names of that.
+    /// Like `take`, but returns only the commands' names.
     pub fn names(&self) -> Vec<String> {
         self.take().into_iter().map(|sent| sent.name).collect()
     }
 
-    /// What was held reaches the server after all.
+    /// Sends the held commands to the server.
     pub async fn deliver(&self) {
         let held = std::mem::take(&mut *self.shared.held.lock().unwrap());
         for (mut server, question) in held {
@@ -116,7 +117,8 @@ impl Proxy {
         let mut again: Option<Vec<u8>> = None;
         loop {
             let mut question = read(&mut client).await?;
-            // One answer to each question: the driver's monitor would ask for a stream of them.
+            // Clear the `exhaustAllowed` flag, so that each request gets one response. The driver's monitor would
+            // request a stream.
             question[18] = 0;
             let name = body(&question)
                 .iter()
@@ -187,7 +189,7 @@ impl Proxy {
         }
     }
 
-    /// The fail point is this command's until the guard is dropped.
+    /// Sets the fail point for this command. No other command can use the fail point until the guard is dropped.
     async fn arm(&self, command: &str, mut data: Document) -> tokio::sync::MutexGuard<'static, ()> {
         static POINT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let guard = POINT.lock().await;

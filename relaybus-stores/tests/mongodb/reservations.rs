@@ -44,7 +44,7 @@ impl Beating {
         self.start.after(Duration::from_secs(second))
     }
 
-    /// Completes, renews, sweeps and claims.
+    /// Runs a dispatch cycle that completes deliveries, renews the lease, sweeps and claims.
     async fn turn(&mut self, second: u64, completed: &[&Lease]) -> Result<Turn> {
         let slots: [HandlerSlots; 1] = [HandlerSlots::new(handler("plain"), 10)];
         let completed: Vec<Completed> = completed
@@ -57,7 +57,7 @@ impl Beating {
         self.store.turn(&mut self.session, &request).await
     }
 
-    /// The ids that a turn claims, each with its attempts.
+    /// Runs a dispatch cycle, and returns the claimed event ids with their attempt counts.
     async fn claim(&mut self, second: u64) -> Vec<(String, u32)> {
         let turn: Turn = self.turn(second, &[]).await.unwrap();
         let claimed = turn.runs.iter().flat_map(|run| &run.deliveries);
@@ -88,7 +88,7 @@ async fn taken_over(place: &Place, start: Timestamp) -> (Beating, [Lease; 3], Be
 }
 
 #[tokio::test]
-async fn a_reserved_run_continues_past_the_old_lease_and_is_charged_as_it_starts() {
+async fn a_reserved_run_continues_past_the_old_lease_and_counts_each_attempt_as_it_starts() {
     let place = Place::new();
     let (mut paused, [a, ..], mut peer) = taken_over(&place, SystemClock::default().now()).await;
     assert_eq!(
@@ -97,7 +97,7 @@ async fn a_reserved_run_continues_past_the_old_lease_and_is_charged_as_it_starts
     );
     assert_eq!(paused.claim(20).await, []);
     assert_eq!(peer.claim(32).await, []);
-    // It dies inside `b`.
+    // The worker dies while it handles `b`.
     assert_eq!(peer.claim(52).await, [("b".to_owned(), 1)]);
 }
 

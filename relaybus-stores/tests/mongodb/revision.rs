@@ -7,7 +7,7 @@ use relaybus_stores::MongoStore;
 use crate::kit::{Place, collection};
 use crate::proxy::Fault;
 
-/// The minimum reader and the revision.
+/// Returns the oldest schema revision that may read the collections, and their current revision.
 async fn marker(store: &MongoStore) -> (i64, i64) {
     let found = collection(store, "relaybus_meta").find_one(doc! {}).await;
     let found = found.unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Options, servers that will not do, and the life of a store.
+//! Setting up a store: invalid options, unsupported servers, indexes and shutdown.
 
 use mongodb::bson::doc;
 use mongodb::options::{ReadConcern, ReadPreference, TransactionOptions, WriteConcern};
@@ -17,7 +17,7 @@ fn says(error: &Error, words: &str) {
 }
 
 #[tokio::test]
-async fn each_wrong_option_is_named() {
+async fn the_error_names_each_invalid_option() {
     let (new, transactions) = (MongoOptions::new, TransactionOptions::builder);
     let secondary = ReadPreference::Secondary { options: None };
     for (options, words) in [
@@ -65,7 +65,7 @@ async fn each_wrong_option_is_named() {
 }
 
 #[tokio::test]
-async fn a_password_is_in_no_message() {
+async fn no_error_or_debug_output_contains_the_password() {
     for url in [
         "mongodb://app:secret/x@localhost/shop",
         "mongodb://app:secret",
@@ -86,7 +86,7 @@ async fn a_password_is_in_no_message() {
 }
 
 #[tokio::test]
-async fn a_standalone_server_is_refused_with_the_cure() {
+async fn a_standalone_server_is_rejected_with_instructions() {
     let server = Mongodb::standalone().unwrap();
     let store = MongoOptions::new()
         .database("shop")
@@ -108,7 +108,7 @@ async fn a_standalone_server_is_refused_with_the_cure() {
 }
 
 #[tokio::test]
-async fn nobody_claims_without_the_index_that_keeps_sessions_apart() {
+async fn no_session_opens_without_the_lane_ownership_index() {
     let place = Place::new();
     let store = place
         .options()
@@ -130,7 +130,7 @@ async fn nobody_claims_without_the_index_that_keeps_sessions_apart() {
 }
 
 #[tokio::test]
-async fn the_defaults_of_the_applications_client_do_not_count_and_it_stays_open() {
+async fn the_store_overrides_the_defaults_of_a_supplied_client_and_leaves_it_open() {
     let place = Place::new();
     let mut options = mongodb::options::ClientOptions::parse(url()).await.unwrap();
     options.selection_criteria = Some(ReadPreference::Secondary { options: None }.into());

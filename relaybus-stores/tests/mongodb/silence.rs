@@ -1,4 +1,5 @@
-//! Early takeover: who is found silent, what becomes of their deliveries and transactions, and who is left alone.
+//! Early takeover after missed heartbeats: which sessions are taken over, and what happens to their deliveries and
+//! transactions.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -143,7 +144,7 @@ async fn a_takeover_spares_the_transactions_of_a_process_that_has_another_sessio
     let place = Place::new();
     let store = place.store().await;
     let _silent = Sweeper::open(&store, Some(1)).await;
-    // Without heartbeats, it lives until its lease ends.
+    // This session sends no heartbeats, so it counts as alive until its lease expires.
     let _living = Sweeper::open(&store, None).await;
     let orders = collection(&store, "orders");
     orders.insert_one(doc! { "_id": 1 }).await.unwrap();
@@ -160,7 +161,7 @@ async fn a_takeover_spares_the_transactions_of_a_process_that_has_another_sessio
 }
 
 #[tokio::test]
-async fn sweeps_are_heartbeats_only_beside_other_sessions() {
+async fn a_sweep_writes_a_heartbeat_only_while_other_sessions_exist() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let mut first = Sweeper::open(&store, Some(1)).await;
@@ -218,7 +219,7 @@ async fn a_worker_that_blocks_its_threads_is_taken_over_once_until_it_is_punctua
 }
 
 #[tokio::test]
-async fn a_peer_judges_nobody_early_after_a_failure_or_a_gap_of_its_own() {
+async fn a_worker_delays_early_takeovers_after_its_own_sweep_failed_or_was_late() {
     for fails in [true, false] {
         let place = Place::new();
         let (store, proxy) = place.proxied().await;
@@ -280,7 +281,7 @@ async fn tallying(database: &str, url: &str) -> RelayBus<MongoStore> {
     bus
 }
 
-/// Not a test by itself: what a started process does until its input closes.
+/// Not a test: the entry point of the child process, which runs until its standard input closes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker() {
     if let Ok(place) = std::env::var(CHILD) {
@@ -426,7 +427,7 @@ async fn neither_an_election_nor_a_slow_shutdown_causes_a_takeover() {
         let primary: usize = set.primary().unwrap();
         set.process(primary).kill();
         set.primary().unwrap();
-        // sleep: see above.
+        // sleep: twice the silence limit, after the election.
         tokio::time::sleep(Duration::from_secs(6)).await;
         let after = sessions().await;
         release.send_replace(true);

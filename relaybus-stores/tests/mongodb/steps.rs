@@ -1,4 +1,5 @@
-//! An operator's step against its rivals: each comes before every command of the step in turn.
+//! Races between a step of an admin action and a competing operation, the *rival*. Each test runs the rival before each
+//! of the step's commands in turn.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +14,16 @@ use tokio::sync::oneshot;
 use crate::kit::*;
 use crate::proxy::{Fault, Proxy, is_in_transaction};
 
-/// A rival that is not done by then is taken to wait for the step, which goes on. Any order is lawful.
+/// If the rival has not finished after this long, it is assumed to be waiting for the step, so the step continues.
+/// Either order is valid.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 struct Scene {
-    /// That of the rival.
+    /// The rival's store.
     store: Arc<MongoStore>,
     operator: Arc<MongoStore>,
     proxy: Proxy,
-    /// The command before which the rival comes; none when it has come after the last.
+    /// The index of the command before which the rival runs, or `None` once it has run after the last command.
     nth: Option<usize>,
     _place: Place,
 }
@@ -39,7 +41,7 @@ impl Scene {
         }
     }
 
-    /// Begins anew with these events, unless the rival has been everywhere.
+    /// Resets the store to these events. Returns `false` once the rival has run at every position.
     async fn next(&self, events: impl IntoIterator<Item = Draft>) -> bool {
         for name in ["relaybus_outbox", "relaybus_sessions", "relaybus_actions"] {
             collection(&self.store, name)
@@ -51,7 +53,7 @@ impl Scene {
         self.nth.is_some()
     }
 
-    /// The count of the step's record, and the rival's answer.
+    /// Races `step` against `rival`. Returns how many rows the step changed, and the rival's result.
     async fn race<T>(&mut self, step: &Step, rival: impl Future<Output = T>) -> (u64, T) {
         let ((go, may_go), (done, is_done)) =
             (oneshot::channel(), std::sync::mpsc::channel::<()>());
@@ -75,7 +77,7 @@ impl Scene {
         tokio::join!(operator, rival)
     }
 
-    /// What is left of the event `a`, unless it is gone itself.
+    /// Returns the remaining deliveries of the event `a`, or `None` if the event was deleted.
     async fn left(&self) -> Option<Vec<Delivery>> {
         let id = EventId::new("a").unwrap();
         let located = self.store.operate().unwrap().locate(&id).await.unwrap();
@@ -94,7 +96,7 @@ fn hand_over() -> Step {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_step_and_an_attempt_exactly_one_counts() {
+async fn when_a_give_up_races_with_an_attempt_exactly_one_takes_effect() {
     let mut scene = Scene::new().await;
     while scene.next([event("a").key("k")]).await {
         let mut worker = Worker::open(&scene.store, &["h"], at(1)).await;
@@ -109,7 +111,7 @@ async fn of_a_step_and_an_attempt_exactly_one_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_hand_over_and_a_worker_that_starts_meanwhile_one_gets_the_delivery() {
+async fn when_a_hand_over_races_with_a_new_worker_exactly_one_gets_the_delivery() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);
     for handlers in [&["h"][..], &["first", "h"]] {
@@ -130,7 +132,7 @@ async fn of_a_hand_over_and_a_worker_that_starts_meanwhile_one_gets_the_delivery
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ended_session_is_charged_once_beside_its_verdict_and_a_takeover() {
+async fn ending_a_session_during_a_failure_or_a_takeover_counts_one_attempt() {
     let mut scene = Scene::new().await;
     for is_takeover in [false, true] {
         scene.nth = Some(0);
@@ -154,7 +156,7 @@ async fn an_ended_session_is_charged_once_beside_its_verdict_and_a_takeover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_purge_takes_nothing_that_a_step_has_made_pending() {
+async fn a_purge_deletes_nothing_that_an_admin_action_has_made_pending() {
     let mut scene = Scene::new().await;
     let (store, mut purge) = (Arc::clone(&scene.store), PurgeRequest::new(10));
     (purge.dead_before, purge.completed_before) = (Some(at(86_400)), Some(at(86_400)));
@@ -181,7 +183,7 @@ async fn a_purge_takes_nothing_that_a_step_has_made_pending() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hand_over_beside_a_publish_of_its_id_and_key_keeps_the_order_and_doubles_nothing() {
+async fn a_hand_over_racing_with_a_duplicate_publish_keeps_the_order_and_duplicates_nothing() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);
     while scene.next([event("a").key("k")]).await {
@@ -199,7 +201,7 @@ async fn a_hand_over_beside_a_publish_of_its_id_and_key_keeps_the_order_and_doub
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_step_twice_at_once_happens_once_and_another_gets_its_own_number() {
+async fn concurrent_copies_of_an_admin_step_apply_once_and_another_action_gets_its_own_number() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);
     let admin = store.operate().unwrap();
@@ -214,7 +216,7 @@ async fn the_same_step_twice_at_once_happens_once_and_another_gets_its_own_numbe
 }
 
 #[tokio::test]
-async fn the_late_delete_of_a_purge_misses_an_event_whose_handlers_are_as_many_again() {
+async fn a_delayed_purge_spares_an_event_whose_handlers_changed_but_kept_their_count() {
     const TOOK_TOO_LONG: i32 = 50;
     let scene = Scene::new().await;
     scene.next([event("a").to(&["i"])]).await;

@@ -74,7 +74,7 @@ async fn an_admin_action_wakes_every_worker() {
 }
 
 #[tokio::test]
-async fn two_buses_share_a_filter_and_a_direct_watch_lifts_it() {
+async fn two_buses_share_a_stream_filter_and_a_direct_watch_removes_it() {
     let place = Place::new();
     let (publisher, shared) = (place.store().await, store(&place).await);
     let stores = vec![shared.clone(), shared.clone(), store(&place).await];
@@ -95,7 +95,7 @@ async fn two_buses_share_a_filter_and_a_direct_watch_lifts_it() {
 }
 
 #[tokio::test]
-async fn a_worker_hears_of_the_buckets_that_a_peer_yields_or_loses_in_a_takeover() {
+async fn a_worker_is_woken_for_the_buckets_that_a_peer_yields_or_loses_in_a_takeover() {
     for yields in [true, false] {
         let place = Place::new();
         let other = place.store().await;

@@ -95,7 +95,7 @@ async fn a_write_that_stalls_across_a_registration_gains_the_new_handler() {
     }
 }
 
-/// As when the driver gives up a frozen primary.
+/// Connections are lost in this way when the driver abandons a frozen primary.
 #[tokio::test]
 async fn a_publish_survives_a_lost_connection_during_each_of_its_reads() {
     let place = Place::new();

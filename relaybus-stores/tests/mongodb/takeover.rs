@@ -1,4 +1,4 @@
-//! Who is taken over and charged, and who is not: outages, and events that end their process.
+//! Takeovers and attempt counts after database outages and poison messages.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::kit::*;
 use crate::proxy::Fault;
 
 #[tokio::test]
-async fn who_is_back_first_after_an_outage_waits_for_the_others() {
+async fn the_first_worker_to_reconnect_after_an_outage_delays_its_takeovers() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let _silent = Worker::open(&store, &["h"], at(0)).await;
@@ -47,7 +47,7 @@ async fn open(place: &str) -> MongoStore {
         .unwrap()
 }
 
-/// Not a test by itself: what a started process does.
+/// Not a test: the entry point of the worker process that the poison message tests start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker() {
     if let Some(place) = crashes::place() {

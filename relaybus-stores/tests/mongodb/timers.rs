@@ -119,7 +119,7 @@ async fn a_write_uses_the_servers_clock_and_keeps_its_delay() {
 
 /// The cancel would leave the same due time and body as it finds in its snapshot.
 #[tokio::test]
-async fn a_write_conflicts_even_if_it_changes_nothing_and_so_does_a_commit() {
+async fn a_timer_write_that_changes_nothing_and_a_commit_both_report_conflicts() {
     let place = Place::new();
     let (store, proxy) = open(&place).await;
     let cancel = TimerWrite::new("t", None, at(0));
@@ -140,7 +140,7 @@ async fn a_write_conflicts_even_if_it_changes_nothing_and_so_does_a_commit() {
 }
 
 #[tokio::test]
-async fn a_firing_gives_way_to_the_holder_of_a_key() {
+async fn firing_a_timer_fails_quickly_while_another_transaction_holds_its_key() {
     let place = Place::new();
     let ((store, proxy), (peer, peers_proxy)) = (open(&place).await, open(&place).await);
     let mut holder = begin(&store).await;
@@ -165,7 +165,7 @@ async fn a_firing_gives_way_to_the_holder_of_a_key() {
 }
 
 #[tokio::test]
-async fn a_detached_set_fails_inside_a_transaction_that_holds_its_name() {
+async fn a_detached_set_fails_inside_a_transaction_that_holds_the_same_timer() {
     let place = Place::new();
     timer_rules::a_detached_set_fails_inside_the_holder!(bus(open(&place).await.0));
 }
@@ -177,7 +177,7 @@ async fn an_event_with_an_old_id_is_like_any_other() {
 }
 
 #[tokio::test]
-async fn a_set_and_an_idle_pass_are_one_command_each_and_wake_no_worker() {
+async fn setting_a_timer_and_an_idle_timer_poll_cost_one_command_each_and_wake_no_worker() {
     let place = Place::new();
     let options = place.options().timers(true).change_streams(false);
     let (client, proxy) = proxied_client(&place.url).await;
@@ -205,7 +205,7 @@ async fn a_set_and_an_idle_pass_are_one_command_each_and_wake_no_worker() {
 }
 
 #[tokio::test]
-async fn a_pass_examines_only_its_page() {
+async fn a_timer_poll_examines_only_one_page() {
     let place = Place::new();
     let (store, _) = open(&place).await;
     let timer = |number: i64| doc! { "_id": format!("{number:04}"), "d": at(number % 2).as_micros(), "b": "body" };

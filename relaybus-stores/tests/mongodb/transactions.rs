@@ -24,7 +24,7 @@ use crate::proxy::Fault;
 #[event("test.paid.v1")]
 struct Paid {}
 
-/// All of them write one document.
+/// Every call updates the same document, so concurrent calls conflict.
 #[consumer(Paid, id = "books", transactional)]
 async fn books(
     _: &Paid,
@@ -79,7 +79,7 @@ async fn the_callers_session_publishes_in_a_started_transaction_only() {
 }
 
 #[tokio::test]
-async fn the_driver_reruns_what_gives_it_its_own_error_back() {
+async fn the_driver_retries_a_transaction_whose_publish_error_is_converted_to_a_driver_error() {
     let place = Place::new();
     let store = place.store().await;
     let mut rival = Some(begin(&*store).await);
@@ -123,7 +123,7 @@ async fn publishers_of_a_hot_key_wait_and_waste_no_command() {
             .unwrap(),
     );
     let publish = async |bus: &RelayBus<MongoStore>| {
-        // Through the bare session, as handlers do.
+        // Publish through the driver's session, as handlers do.
         bus.transaction(async |tx| -> Result<()> {
             bus.publish(&mut **tx, Paid {}).key("hot").await.map(drop)
         })
@@ -134,13 +134,13 @@ async fn publishers_of_a_hot_key_wait_and_waste_no_command() {
     join_all((0..40).map(|_| publish(&here))).await;
     let sent = proxy.take();
     assert_eq!(sent.iter().filter(|one| !one.reads_meta).count(), 40 * 3);
-    // Those of two processes meet at the server, and see no error either.
+    // Publishers in two processes conflict on the server, and see no error either.
     join_all((0..40).map(|n| publish([&here, &there][n % 2]))).await;
     assert_eq!(count(&store, "relaybus_outbox").await, 80);
 }
 
 #[tokio::test]
-async fn a_conflict_behind_own_writes_runs_all_of_it_again() {
+async fn a_conflict_after_the_applications_writes_retries_the_whole_transaction() {
     let place = Place::new();
     let store = place.store().await;
     let bus = bus(&store, PATIENCE).await;
@@ -201,7 +201,7 @@ async fn a_transaction_on_a_hot_key_waits_in_line_and_runs_at_most_twice() {
 }
 
 #[tokio::test]
-async fn the_body_never_runs_again_for_a_commit_in_doubt() {
+async fn a_transaction_is_not_retried_when_its_commit_outcome_is_unknown() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let bus = bus(&store, Duration::from_secs(3)).await;
@@ -227,7 +227,7 @@ async fn the_body_never_runs_again_for_a_commit_in_doubt() {
 }
 
 #[tokio::test]
-async fn a_commit_past_its_budget_is_asked_how_it_ended() {
+async fn after_a_commit_timeout_the_store_determines_the_outcome() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let mut options = TransactionOptions::default();
@@ -253,7 +253,7 @@ async fn a_commit_past_its_budget_is_asked_how_it_ended() {
 }
 
 #[tokio::test]
-async fn handlers_that_conflict_or_lose_their_connection_count_once_and_are_not_charged() {
+async fn handlers_that_conflict_or_lose_their_connection_write_once_and_lose_no_attempt() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let updates = Arc::new(AtomicU32::new(0));
@@ -292,15 +292,15 @@ async fn a_detached_publish_does_not_wait_for_the_transaction_around_it() {
     let bus = bus(&*place.store().await, PATIENCE).await;
     bus.transaction(async |tx| -> Result<()> {
         bus.publish(tx, Paid {}).key("k").id("another").await?;
-        // relaybus-lint: allow(publish_detached): which are refused is tested
+        // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
         bus.publish_detached(Paid {})
             .id("another")
             .await
             .unwrap_err();
-        // relaybus-lint: allow(publish_detached): which are refused is tested
+        // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
         let refused = bus.publish_detached(Paid {}).key("k").await.unwrap_err();
         assert_eq!(refused.code(), "RELAYBUS_TRANSACTION_REQUIRED");
-        // relaybus-lint: allow(publish_detached): which are refused is tested
+        // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
         bus.publish_detached(Paid {}).key("another").await.map(drop)
     })
     .await
@@ -308,7 +308,7 @@ async fn a_detached_publish_does_not_wait_for_the_transaction_around_it() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_is_not_whole_completes_and_commits_nothing() {
+async fn an_aborted_or_interrupted_transaction_completes_and_commits_nothing() {
     let place = Place::new();
     let store = place.store().await;
     append(&*store, [event("e")], at(0)).await;
@@ -343,7 +343,7 @@ async fn a_transaction_that_is_not_whole_completes_and_commits_nothing() {
 }
 
 #[tokio::test]
-async fn a_first_command_that_comes_behind_the_abort_opens_nothing() {
+async fn a_first_command_that_arrives_after_the_abort_opens_no_transaction() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let mut tx = begin(&*store).await;

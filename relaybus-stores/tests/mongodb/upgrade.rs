@@ -1,4 +1,4 @@
-//! A database of the TypeScript edition, as its documentation describes it, under a bus of this one.
+//! Migrating a database of the TypeScript edition. The test data follows that edition's documentation.
 
 use std::sync::{Arc, Mutex};
 
@@ -44,7 +44,7 @@ fn delivery(event: &str, status: &str, more: Document) -> Document {
     with(delivery, more)
 }
 
-/// A store that is not set up, beside these documents.
+/// Inserts these documents of the TypeScript edition, and returns a store that is not set up yet.
 async fn old(
     place: &Place,
     options: MongoOptions,
@@ -63,7 +63,7 @@ async fn old(
     store
 }
 
-/// A started bus, and the event and attempt of each run of its handler.
+/// Starts a bus. Also returns a log with the event id and attempt number of each handler call.
 async fn started(store: &MongoStore) -> (RelayBus<MongoStore>, Arc<Mutex<Vec<String>>>) {
     let runs = Arc::new(Mutex::new(Vec::new()));
     let noted = Arc::clone(&runs);
@@ -88,7 +88,7 @@ async fn started(store: &MongoStore) -> (RelayBus<MongoStore>, Arc<Mutex<Vec<Str
 }
 
 #[tokio::test]
-async fn a_key_goes_on_where_it_was_and_nothing_that_completed_runs_again() {
+async fn a_migrated_key_resumes_in_order_and_no_completed_delivery_runs_again() {
     let (place, now) = (Place::new(), DateTime::now());
     let keyed = |id, sequence: i32| event(id, doc! { "key": "$a.b", "sequence": sequence });
     let next_year = DateTime::from_millis(now.timestamp_millis() + 365 * 86_400_000);
@@ -130,7 +130,7 @@ async fn a_key_goes_on_where_it_was_and_nothing_that_completed_runs_again() {
 }
 
 #[tokio::test]
-async fn envelopes_dead_letters_and_the_history_come_along() {
+async fn envelopes_dead_letters_and_the_history_are_migrated() {
     let (place, now) = (Place::new(), DateTime::now());
     let envelope = doc! {
         "payload": { "z": [1, 1.7e12, 0.5, 1e21, 5e-324], "a.b": { "$date": "ä\"\n" }, "n": null },
@@ -178,7 +178,7 @@ async fn envelopes_dead_letters_and_the_history_come_along() {
 }
 
 #[tokio::test]
-async fn a_copy_that_stopped_at_a_strange_document_is_finished_by_several_at_once() {
+async fn a_migration_that_stopped_at_an_invalid_document_is_finished_by_concurrent_setups() {
     let (place, ids) = (Place::new(), || {
         (0..900).map(|number| format!("e{number:03}"))
     });
@@ -212,7 +212,7 @@ async fn a_copy_that_stopped_at_a_strange_document_is_finished_by_several_at_onc
     try_join_all((0..4).map(|_| store.setup())).await.unwrap();
     store.verify().await.unwrap();
 
-    // All have one sequence, and pages tell them apart all the same.
+    // All deliveries have the same sequence number, but pagination must still list each one once.
     let (bus, _) = started(&store).await;
     let (mut query, mut listed) = (Some(DeliveryQuery::all().limit(200)), Vec::new());
     while let Some(asked) = query {
@@ -251,7 +251,7 @@ async fn data_that_was_restored_without_its_indexes_is_reported() {
 }
 
 #[tokio::test]
-async fn collections_that_only_have_the_names_are_left_alone() {
+async fn unrelated_collections_with_the_same_names_are_not_migrated() {
     let (place, warnings) = (Place::new(), Warnings::collect());
     let store = place.store().await;
     for name in ["relaybus_events", "relaybus_deliveries"] {

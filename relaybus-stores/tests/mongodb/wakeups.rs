@@ -1,4 +1,4 @@
-//! The change stream: what it tells a claim, and what happens without it.
+//! Wake-ups through the change stream, and what happens when the stream is unavailable.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ async fn all_watches_share_one_stream_that_waits_ten_seconds() {
 }
 
 #[tokio::test]
-async fn without_a_stream_own_commits_wake_and_a_new_one_wakes_for_what_it_missed() {
+async fn local_commits_wake_without_a_stream_and_a_reopened_stream_wakes_for_missed_commits() {
     let place = Place::new();
     let ((store, proxy), other) = (place.proxied().await, place.store().await);
     proxy.harm(|name, _| (name == "aggregate").then_some(Fault::Held(HISTORY_LOST)));
@@ -98,7 +98,7 @@ async fn a_store_that_only_polls_opens_no_stream() {
 }
 
 #[tokio::test]
-async fn a_step_of_another_process_is_heard_without_a_sweep_and_leaves_no_document() {
+async fn an_admin_action_of_another_process_applies_without_a_sweep_and_leaves_no_document() {
     let place = Place::new();
     let (store, operator) = (place.store().await, place.store().await);
     append(&*store, [event("a"), event("b").key("k")], at(0)).await;
@@ -145,7 +145,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn every_way_to_publish_wakes_only_the_owner() {
+    async fn every_way_to_publish_wakes_only_the_owner_of_the_lane() {
         let place = Place::new();
         let stores = vec![
             store(&place).await,
@@ -214,7 +214,7 @@ mod fleet {
                 "{workers} workers, {events} events: {} commands, and {streams} of change streams",
                 all.len() - streams
             );
-            // An idle stream also sends one every ten seconds.
+            // An idle stream also sends a `getMore` every ten seconds.
             let idle = workers * (began.elapsed().as_secs() / 10) as usize;
             assert!(streams <= 2 * events + idle, "{streams}");
             all.len() - streams

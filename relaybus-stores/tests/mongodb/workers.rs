@@ -41,7 +41,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_full_worker_yields_to_the_previous_release_only_while_that_holds_nothing() {
+    async fn a_full_worker_yields_lanes_to_a_worker_of_the_previous_release_only_if_it_is_idle() {
         let place: Place = Place::new();
         let store: Arc<MongoStore> = place.store().await;
         let sessions = collection(&store, "relaybus_sessions");

@@ -13,7 +13,7 @@ use crate::kit::{Schema, Worker, at, connect, event, handler, options};
 
 pub const ERROR: &str = r#"{"name":"Error","message":"it failed"}"#;
 
-/// A store whose connections have the name of its schema.
+/// A store whose connections use the schema's name as their `application_name`.
 pub struct Desk {
     pub store: PostgresStore,
     pub schema: Schema,
@@ -31,8 +31,8 @@ impl Desk {
         self.store.operate().unwrap()
     }
 
-    /// Runs a text in which `@` begins the name of a table. What it leaves open stays so while the
-    /// connection is kept.
+    /// Runs SQL in which `@` stands for the schema and table prefix. An open transaction lasts as long as the returned
+    /// connection.
     pub async fn run(&self, text: &str) -> PgConnection {
         let text = text.replace('@', &format!("{}.relaybus_", self.schema.name));
         let mut connection = connect().await;
@@ -43,7 +43,7 @@ impl Desk {
         connection
     }
 
-    /// Waits until so many connections of the store are as `condition` says.
+    /// Waits until exactly `wanted` of the store's connections match `condition` in `pg_stat_activity`.
     pub async fn until(&self, wanted: i64, condition: &str) {
         let name = &self.schema.name;
         let text = format!(
@@ -55,7 +55,7 @@ impl Desk {
             if count.fetch_one(&mut watch).await.unwrap() == wanted {
                 return;
             }
-            // sleep: the server tells nobody what its connections do.
+            // sleep: `pg_stat_activity` can only be polled.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         panic!("never {wanted} connections with {condition}");
@@ -80,7 +80,7 @@ impl Desk {
         self.store.append_alone(&batch).await.unwrap();
     }
 
-    /// Makes a dead letter of `h`.
+    /// Creates a dead letter for the handler `h`.
     pub async fn dead(&self, id: &str) -> Delivery {
         self.publish(id, None, "h").await;
         let mut worker = Worker::new(&self.store, &["h"], at(0)).await;
@@ -94,7 +94,7 @@ impl Desk {
         self.only(id).await
     }
 
-    /// The one delivery of an event.
+    /// Returns the event's only delivery.
     pub async fn only(&self, id: &str) -> Delivery {
         let located = self.admin().locate(&EventId::new(id).unwrap()).await;
         let mut deliveries = located.unwrap().unwrap().deliveries;
@@ -107,7 +107,7 @@ impl Desk {
         tokio::spawn(async move { store.operate().unwrap().step(&step).await.unwrap() })
     }
 
-    /// The hits of an action of one step.
+    /// Applies `change` as an admin action, and returns the number of affected rows.
     pub async fn act(&self, change: Change) -> u64 {
         self.start(step(change)).await.unwrap().count
     }

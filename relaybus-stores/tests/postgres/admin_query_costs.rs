@@ -22,7 +22,7 @@ const PAGE: usize = 20;
 /// it first plans a statement, and timing decides how many of its 4 internal connections the store opens.
 const CONNECTING: i64 = 4 * 11;
 
-/// The fifths of the crowd.
+/// The five equally large groups of deliveries in the test data.
 #[derive(Clone, Copy)]
 enum Part {
     Due,
@@ -35,7 +35,7 @@ enum Part {
 struct Crowd {
     desk: Desk,
     fifth: u64,
-    /// How often all was asked: steps take other rows each time.
+    /// How many rounds of queries have run. The admin actions change different rows in each round.
     round: u64,
     /// Rows and pages that were read so far.
     read: (i64, i64),
@@ -80,13 +80,13 @@ impl Crowd {
         }
     }
 
-    /// An event in the middle of a part.
+    /// Returns the id of an event in the middle of `part`.
     fn id(&self, part: Part) -> String {
         let number = part as u64 * self.fifth + self.fifth / 2 + self.round;
         format!("01890000-0000-7000-8000-{number:012x}")
     }
 
-    /// Rows and pages since the last call. A connection reports what it read when it ends.
+    /// Returns the rows and pages read since the last call. A connection reports its reads when it closes.
     async fn reading(&mut self) -> (i64, i64) {
         const READ: &str = "SELECT sum(pg_stat_get_tuples_returned(oid))::bigint, sum(pg_stat_get_blocks_fetched(oid))::bigint
             FROM pg_class WHERE relnamespace = $1::regnamespace AND relname !~ 'handlers'";
@@ -124,7 +124,7 @@ impl Crowd {
 
     async fn pages(&mut self) {
         let hot = OrderingKey::new("hot").unwrap();
-        // Places in the middle of those of one time, and of the key.
+        // Build cursors that point into the middle of the deliveries that share a timestamp or a key.
         let middle = |part: Part, kind: i32, second: i64| {
             let number = part as u64 * self.fifth + self.fifth / 2;
             format!("{kind}_{}_{number}_{number}", at(second).as_micros())
@@ -240,7 +240,7 @@ async fn no_admin_query_reads_more_in_a_large_store() {
     let mut many = Crowd::new(size).await;
     many.ask_all().await;
     let mut cleaning = many.desk.run("VACUUM ANALYZE @deliveries, @events").await;
-    // Under this name its end is waited for, with which it reports what it has read.
+    // With this name, the test waits for the connection to close, which is when it reports its reads.
     let rename = sqlx::query("SELECT set_config('application_name', $1, false)");
     rename
         .bind(&many.desk.schema.name)

@@ -1,4 +1,5 @@
-//! Backlogs that nobody can pick now do not slow the claims of others: counted in turns, not timed.
+//! A backlog that cannot be claimed now does not slow other claims. The tests count dispatch cycles instead of
+//! measuring time.
 
 use relaybus::store::EventStore;
 use relaybus::store::{Settlement, Verdict};
@@ -7,7 +8,7 @@ use sqlx::AssertSqlSafe;
 
 use crate::kit::{Schema, Worker, at, connect, handler, ids, named};
 
-/// Deliveries in the way.
+/// The number of deliveries in the backlog.
 const CROWD: usize = 100_000;
 
 async fn store(schema: &Schema) -> PostgresStore {
@@ -16,7 +17,7 @@ async fn store(schema: &Schema) -> PostgresStore {
     store
 }
 
-/// Copies the one delivery of event `of` so often, each with a later number and sequence.
+/// Copies the only delivery of the event `of` `CROWD` times, with increasing ids and sequence numbers.
 async fn multiply(schema: &Schema, of: &str) {
     let text = format!(
         "INSERT INTO {0}.relaybus_deliveries (id, available_at, sequence, key, lane, handler, event_id)
@@ -31,7 +32,7 @@ async fn multiply(schema: &Schema, of: &str) {
         .unwrap();
 }
 
-/// Turns until `id` is handed out.
+/// Returns the number of dispatch cycles until `id` is claimed.
 async fn turns_until(worker: &mut Worker, id: &str, limit: usize, most: usize) -> usize {
     for turns in 1..=most {
         let turn = worker.turn(&[], limit, 1, at(5)).await.unwrap();
@@ -51,7 +52,7 @@ async fn turns_until(worker: &mut Worker, id: &str, limit: usize, most: usize) -
 }
 
 #[tokio::test]
-async fn a_handler_that_nobody_has_is_never_read() {
+async fn claims_skip_the_backlog_of_an_unknown_handler() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut crowd = named(&["crowd"], None, at(0));
@@ -68,7 +69,7 @@ async fn a_handler_that_nobody_has_is_never_read() {
 }
 
 #[tokio::test]
-async fn a_handler_at_its_limit_is_never_read() {
+async fn claims_skip_the_backlog_of_a_handler_at_its_limit() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut crowd = named(&["crowd"], None, at(0));
@@ -86,7 +87,7 @@ async fn a_handler_at_its_limit_is_never_read() {
 }
 
 #[tokio::test]
-async fn followers_of_a_blocked_key_are_passed() {
+async fn claims_skip_the_backlog_of_a_blocked_key() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -125,7 +126,7 @@ async fn followers_of_a_blocked_key_are_passed() {
 }
 
 #[tokio::test]
-async fn what_is_due_next_week_is_never_read() {
+async fn claims_skip_a_backlog_that_is_due_next_week() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut crowd = named(&["crowd"], None, at(0));

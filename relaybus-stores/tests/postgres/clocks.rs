@@ -1,5 +1,5 @@
-//! Processes whose clocks are wrong work together, because the server's counts; and the server's
-//! clock may be set too.
+//! Clock skew and clock jumps. Processes with wrong clocks work together because they use the server's clock, which may
+//! itself jump.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::kit::{Schema, builder};
 const START: &str = "2026-01-01T00:00:00Z";
 const HOUR: i64 = 3_600_000_000;
 
-/// A clock that is wrong by so many microseconds.
+/// A clock with a fixed offset in microseconds.
 struct Wrong(SystemClock, i64);
 
 impl Clock for Wrong {
@@ -72,7 +72,7 @@ fn bus(
 }
 
 #[tokio::test]
-async fn the_server_tells_its_time() {
+async fn server_time_returns_the_current_time() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     let before = Timestamp::from(std::time::SystemTime::now());
@@ -89,9 +89,9 @@ async fn the_server_tells_its_time() {
     store.close().await.unwrap();
 }
 
-/// A process that only publishes need not be started, and its events are due now all the same.
+/// A process that only publishes does not have to start its bus. Its events must still be due immediately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bus_that_was_not_started_keeps_to_the_servers_time_too() {
+async fn a_bus_that_was_not_started_also_uses_the_servers_time() {
     let schema = Schema::new();
     let (heard, mut hears) = unbounded_channel();
     let works = bus(&schema.name, &heard, 0, true);
@@ -109,11 +109,10 @@ async fn a_bus_that_was_not_started_keeps_to_the_servers_time_too() {
     works.stop().await.unwrap();
 }
 
-/// Publishers an hour ahead and an hour behind, workers the same: what is due is handled now,
-/// what is delayed comes when it is due, and a worker that is behind does not lose its lease to
-/// one that is ahead.
+/// Publishers and workers run an hour ahead or an hour behind. Due events are handled immediately, delayed events on
+/// time, and a worker whose clock is behind does not lose its lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_hour_is_no_difference() {
+async fn an_hour_of_clock_skew_affects_neither_due_times_nor_leases() {
     let schema = Schema::new();
     for (publisher, worker) in [(HOUR, -HOUR), (-HOUR, HOUR), (0, HOUR)] {
         let (heard, mut hears) = unbounded_channel();
@@ -166,8 +165,7 @@ async fn an_hour_is_no_difference() {
     }
 }
 
-/// A server whose clock can be set: its functions are hidden behind others, for those who connect
-/// with these options.
+/// Simulates jumps of the server's clock, by shadowing its time functions for the stores that this value opens.
 struct ServerClock {
     schema: String,
     connection: sqlx::PgConnection,
@@ -242,10 +240,10 @@ fn bus_on(
         .unwrap()
 }
 
-/// The server's clock is set while one bus publishes and another works: every event comes within a
-/// poll interval, those too that were stored before and that nobody had claimed.
+/// The server's clock jumps while one bus publishes and another handles events. Every event arrives within a poll
+/// interval, including unclaimed events from before the jump.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_wait_for_no_step_of_the_servers_clock() {
+async fn a_jump_of_the_servers_clock_delays_no_event() {
     for step in [HOUR, -HOUR, 20_000, -20_000] {
         let schema = Schema::new();
         let mut server = ServerClock::new(&schema).await;
@@ -285,7 +283,7 @@ async fn events_wait_for_no_step_of_the_servers_clock() {
     }
 }
 
-/// What is stored while a worker sleeps between two polls, and then the clock goes back.
+/// The events are stored between two polls of the worker, and then the clock jumps back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_finds_what_was_stored_before_the_clock_went_back() {
     let schema = Schema::new();
@@ -304,10 +302,10 @@ async fn a_worker_finds_what_was_stored_before_the_clock_went_back() {
     server.drop().await;
 }
 
-/// A worker on another machine reads another clock: it takes over who has not renewed for as long
-/// as the lease lasts, as it has seen itself.
+/// A worker cannot compare its clock with that of another machine. It takes over such a session only after it has
+/// observed no renewal for a whole lease.
 #[tokio::test]
-async fn a_lease_by_another_clock_is_watched() {
+async fn a_session_on_another_clock_is_observed_for_a_whole_lease_before_its_takeover() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -323,7 +321,7 @@ async fn a_lease_by_another_clock_is_watched() {
         .execute(&mut crate::kit::connect().await)
         .await
         .unwrap();
-    // Long after the lease by the server's clock, and yet this worker sees it for the first time.
+    // By the server's clock the lease expired long ago, but this worker sees the session for the first time.
     let far = 1_000_000;
     let mut heir = crate::kit::Worker::new(&store, &["h"], crate::kit::at(far)).await;
     for second in [0, 10, 29] {

@@ -1,4 +1,4 @@
-//! Transactions that meet others: the database rolls one back, and nobody is charged for it.
+//! Conflicts between transactions: the database rolls one back, which does not count toward the attempt limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,11 +25,11 @@ struct Counted {
 #[derive(Debug, Default)]
 struct Seen {
     runs: AtomicU32,
-    /// The highest attempt.
+    /// The highest attempt number that a handler has seen.
     attempt: AtomicU32,
 }
 
-/// Reads a counter, and writes it; then adds to the other.
+/// Updates shared counters, so that concurrent calls conflict.
 #[consumer(Counted, id = "counts", transactional)]
 async fn counts(
     event: &Counted,
@@ -58,7 +58,7 @@ async fn counts(
         .map(drop)
 }
 
-/// The store of a role whose transactions have this level where they name none.
+/// Opens a store whose connections have this default isolation level.
 async fn store(schema: &Schema, level: &str) -> PostgresStore {
     let role = [
         ("search_path", &*schema.name),
@@ -75,9 +75,9 @@ async fn store(schema: &Schema, level: &str) -> PostgresStore {
     store
 }
 
-/// Serialization failures where the role's own level brings them about, and deadlocks at any.
+/// Covers serialization failures under a strict default isolation level, and deadlocks under `read committed`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_conflict_is_charged_to_nobody() {
+async fn a_conflict_does_not_count_as_an_attempt() {
     const EVENTS: u32 = 60;
     for (level, crossing) in [
         ("serializable", false),
@@ -123,7 +123,7 @@ async fn a_conflict_is_charged_to_nobody() {
                 began.elapsed() < Duration::from_secs(60),
                 "{level}: {left} deliveries are left"
             );
-            // sleep: the dispatcher is not this test's.
+            // sleep: polls the database while the deliveries are handled in the background.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let n: i32 = sqlx::query_scalar("SELECT n FROM counters WHERE id = 1")
@@ -144,9 +144,9 @@ async fn a_conflict_is_charged_to_nobody() {
     }
 }
 
-/// What the store does by itself is not at the role's level: it meets nobody.
+/// The store's own transactions ignore the default isolation level, so they get no serialization failures.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn publishing_meets_no_conflict() {
+async fn detached_publishes_do_not_conflict_under_a_serializable_default() {
     let schema = Schema::new();
     let store = store(&schema, "serializable").await;
     let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
@@ -159,15 +159,14 @@ async fn publishing_meets_no_conflict() {
             let store = store.clone();
             tokio::spawn(async move {
                 let mut batch = one(1 + n % 4, Some("held"));
-                // The same few events again and again, by ids of the caller's own, for more
-                // and more handlers.
+                // Publish the same few event ids repeatedly, each time for one more handler.
                 batch.events[0].fresh_id = false;
                 batch.events[0].handlers = Arc::from([handler("h"), handler(&format!("h{n}"))]);
                 publish(&store, batch).await
             })
         })
         .collect();
-    // sleep: until they wait for the key.
+    // sleep: lets the publishes start waiting for the key.
     tokio::time::sleep(Duration::from_millis(200)).await;
     tx.commit().await.unwrap();
     for publish in publishes {

@@ -1,5 +1,5 @@
-//! The contract suite, half of it with a completion history; its peers are stores with connections of
-//! their own. The release gate swaps the halves on the newest server.
+//! Runs the contract suite. Half of the cases use a completion history, and the release gate swaps the halves on the
+//! newest server. Each peer is a store with its own connections.
 
 use relaybus_servers::halves;
 

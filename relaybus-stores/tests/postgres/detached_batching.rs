@@ -16,10 +16,10 @@ use crate::kit::{Schema, at, connect, fresh, options};
 use crate::proxy::Proxy;
 use crate::wakeups::{settle, signal, woken};
 
-/// Connections for publishing.
+/// The number of connections that the store uses for detached publishes.
 const CONNECTIONS: u64 = 2;
 
-/// A store behind a proxy, whose connections for publishing are held up in the middle of a publish.
+/// A store behind a proxy that can stall the store's publishing connections in the middle of a publish.
 struct Held {
     schema: Schema,
     store: PostgresStore,
@@ -59,8 +59,8 @@ impl Held {
         held
     }
 
-    /// Opens the connections and registers the handlers, until a publish is one statement: numbers
-    /// are read again when something was opened.
+    /// Opens the connections and registers the handlers, until a publish takes one statement. The store reloads the
+    /// handler numbers whenever it has opened a connection.
     async fn warm_up(&self, handlers: &[&str]) {
         let batch = |n: u64| {
             fresh(
@@ -84,7 +84,7 @@ impl Held {
         }
     }
 
-    /// Holds up every connection, each by an event from `2_000` on.
+    /// Stalls every publishing connection, with events numbered from `2_000`.
     async fn hold(&mut self) {
         for n in 0..CONNECTIONS {
             self.proxy.hold_question(1);
@@ -101,8 +101,8 @@ impl Held {
         }
     }
 
-    /// Lets one of the connections go on: whoever waited first sends for all. The other stays
-    /// held up to the end.
+    /// Releases one connection, on which the first queued publisher sends all queued events. The other connection stays
+    /// stalled.
     fn go_on(&self) {
         self.proxy.go_on();
     }
@@ -112,7 +112,7 @@ impl Held {
         sqlx::raw_sql(text).execute(&mut self.watch).await.unwrap();
     }
 
-    /// The numbers of the events that are stored; each is there once, and so is its delivery.
+    /// Returns the numbers of the stored events, and checks that each event and its delivery exist exactly once.
     async fn stored(&mut self) -> HashSet<u64> {
         let text = "SELECT encode(e.id, 'hex') AS id, (SELECT count(*) FROM {}.relaybus_deliveries d WHERE d.event_id = e.id) AS deliveries FROM {}.relaybus_events e";
         let text = AssertSqlSafe(text.replace("{}", &self.schema.name));
@@ -125,7 +125,7 @@ impl Held {
             .collect()
     }
 
-    /// Inserting an event of this number takes half a second.
+    /// Makes the insert of the event with this number take half a second.
     async fn slow(&mut self, number: u64) {
         let id = format!("\\x01890000000070008000{number:012x}");
         self.run(&format!(
@@ -135,7 +135,7 @@ impl Held {
         .await;
     }
 
-    /// The process of the server that inserts a slow event.
+    /// Waits until a backend is inserting the slow event, and returns its process id.
     async fn sleeping(&mut self) -> i32 {
         let text =
             "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE $1";
@@ -177,7 +177,7 @@ async fn queued_publishes_are_sent_in_one_statement() {
         "{sent:?}"
     );
     assert_eq!(held.stored().await, (0..8).collect());
-    // Those of one key in the order in which they came, and each at its own time.
+    // The events of one key are stored in the order of their publishes.
     let text = "SELECT sequence FROM {}.relaybus_events WHERE key = 'a' ORDER BY id";
     let text = AssertSqlSafe(text.replace("{}", &held.schema.name));
     let sequences: Vec<i64> = sqlx::query_scalar(text)
@@ -191,8 +191,7 @@ async fn queued_publishes_are_sent_in_one_statement() {
     held.end().await;
 }
 
-/// An event whose id belongs to one of another type is refused alone: what waits
-/// beside it is stored.
+/// An event is rejected if an event of another type has its id. The other events of the batch are stored.
 #[tokio::test]
 async fn only_the_publish_with_a_conflicting_id_is_rejected() {
     let mut held = Held::new().await;
@@ -216,8 +215,7 @@ async fn only_the_publish_with_a_conflicting_id_is_rejected() {
     held.end().await;
 }
 
-/// Events of different times, types, handlers, headers and numbers of handlers share a statement,
-/// and keep what is theirs.
+/// Events with different times, types, headers and handlers share a statement, and each keeps its own values.
 #[tokio::test]
 async fn events_of_any_kind_share_a_statement() {
     let mut held = Held::new().await;
@@ -263,7 +261,7 @@ async fn events_of_any_kind_share_a_statement() {
     };
     let counts: Vec<Vec<usize>> = answers.iter().map(deliveries).collect();
     assert_eq!(counts, [vec![1], vec![0, 0], vec![3], vec![1, 1], vec![1]]);
-    // What a handler gets is what was published.
+    // Each handler receives exactly the event that was published.
     let mut worker = crate::kit::Worker::new(&held.store, &["h", "i", "j"], at(200)).await;
     let claimed = worker.claim(100, at(200)).await;
     let sent: HashMap<&str, _> = batches
@@ -304,7 +302,7 @@ async fn an_event_that_the_server_rejects_fails_alone() {
     held.end().await;
 }
 
-/// Whoever is dropped while it waits is not stored, and holds up nobody.
+/// The cancelled publishes must not block the rest of the queue either.
 #[tokio::test]
 async fn a_publish_that_is_cancelled_in_the_queue_is_not_stored() {
     let mut held = Held::new().await;
@@ -330,8 +328,8 @@ async fn a_publish_that_is_cancelled_in_the_queue_is_not_stored() {
     held.end().await;
 }
 
-/// Who sends for others is dropped in the middle of it: the others are stored once, whether the
-/// statement comes to its end late or not at all, and whether it has their rows already or not.
+/// The publisher that sends the batch is cancelled during the statement. The other events are stored once, whether or
+/// not the statement finishes later, and whether or not it has already inserted their rows.
 #[tokio::test]
 async fn cancelling_the_publisher_that_sends_a_batch_loses_no_other_event() {
     for slow in [0, 3] {
@@ -354,7 +352,7 @@ async fn cancelling_the_publisher_that_sends_a_batch_loses_no_other_event() {
         for answer in others.await.unwrap() {
             answer.unwrap();
         }
-        // sleep: the statement that was left alone ends.
+        // sleep: lets the abandoned statement finish.
         tokio::time::sleep(Duration::from_millis(700)).await;
         let stored = held.stored().await;
         assert!((1..4).all(|n| stored.contains(&n)), "{stored:?}");
@@ -362,7 +360,6 @@ async fn cancelling_the_publisher_that_sends_a_batch_loses_no_other_event() {
     }
 }
 
-/// The connection of a statement of many ends: all of them are stored once.
 #[tokio::test]
 async fn a_connection_lost_during_a_batch_loses_no_event() {
     for slow in [0, 3] {
@@ -387,8 +384,7 @@ async fn a_connection_lost_during_a_batch_loses_no_event() {
     }
 }
 
-/// An answer that is lost after the commit: whoever shared the statement is told that it
-/// is stored, once.
+/// The response is lost after the commit. Every publish of the batch succeeds, and its event is stored once.
 #[tokio::test]
 async fn a_lost_response_to_a_batch_fails_no_publish() {
     let mut held = Held::new().await;
@@ -403,7 +399,7 @@ async fn a_lost_response_to_a_batch_fails_no_publish() {
     assert_eq!(held.stored().await, (0..4).collect());
     // The released publish may still be resending, and must not lose the next answer too.
     held.holding.remove(0).await.unwrap().unwrap();
-    // Many of one call, and one alone.
+    // Repeat the check with a call that publishes one event, and a call that publishes five.
     for (number, count) in [(10, 1), (20, 5)] {
         held.proxy.lose_answer(1);
         publish(&held.store, fresh(number, count, |_| None, &["h"], at(0)))
@@ -415,8 +411,7 @@ async fn a_lost_response_to_a_batch_fails_no_publish() {
     held.end().await;
 }
 
-/// The event is there already when it is sent again: whoever waits for it has to be
-/// told all the same.
+/// The retry finds that the event is already stored, but must still notify the workers.
 #[tokio::test]
 async fn an_event_stored_despite_a_lost_response_wakes_other_workers() {
     let schema = Schema::new();

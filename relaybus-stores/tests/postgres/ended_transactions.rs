@@ -17,7 +17,7 @@ use sqlx::{AssertSqlSafe, Connection};
 
 use crate::kit::Schema;
 
-/// An event that says what its handler sends on its transaction.
+/// An event with the SQL that its handler runs in its transaction.
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
 #[event("ending.asked.v1")]
 struct Asked {
@@ -33,11 +33,11 @@ fn asked(sql: &str) -> Asked {
 #[derive(Debug, Default)]
 struct Seen {
     runs: AtomicU32,
-    /// The highest attempt.
+    /// The highest attempt number that a handler has seen.
     attempt: AtomicU32,
 }
 
-/// Writes, sends, and succeeds whatever comes of it.
+/// Writes a row, runs the event's SQL, and returns `Ok` even if those statements fail.
 #[consumer(Asked, id = "sends", transactional)]
 async fn sends(
     event: &Asked,
@@ -99,7 +99,7 @@ async fn number(store: &PostgresStore, text: &'static str) -> i64 {
         .unwrap()
 }
 
-/// The error of the only delivery, which is dead.
+/// Returns the attempt count and the error of the only delivery, which must be a dead letter.
 async fn dead_letter(bus: &RelayBus<PostgresStore>) -> (u32, String) {
     let record = bus
         .list_deliveries(&relaybus::store::DeliveryQuery::all())
@@ -144,7 +144,6 @@ async fn a_handler_that_ends_its_transaction_gets_an_error() {
     }
 }
 
-/// Savepoints are the application's own: what is rolled back to one is inside the transaction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn savepoints_do_not_end_the_transaction() {
     let schema = Schema::new();
@@ -223,14 +222,13 @@ async fn a_handler_that_keeps_another_role_is_told_to_reset_it() {
     store.close().await.unwrap();
 }
 
-/// At the commit, what was inserted here ends the backend.
+/// Creates a table with a deferred trigger: a transaction that inserts into it loses its backend at the commit.
 const FATAL: &str = "CREATE TABLE fatal (n int); \
     CREATE FUNCTION ends() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); RETURN NULL; END'; \
     CREATE CONSTRAINT TRIGGER ends AFTER INSERT ON fatal DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION ends()";
 
-/// A handler that ends its own backend succeeds again and again, and never completes. It is not
-/// tried for ever, whether its connection is gone when its completion is written, or the answer
-/// to its commit is.
+/// A handler that terminates its own backend returns `Ok` every time, but its delivery is never completed. The retries
+/// must end, whether the connection is lost before the completion is written or during the commit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_that_ends_its_own_backend_becomes_a_dead_letter() {
     for sql in [
@@ -251,7 +249,7 @@ async fn a_handler_that_ends_its_own_backend_becomes_a_dead_letter() {
         .await
             == 0
         {
-            // By hand the first breaks are errors of the store; with a dispatcher it reports them.
+            // `drain` returns the first lost connections as store errors. A dispatcher would report them instead.
             free += u32::from(bus.drain().await.is_err());
             assert!(free < 10, "{sql}: it is tried without end");
         }
@@ -279,7 +277,7 @@ async fn a_handler_that_ends_its_own_backend_becomes_a_dead_letter() {
     }
 }
 
-/// An error of an application that keeps those of sqlx and of the bus as its cause.
+/// An application error that wraps an error of sqlx or of the bus as its source.
 #[derive(Debug)]
 struct AppError(BoxError);
 
@@ -317,8 +315,8 @@ impl IsSerializationFailure for AppError {
     }
 }
 
-/// Reads a counter, is overtaken by another transaction in its first run, and counts. How often it
-/// ran, and how it ended.
+/// Increments a counter in a transaction whose first run conflicts with another one. Returns the number of runs and the
+/// result.
 async fn count_at<E>(store: &PostgresStore, level: IsolationLevel) -> (u32, Result<(), E>)
 where
     E: From<sqlx::Error> + From<relaybus::Error> + IsSerializationFailure + Send,
@@ -348,7 +346,7 @@ where
     (runs.into_inner(), ended)
 }
 
-/// As [`count_at`], by the macro.
+/// Like [`count_at`], but uses the attribute macro.
 #[relaybus::transaction(isolation = "serializable", attempts = 3)]
 async fn count(
     tx: &mut PgConnection,
@@ -386,7 +384,7 @@ async fn overtaken_count(
     Ok(())
 }
 
-/// The conflict is met by a statement of the application, whose error comes back as its own.
+/// The conflict occurs in one of the application's statements, so the bus sees it inside the application's error type.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_serialization_failure_in_an_application_query_retries_the_transaction() {
     let schema = Schema::new();
@@ -423,7 +421,7 @@ async fn a_serialization_failure_in_an_application_query_retries_the_transaction
     store.close().await.unwrap();
 }
 
-/// A deadlock is not a serialization failure: whoever wants to run it again decides so.
+/// A deadlock is not a serialization failure, so the caller decides whether to retry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deadlock_does_not_retry_the_transaction() {
     let schema = Schema::new();

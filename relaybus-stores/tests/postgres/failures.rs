@@ -1,5 +1,5 @@
-//! Outages: nothing is lost or done twice, no key is stuck, nobody is restarted, and nobody asks a
-//! server that cannot answer over and over.
+//! Database outages: no event is lost or applied twice, no key stays blocked, no process needs a restart, and nothing
+//! retries in a hot loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,8 +14,8 @@ use tokio::sync::Semaphore;
 
 use crate::outage::{Life, Server};
 
-/// What two workers and a publisher may report in a second without the server: polls,
-/// renewals, handlers.
+/// How many failures per second two workers and a publisher may report during an outage, from polls, renewals and
+/// handlers.
 const REPORTS: u64 = 150;
 
 async fn wait(millis: u64) {
@@ -23,7 +23,7 @@ async fn wait(millis: u64) {
     tokio::time::sleep(Duration::from_millis(millis)).await;
 }
 
-/// Transactions that the server began since.
+/// Returns the number of transactions that the server has committed or rolled back.
 async fn transactions(server: &Server) -> i64 {
     let count =
         "SELECT xact_commit + xact_rollback FROM pg_stat_database WHERE datname = 'postgres'";
@@ -34,7 +34,7 @@ async fn transactions(server: &Server) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_server_is_met_again() {
+async fn workers_and_publishers_reconnect_after_a_server_restart() {
     let server = Server::start().await;
     let life = Life::start(&server).await;
     life.warm_up().await;
@@ -59,7 +59,7 @@ struct Waited {
     name: String,
 }
 
-/// Where the handlers of a test are.
+/// Lets a test observe and release its waiting handlers.
 struct Waiting {
     began: AtomicU32,
     attempt: AtomicU32,
@@ -85,7 +85,7 @@ async fn waits(
     Ok(())
 }
 
-/// Handlers that wait, more than one at a time.
+/// The number of handler calls that wait at the same time.
 const HANDLERS: u32 = 4;
 
 fn waiting_bus(server: &Server, here: &Arc<Waiting>) -> RelayBus<PostgresStore> {
@@ -102,8 +102,8 @@ fn waiting_bus(server: &Server, here: &Arc<Waiting>) -> RelayBus<PostgresStore> 
         .unwrap()
 }
 
-/// A restart breaks the transactions of all handlers that run. None of them loses an attempt for
-/// it, and each has its effect once: whether they end while the server is away, or when it is back.
+/// A restart aborts the transactions of all running handlers. No handler loses an attempt, and each one's write is
+/// applied once, whether the handler returns during the outage or after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_under_running_handlers_costs_no_attempt() {
     for ends_while_away in [true, false] {
@@ -130,7 +130,7 @@ async fn a_restart_under_running_handlers_costs_no_attempt() {
             here.go_on.close();
             wait(500).await;
         } else {
-            // Longer than a session's alarm: its handlers are cancelled.
+            // Wait long enough for the disconnected worker to cancel its handlers.
             wait(1_500).await;
         }
         server.cluster.start().unwrap();
@@ -170,7 +170,7 @@ async fn a_restart_under_running_handlers_costs_no_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_that_end_at_random_do_no_harm() {
+async fn randomly_terminated_connections_lose_nothing() {
     let server = Server::start().await;
     let life = Life::start(&server).await;
     life.warm_up().await;
@@ -218,10 +218,10 @@ async fn a_fail_over_to_a_read_only_server_and_back_loses_nothing() {
     life.all_is_well(&server).await;
 }
 
-/// All connections of the application's pool are taken by the application: bookkeeping has its own,
-/// so leases are kept, and what waits for a connection goes on when there is one.
+/// The application holds every connection of its pool. The store renews leases on its own connections, and work that
+/// needs the pool continues once a connection is free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exhausted_pool_costs_time_alone() {
+async fn an_exhausted_pool_only_delays_the_work() {
     let server = Server::start().await;
     let pool = || {
         let pool = PgPoolOptions::new()
@@ -264,7 +264,7 @@ async fn an_exhausted_pool_costs_time_alone() {
     life.all_is_well(&server).await;
 }
 
-/// Limits that an operator sets on the server: whatever they end is done again.
+/// An operator sets short timeouts on the server. Any work that they abort is retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timeouts_of_the_server_lose_nothing() {
     let server = Server::start().await;
@@ -288,8 +288,8 @@ async fn timeouts_of_the_server_lose_nothing() {
     life.all_is_well(&server).await;
 }
 
-/// The disk of the tables is full for a while. It is a small file system of the server's own, which
-/// takes rights that not everybody has.
+/// The tables are on a small file system that is full for a while. Without the privilege to mount one, this test checks
+/// nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_loses_nothing() {
     let server = Server::stopped();
@@ -332,7 +332,7 @@ async fn a_full_disk_loses_nothing() {
     }
     assert_eq!(full.as_deref(), Some("53100"), "the disk is full");
     let before = life.reported();
-    // What is left in the pages runs out while the application goes on.
+    // The application keeps publishing until the free space in the existing pages is used up too.
     for _ in 0..8 {
         wait(400).await;
         let _ = sqlx::raw_sql("INSERT INTO filler VALUES (repeat('x', 7000))")

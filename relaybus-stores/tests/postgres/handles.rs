@@ -94,10 +94,10 @@ async fn events_commit_with_every_handle_of_sqlx() {
     store.close().await.unwrap();
 }
 
-/// Without a transaction the event would be committed by itself: it is refused, and the
-/// connection is as it was.
+/// Without a transaction, the event would be committed on its own. The store rejects it and leaves the connection
+/// unchanged.
 #[tokio::test]
-async fn a_connection_without_a_transaction_is_refused() {
+async fn a_connection_without_a_transaction_is_rejected() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut connection = connect().await;
@@ -119,7 +119,7 @@ async fn a_connection_without_a_transaction_is_refused() {
             "{error}"
         );
     }
-    // One that failed is one, and is told what it is.
+    // A failed transaction still counts as a transaction, so it gets a different error.
     let mut tx = Connection::begin(&mut connection).await.unwrap();
     assert!(sqlx::raw_sql("SELECT 1/0").execute(&mut *tx).await.is_err());
     let error = store
@@ -155,9 +155,9 @@ async fn a_connection_without_a_transaction_is_refused() {
     store.close().await.unwrap();
 }
 
-/// What cannot be stored fails before the first statement: the application's transaction goes on.
+/// An invalid event is rejected before the first statement, so the application's transaction can continue.
 #[tokio::test]
-async fn a_refused_event_leaves_the_transaction_usable() {
+async fn a_rejected_event_leaves_the_transaction_usable() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut connection = connect().await;
@@ -175,8 +175,8 @@ async fn a_refused_event_leaves_the_transaction_usable() {
     store.close().await.unwrap();
 }
 
-/// JSON that the server would give up on in the middle of it is refused before; what it can
-/// read comes back.
+/// The store rejects JSON that is too deep for the server before it sends a statement. JSON within the limit is
+/// delivered.
 #[tokio::test]
 async fn a_payload_nested_too_deep_leaves_the_transaction_usable() {
     let schema = Schema::new();

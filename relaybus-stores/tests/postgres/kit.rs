@@ -1,4 +1,4 @@
-//! What the tests of this store share: a server, schemas, events, sessions, turns.
+//! Shared helpers for the PostgreSQL tests: the server, schemas, events, sessions and dispatch cycles.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -32,12 +32,12 @@ pub fn options() -> PgConnectOptions {
     url().parse().expect("the address of the server")
 }
 
-/// A connection that no store knows of.
+/// Opens a connection that is independent of any store.
 pub async fn connect() -> PgConnection {
     options().connect().await.expect("the server")
 }
 
-/// A schema of its own, dropped at the end.
+/// A temporary schema, which is deleted when this value is dropped.
 pub struct Schema {
     pub name: String,
 }
@@ -70,7 +70,7 @@ pub fn builder(schema: &str) -> PostgresStoreBuilder {
 /// connections of their own.
 pub struct SchemaFactory {
     schemas: Mutex<Vec<Schema>>,
-    /// What opens a store in a schema.
+    /// Returns the builder of a store in the given schema.
     open: fn(&str) -> PostgresStoreBuilder,
 }
 
@@ -172,7 +172,7 @@ pub fn event(id: &str, key: Option<&str>, handlers: &[&str], now: Timestamp) -> 
     )
 }
 
-/// `count` events with ids as the bus makes them, numbered from `from` on.
+/// Creates `count` events with ids in the bus's UUID format, numbered from `from`.
 pub fn fresh(
     from: u64,
     count: u64,
@@ -195,7 +195,7 @@ pub fn any_id(number: u64, now: Timestamp) -> AppendBatch {
     AppendBatch::new(vec![event(&id, None, &["h"], now)], now)
 }
 
-/// Events by their ids, for handler `h`.
+/// Creates events with these ids for the handler `h`.
 pub fn named(ids: &[&str], key: Option<&str>, now: Timestamp) -> AppendBatch {
     AppendBatch::new(
         ids.iter().map(|id| event(id, key, &["h"], now)).collect(),
@@ -203,8 +203,8 @@ pub fn named(ids: &[&str], key: Option<&str>, now: Timestamp) -> AppendBatch {
     )
 }
 
-/// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary turn, so tests
-/// can count the cost of one.
+/// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary dispatch
+/// cycle, so tests can count the cost of one cycle.
 pub struct Worker {
     pub store: PostgresStore,
     pub session: PostgresSession,
@@ -252,7 +252,7 @@ impl Worker {
         self.store.turn(&mut self.session, &request).await
     }
 
-    /// As [`Worker::turn`], and looks at the other sessions.
+    /// Like [`Worker::turn`], but also renews the lease and sweeps.
     pub async fn sweep(
         &mut self,
         done: &[Completed],
@@ -266,7 +266,7 @@ impl Worker {
         self.store.turn(&mut self.session, &request).await
     }
 
-    /// Takes turns until nothing comes, and what came.
+    /// Runs six sweeps, and returns the deliveries that they claimed.
     pub async fn claim(&mut self, limit: usize, now: Timestamp) -> Vec<Claimed> {
         let mut all = Vec::new();
         for _ in 0..6 {
@@ -293,7 +293,7 @@ impl Worker {
     }
 }
 
-/// Completes every run to its end in one go.
+/// Returns a completion for every delivery of these runs.
 pub fn completions(runs: &[Run]) -> Vec<Completed> {
     let mut done = Vec::new();
     for run in runs {

@@ -36,7 +36,7 @@ const BUS_TIMEOUT: Intended = &[
     ("idle_in_transaction_session_timeout", "50000"),
     ("transaction_timeout", "50000"),
 ];
-/// The same for a handler's timeout.
+/// The server enforces a handler's timeout, so that a stalled handler cannot keep its locks.
 const HANDLER_TIMEOUT: Intended = &[
     ("statement_timeout", "40000"),
     ("idle_in_transaction_session_timeout", "40000"),

@@ -12,16 +12,16 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use crate::kit::{Schema, Worker, at, connect, fresh, ids, options};
 
-/// Longer than from the first look without a sign to the takeover.
+/// Longer than the time from the first sweep that finds a liveness lock missing to the takeover.
 const GRACE: Duration = Duration::from_millis(1_700);
 
 async fn wait(duration: Duration) {
-    // sleep: real connections end in real time, and others wait for that.
+    // sleep: connections close in real time, and the grace period passes in real time too.
     tokio::time::sleep(duration).await;
 }
 
-/// Two stores in a schema with `count` events of as many keys, and a session of the first that
-/// holds what it could claim of three.
+/// Opens two workers on `count` events, each with its own key. Also returns the first worker's claim of up to three
+/// deliveries.
 async fn two_workers(schema: &Schema, count: u64) -> (Worker, Worker, Vec<Claimed>) {
     let (one, other) = (
         schema.builder().build().unwrap(),
@@ -69,7 +69,7 @@ async fn a_dead_process_loses_its_idle_lanes_at_once_and_its_busy_lanes_after_tw
 async fn takes_over_a_dead_process() -> bool {
     let schema = Schema::new();
     let (dead, mut worker, held) = two_workers(&schema, 40).await;
-    // Its connections end with it, as when it is killed.
+    // Dropping the worker closes its connections, as if its process were killed.
     drop(dead);
     wait(Duration::from_millis(200)).await;
     let began = Instant::now();
@@ -127,7 +127,7 @@ async fn a_session_that_loses_its_connection_is_suspended_and_resumes_with_its_d
     panic!("the machine is too slow: others take over after a second and a half");
 }
 
-/// `false` when the test took longer than others wait.
+/// Returns `false` if the test took longer than the grace period before a takeover.
 async fn is_halted_and_goes_on() -> bool {
     let schema = Schema::new();
     let (mut halted, mut worker, held) = two_workers(&schema, 40).await;
@@ -152,7 +152,7 @@ async fn is_halted_and_goes_on() -> bool {
         .flat_map(|run| run.deliveries)
         .collect();
     let left = lanes_of(&schema, &owner).await;
-    // It hears of it with its next turn, which counts nevertheless.
+    // The worker notices the lost connection in its next dispatch cycle, whose completion is still applied.
     let done: Vec<Completed> = held[..1]
         .iter()
         .map(|one| Completed::new(one.lease.clone(), RunPart::Last))
@@ -253,7 +253,7 @@ struct Job {
     millis: u64,
 }
 
-/// Who ran what, from when to when.
+/// One handler call: its worker, its job, and its start and end times.
 #[derive(Clone, Debug)]
 struct Ran {
     who: &'static str,
@@ -264,7 +264,7 @@ struct Ran {
 
 type Journal = Arc<Mutex<Vec<Ran>>>;
 
-/// Notes the end of a handler, however it ends.
+/// Records the end of a handler call, even if the call is cancelled.
 struct Ending(Journal, usize);
 
 impl Drop for Ending {
@@ -312,14 +312,14 @@ struct Two {
     _schema: Schema,
     proxy: Proxy,
     journal: Journal,
-    /// Handlers take no time any more.
+    /// Once this is set, new handler calls return immediately.
     quick: Arc<AtomicBool>,
     one: RelayBus<PostgresStore>,
     other: RelayBus<PostgresStore>,
 }
 
 impl Two {
-    /// A worker behind a proxy runs five jobs of this length; another one has a way of its own.
+    /// Starts a worker behind a proxy on five jobs of `millis` each, and a second worker that connects directly.
     async fn start(millis: u64) -> Self {
         let schema = Schema::new();
         let (proxy, options) = proxied();
@@ -388,7 +388,7 @@ async fn a_worker_that_loses_only_its_liveness_connection_continues() {
             .all(|ran| ran.to.unwrap() - ran.from >= Duration::from_secs(4)),
         "nothing is cancelled: {all:#?}"
     );
-    // Its lanes come back.
+    // The worker gets lanes again.
     let mut next = 100;
     while !two.journal.lock().unwrap()[5..]
         .iter()

@@ -1,4 +1,4 @@
-//! What is logged on the thread of a test.
+//! Captures the warnings that are logged on a test's thread.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -16,8 +16,8 @@ pub struct Warnings {
 
 impl Warnings {
     pub fn collect() -> Self {
-        // Of one subscriber alone, `tracing` asks the thread that comes by a warning first, which
-        // may be another test's, and never again; of two it asks both.
+        // With only one subscriber, `tracing` caches whether a warning is enabled from the first thread that reaches
+        // it, which may belong to another test. With two subscribers, it consults both.
         static SECOND: LazyLock<Dispatch> =
             LazyLock::new(|| Dispatch::new(Capture(Arc::default())));
         LazyLock::force(&SECOND);
@@ -28,7 +28,7 @@ impl Warnings {
         }
     }
 
-    /// How many say this.
+    /// Returns the number of warnings that contain `words`.
     pub fn count(&self, words: &str) -> usize {
         self.lines
             .lock()

@@ -1,4 +1,4 @@
-//! What the store's own connections log in with changes while it runs.
+//! Changing the credentials of the store's own connections while the store is running.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ async fn run(connection: &mut PgConnection, sql: String) {
     done.unwrap_or_else(|error| panic!("{error}: {sql}"));
 }
 
-/// Calls until it succeeds: connections that were ended are replaced one by one.
+/// Retries `call` until it succeeds, because terminated connections are replaced one at a time.
 async fn soon<T, F: Future<Output = relaybus::Result<T>>>(mut call: impl FnMut() -> F) -> T {
     for _ in 0..50 {
         if let Ok(answer) = call().await {
@@ -28,9 +28,9 @@ async fn soon<T, F: Future<Output = relaybus::Result<T>>>(mut call: impl FnMut()
     panic!("it never succeeds");
 }
 
-/// As with a password that is changed, only that the server of the tests asks for none.
+/// Changing the user stands in for a password rotation, because the test server requires no password.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_connection_follows_the_login_of_the_pool() {
+async fn every_connection_uses_the_pools_current_credentials() {
     let schema = Schema::new();
     let mut admin = connect().await;
     let [old, new] = ["old", "new"].map(|which| format!("{}_{which}", schema.name));

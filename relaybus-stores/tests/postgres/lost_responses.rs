@@ -13,7 +13,7 @@ use sqlx::{AssertSqlSafe, Connection};
 use crate::kit::{Schema, Worker, after_the_lease, at, completions, connect, ids, named, options};
 use crate::proxy::Proxy;
 
-/// Statements of a round in which one is lost.
+/// How many statements of a scenario the tests lose, one at a time.
 const STEPS: u64 = 14;
 
 async fn proxied(schema: &Schema) -> (PostgresStore, Proxy) {
@@ -26,8 +26,7 @@ async fn proxied(schema: &Schema) -> (PostgresStore, Proxy) {
     (store, proxy)
 }
 
-/// Works until nothing is left, repeating what was not answered. What was handed out,
-/// in order, by key.
+/// Handles all deliveries, and retries failed cycles. Records the claimed event ids in `seen`, in order for each key.
 async fn work(worker: &mut Worker, seen: &mut BTreeMap<String, Vec<String>>) {
     let mut done: Vec<Completed> = Vec::new();
     let mut idle = 0;
@@ -55,8 +54,7 @@ async fn work(worker: &mut Worker, seen: &mut BTreeMap<String, Vec<String>>) {
     }
 }
 
-/// Whatever statement of a round is lost, on its way there or back: each delivery is handed out
-/// once and in order.
+/// Whichever request or response is lost, each delivery is claimed once and in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_statement_changes_no_outcome() {
     let schema = Schema::new();
@@ -101,8 +99,8 @@ async fn a_lost_statement_changes_no_outcome() {
     store.close().await.unwrap();
 }
 
-/// A session whose answers about lanes were lost gets all its lanes in the end, and its row lists
-/// nothing that it does not hold.
+/// A session that lost responses about lane ownership eventually gets all its lanes, and its row lists nothing that it
+/// does not hold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_responses_about_lanes_strand_no_lane() {
     let schema = Schema::new();
@@ -112,8 +110,8 @@ async fn lost_responses_about_lanes_strand_no_lane() {
         let other = schema.builder().build().unwrap();
         let mut neighbour = Worker::new(&other, &["h"], at(0)).await;
         neighbour.claim(1, at(0)).await;
-        // The lanes are the neighbour's; half of them are wanted, given, taken, and given back,
-        // with one answer lost.
+        // The neighbour owns all lanes. The worker requests half, takes them and releases them, while one response is
+        // lost.
         let mut worker = Worker::new(&store, &["h"], at(0)).await;
         proxy.lose_answer(step);
         for _ in 0..4 {
@@ -142,8 +140,7 @@ async fn lost_responses_about_lanes_strand_no_lane() {
     store.close().await.unwrap();
 }
 
-/// A worker that stops in the middle of a takeover, at whatever statement, holds up
-/// nobody for long.
+/// The test freezes the worker at each statement of the takeover in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_takeover_that_stops_midway_blocks_no_other_worker() {
     let mut held = 0;
@@ -196,7 +193,6 @@ async fn a_takeover_that_stops_midway_blocks_no_other_worker() {
     assert!(held >= 7, "stopped at {held} statements");
 }
 
-/// A settlement whose answer was lost charges once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_response_to_a_settlement_counts_one_attempt() {
     let schema = Schema::new();
@@ -228,15 +224,16 @@ async fn a_lost_response_to_a_settlement_counts_one_attempt() {
     worker.settle(settlement, at(1)).await;
     let again = worker.claim(1, at(2)).await;
     assert_eq!((ids(&again), again[0].attempts), (vec!["e1"], 1));
-    // It crashes here: what it held is charged once more, its follower is not.
+    // The worker crashes here. That counts one more attempt for its claimed delivery, and none for the key's next
+    // delivery.
     let mut heir = Worker::new(&store, &["h"], after_the_lease()).await;
     let left = heir.claim(10, after_the_lease()).await;
     assert_eq!((ids(&left), left[0].attempts), (vec!["e1"], 2));
     store.close().await.unwrap();
 }
 
-/// Whatever a session that is taken over claims meanwhile is either not handed out, or charged
-/// and fenced. At each statement of a takeover the session takes one more turn.
+/// At each statement of a takeover, the old session runs one more dispatch cycle. Its claim either returns nothing, or
+/// is fenced and counts as an attempt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_claim_during_a_takeover_is_fenced_and_counts_as_an_attempt() {
     let (mut held, mut refused, mut fenced) = (0, 0, 0);
@@ -288,8 +285,8 @@ async fn a_claim_during_a_takeover_is_fenced_and_counts_as_an_attempt() {
     );
 }
 
-/// `heir` takes over, and is held at a step of that while `stalled` takes a turn. Whether it came
-/// to that step, both workers, and what the turn claimed.
+/// Stalls the takeover by `heir` at statement number `step`, while `stalled` runs a dispatch cycle. Returns whether the
+/// takeover reached that statement, both workers, and the deliveries that the cycle claimed.
 async fn turn_during_a_takeover(
     proxy: &Proxy,
     step: u64,
@@ -305,12 +302,12 @@ async fn turn_during_a_takeover(
         tokio::task::yield_now().await;
     }
     let was_held = proxy.holds();
-    // It waits for the row that the takeover has locked, if it came so far.
+    // The cycle blocks if the takeover has already locked the session's row.
     let turn = tokio::spawn(async move {
         let turn = stalled.turn(&[], 5, 1, after_the_lease()).await;
         (stalled, turn)
     });
-    // sleep: the turn is on its way, or waits for the takeover.
+    // sleep: lets the cycle finish, or start waiting for the takeover.
     tokio::time::sleep(std::time::Duration::from_millis(60)).await;
     proxy.go_on();
     let (stalled, turn) = turn.await.unwrap();
@@ -320,7 +317,7 @@ async fn turn_during_a_takeover(
     (was_held, heir, stalled, got)
 }
 
-/// Completes `head`, or buries it, in one of the ways that a session has.
+/// Completes or dead-letters `head`, through the store call that `kind` names.
 async fn answer_to(
     kind: &str,
     worker: &mut Worker,
@@ -361,8 +358,7 @@ async fn answer_to(
     }
 }
 
-/// A statement of a session that nobody waits for any more still runs, and moves the session's row
-/// while the next one is at work.
+/// An abandoned statement of the session is still running, and updates the session's row during the next statement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_outlives_an_earlier_statement_that_commits_late() {
     for kind in ["completes", "claims", "sweeps", "settles"] {

@@ -1,7 +1,6 @@
-//! Tests of the PostgreSQL store: the contract that every store passes, and what only this
-//! one can do wrong.
+//! Tests of the PostgreSQL store: the contract that every store passes, and behaviour specific to PostgreSQL.
 //!
-//! Each test has a schema of its own on the shared server.
+//! Each test has its own schema on the shared server.
 #![cfg(feature = "postgres")]
 #![allow(
     clippy::disallowed_methods,

@@ -1,5 +1,5 @@
-//! Transactions of many keys: the server's table of locks holds them, they keep the order of each
-//! key, and they stop nobody.
+//! Transactions that publish many keys: they fit into the server's lock table, keep each key's order, and block no
+//! other keys.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::detached_batching::{one, publish};
 use crate::kit::{Schema, at, connect, fresh};
 use crate::publishing::watch_order;
 
-/// Locks that a transaction may take: a small part of what a server has for all.
+/// The most locks that a transaction may take, which is a small part of the server's lock table.
 const MOST: i64 = 200;
 
-/// Events of as many keys, from `from` on.
+/// Creates `count` events, each with its own key, numbered from `from`.
 fn keys(from: u64, count: u64) -> AppendBatch {
     fresh(
         from,
@@ -31,7 +31,7 @@ fn keys(from: u64, count: u64) -> AppendBatch {
     )
 }
 
-/// Locks of the server's table that the connection's transaction holds.
+/// Returns the number of advisory locks that the connection holds.
 async fn locks(connection: &mut PgConnection) -> i64 {
     let text =
         "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'advisory'";
@@ -48,8 +48,7 @@ async fn setup() -> (Schema, PostgresStore) {
     (schema, store)
 }
 
-/// In one call, in many calls, and event by event; in a transaction of the store and in one of
-/// the application.
+/// Publishes the keys in one call, in batches and one by one, in both the store's and the application's transactions.
 #[tokio::test]
 async fn a_transaction_of_many_keys_takes_few_locks() {
     let (_schema, store) = setup().await;
@@ -69,7 +68,7 @@ async fn a_transaction_of_many_keys_takes_few_locks() {
                 .append(theirs.handle(), &keys(from + 50_000 + n * size, size))
                 .await
                 .unwrap();
-            // A key that it has already.
+            // Publish with a key that the transaction has already locked.
             store
                 .append(
                     own.handle(),
@@ -109,10 +108,8 @@ async fn a_transaction_of_many_keys_takes_few_locks() {
     store.close().await.unwrap();
 }
 
-/// While transactions of many keys are open, who publishes with another key does not wait, and who
-/// publishes with one of theirs does.
 #[tokio::test]
-async fn a_transaction_of_many_keys_holds_up_its_own_keys_only() {
+async fn a_transaction_of_many_keys_blocks_only_its_own_keys() {
     let (_schema, store) = setup().await;
     let mut many = store.begin(&TransactionOptions::default()).await.unwrap();
     store.append(many.handle(), &keys(0, 1_000)).await.unwrap();
@@ -140,10 +137,10 @@ async fn a_transaction_of_many_keys_holds_up_its_own_keys_only() {
             })
         })
         .into();
-    // sleep: long enough to be stored by mistake.
+    // sleep: long enough for the publishes to finish if they were not blocked.
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(waiting.iter().all(|one| !one.is_finished()));
-    // It has these already, and somebody waits for them.
+    // The transaction can publish with a key that it holds, although another publisher is waiting for that key.
     store
         .append(many.handle(), &one(40_000, Some("key-3")))
         .await
@@ -156,10 +153,10 @@ async fn a_transaction_of_many_keys_holds_up_its_own_keys_only() {
     store.close().await.unwrap();
 }
 
-/// Transactions of many keys and single publishes of the same: a snapshot never shows an event of a
-/// key without those before it.
+/// Transactions of many keys race with single publishes of those keys. No snapshot may show an event without the
+/// earlier events of its key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_order_of_a_key_is_that_of_commits_beside_transactions_of_many() {
+async fn keys_keep_commit_order_alongside_transactions_of_many_keys() {
     const KEYS: u64 = 300;
     let (schema, store) = setup().await;
     let ended = Arc::new(AtomicBool::new(false));
@@ -167,8 +164,7 @@ async fn the_order_of_a_key_is_that_of_commits_beside_transactions_of_many() {
     let many = |worker: u64| {
         let store = store.clone();
         tokio::spawn(async move {
-            // Both take the keys in one order: in another they would wait for each other,
-            // as with any locks.
+            // Both transactions lock the keys in the same order. Otherwise they would deadlock, as with any locks.
             for round in 0..6 {
                 let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
                 for part in 0..3 {
@@ -221,10 +217,10 @@ async fn the_order_of_a_key_is_that_of_commits_beside_transactions_of_many() {
     store.close().await.unwrap();
 }
 
-/// A transaction of many keys that waits for one of them has none of the others yet: who has a lock
-/// that it still needs may need one of theirs.
+/// While a transaction waits for one of its keys, it must not hold the others, because the holder of that key may need
+/// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_for_one_of_many_keys_holds_up_none_of_the_others() {
+async fn a_transaction_that_waits_for_one_of_many_keys_blocks_none_of_the_others() {
     let (_schema, store) = setup().await;
     let mut first = store.begin(&TransactionOptions::default()).await.unwrap();
     store

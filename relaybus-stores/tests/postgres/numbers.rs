@@ -1,5 +1,5 @@
-//! The numbers of handlers that a process remembers, when the tables under it are restored: no
-//! delivery goes to another handler.
+//! A process caches the numbers that identify handlers. After the tables are restored, no delivery may go to the wrong
+//! handler.
 
 use relaybus::store::{AppendBatch, DeliveryQuery, HandleOf, StoreTransaction, TransactionOptions};
 use relaybus::{registry::HandlerId, store::EventStore};
@@ -8,7 +8,7 @@ use sqlx::{AssertSqlSafe, Row};
 
 use crate::kit::{Schema, Worker, at, connect, event, handler, ids, options};
 
-/// A store whose connections have a name of their own.
+/// Returns a store and the unique `application_name` of its connections.
 async fn named_store(schema: &Schema) -> (PostgresStore, String) {
     let name = format!("numbers-{}", schema.name);
     let options = options().application_name(&name);
@@ -25,7 +25,7 @@ fn one(id: &str, to: &str) -> AppendBatch {
     AppendBatch::new(vec![event(id, None, &[to], at(0))], at(0))
 }
 
-/// What a restore does: the dictionary is another one, and all connections end.
+/// Simulates a restore: rewrites the handlers table and terminates the store's connections.
 async fn restore(schema: &Schema, rewrite: &str, name: &str) {
     let mut admin = connect().await;
     let text = rewrite.replace("{handlers}", &format!("{}.relaybus_handlers", schema.name));
@@ -43,7 +43,7 @@ async fn restore(schema: &Schema, rewrite: &str, name: &str) {
     assert!(killed >= 1, "the store had no connection to end");
 }
 
-/// The handlers of all deliveries, by their events, as the dictionary has them now.
+/// Lists the event and the handler of each delivery, according to the current handlers table.
 async fn who_gets_what(schema: &Schema) -> Vec<String> {
     let store = schema.builder().build().unwrap();
     let listed = store
@@ -63,14 +63,13 @@ async fn who_gets_what(schema: &Schema) -> Vec<String> {
 const SWAP: &str = "UPDATE {handlers} SET name = CASE name WHEN 'a' THEN 'x' ELSE 'y' END; \
     UPDATE {handlers} SET name = CASE name WHEN 'x' THEN 'b' ELSE 'a' END";
 
-/// After a restore in which numbers changed places, deliveries belong to the handlers they are for,
-/// whatever they are published through: the statement that met the end of its connection, the
-/// store's transactions, and those of its pool.
+/// A restore swaps the numbers of two handlers. New deliveries must still reach the right handler, whether they come
+/// from a detached publish that finds its connection closed, a transaction of the store, or a transaction on its pool.
 #[tokio::test]
 async fn numbers_that_changed_places_are_read_again() {
     let schema = Schema::new();
     let (store, name) = named_store(&schema).await;
-    // As long as connections are opened, numbers are read.
+    // Warm up first, because the store reloads the numbers whenever it opens a connection.
     for number in 0..4 {
         for to in ["a", "b"] {
             let id = format!("{number}-before-{to}");
@@ -88,7 +87,7 @@ async fn numbers_that_changed_places_are_read_again() {
     store.append_alone(&one("1-alone", "a")).await.unwrap();
 
     restore(&schema, SWAP, &name).await;
-    // Whoever finds that its connection has ended tries again; what it is told then is what counts.
+    // The first `begin` may fail on the terminated connection, so retry it once.
     let mut tx = match store.begin(&TransactionOptions::default()).await {
         Ok(tx) => tx,
         Err(_) => store.begin(&TransactionOptions::default()).await.unwrap(),
@@ -109,8 +108,7 @@ async fn numbers_that_changed_places_are_read_again() {
         .await
         .unwrap();
     tx.commit().await.unwrap();
-    // What was stored between the swaps changes hands with the dictionary: twice,
-    // once and not at all.
+    // Each swap also reassigns the deliveries stored before it. These three were swapped twice, once and never.
     let after = who_gets_what(&schema).await;
     let after: Vec<&String> = after
         .iter()
@@ -132,11 +130,10 @@ async fn numbers(schema: &Schema) -> Vec<(i16, String)> {
     rows.iter().map(|row| (row.get(0), row.get(1))).collect()
 }
 
-/// Names that a restore has lost get the numbers they had, in whatever order they come back:
-/// a process that remembers them, on connections of the application that nobody saw being
-/// opened, is right.
+/// Handlers that a restore has removed get their old numbers again, in any order of registration. Cached numbers
+/// therefore stay valid, even on the application's connections, where the store cannot notice a reconnect.
 #[tokio::test]
-async fn names_that_come_back_get_their_numbers() {
+async fn handlers_that_are_registered_again_get_their_old_numbers() {
     let schema = Schema::new();
     let pool = sqlx::PgPool::connect_lazy_with(options());
     let store = PostgresStore::with_pool(pool.clone())
@@ -159,7 +156,7 @@ async fn names_that_come_back_get_their_numbers() {
         .execute(&mut connect().await)
         .await
         .unwrap();
-    // Somebody else is first to register, and has names of its own.
+    // Another store registers first, and also adds a new handler.
     let other = schema.builder().build().unwrap();
     for name in ["d", "c"] {
         other
@@ -197,10 +194,9 @@ async fn names_that_come_back_get_their_numbers() {
     store.close().await.unwrap();
 }
 
-/// Tables that were dropped and set up anew have no numbers but those that names
-/// have by themselves.
+/// In recreated tables, each handler gets the number that is derived from its name.
 #[tokio::test]
-async fn tables_that_were_dropped_and_made_again_take_the_same_numbers() {
+async fn recreated_tables_assign_the_same_handler_numbers() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -214,7 +210,7 @@ async fn tables_that_were_dropped_and_made_again_take_the_same_numbers() {
     other.setup().await.unwrap();
     other.append_alone(&one("first", "b")).await.unwrap();
     let mut tries = 0;
-    // A connection whose statements were prepared for tables that are gone may refuse once.
+    // A connection may fail once if it prepared its statements for the dropped tables.
     while store.append_alone(&one("second", "a")).await.is_err() {
         tries += 1;
         assert!(tries < 5, "it does not find the new tables");
@@ -230,9 +226,8 @@ async fn tables_that_were_dropped_and_made_again_take_the_same_numbers() {
     }
 }
 
-/// Many processes that register many names at once give each one number, and none twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_that_are_registered_at_once_get_one_number_each() {
+async fn concurrently_registered_handlers_get_one_unique_number_each() {
     let schema = Schema::new();
     schema.builder().build().unwrap().setup().await.unwrap();
     let names: Vec<String> = (0..60).map(|number| format!("handler-{number}")).collect();

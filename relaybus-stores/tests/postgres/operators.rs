@@ -1,5 +1,5 @@
-//! The interleavings of `operate`, each held still by a lock; deliveries that were moved; tables of
-//! the version before.
+//! Admin actions: races with workers and publishers, which the tests arrange with locks, and finding deliveries that
+//! were rescheduled or stored by the previous schema version.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::admin_kit::{Desk, ERROR, all_dead, commit, hand_over, step};
 use crate::kit::{LEASE, Worker, at, completions, fresh, handler, ids, named};
 
 #[tokio::test]
-async fn the_same_step_twice_at_once_is_made_once() {
+async fn concurrent_copies_of_an_admin_step_apply_once() {
     let desk = Desk::new().await;
     for id in ["1", "2", "3"] {
         desk.publish(id, None, "old").await;
@@ -35,7 +35,7 @@ async fn the_same_step_twice_at_once_is_made_once() {
 }
 
 #[tokio::test]
-async fn a_claim_that_passes_a_step_unseen_counts_for_nothing() {
+async fn a_claim_that_races_with_a_give_up_cannot_complete_the_delivery() {
     let desk = Desk::new().await;
     desk.publish("e", None, "h").await;
     let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned());
@@ -54,10 +54,10 @@ async fn a_claim_that_passes_a_step_unseen_counts_for_nothing() {
 }
 
 #[tokio::test]
-async fn of_a_hand_over_and_a_worker_that_starts_meanwhile_one_gets_the_delivery() {
+async fn when_a_hand_over_races_with_a_new_worker_exactly_one_gets_the_delivery() {
     let desk = Desk::new().await;
     desk.publish("e", Some("k"), "old").await;
-    // The step waits here with its deliveries chosen, and without giving way.
+    // This trigger blocks the admin step after it has chosen its deliveries, and disables its lock timeout.
     desk.run(
         "CREATE FUNCTION @stall() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
            AS 'BEGIN PERFORM FROM @reports; RETURN NEW; END';
@@ -79,7 +79,7 @@ async fn of_a_hand_over_and_a_worker_that_starts_meanwhile_one_gets_the_delivery
 }
 
 #[tokio::test]
-async fn a_key_that_is_in_hand_at_each_sweep_takes_what_came_back_before_it() {
+async fn a_key_that_is_in_flight_at_every_sweep_still_gets_an_earlier_reassigned_delivery() {
     let desk = Desk::new().await;
     for (id, to) in [("1", "old"), ("2", "h"), ("3", "h")] {
         desk.publish(id, Some("k"), to).await;
@@ -103,12 +103,12 @@ async fn a_key_that_is_in_hand_at_each_sweep_takes_what_came_back_before_it() {
 }
 
 #[tokio::test]
-async fn a_step_that_has_waited_for_a_row_compares_again() {
+async fn an_admin_step_rechecks_a_row_after_waiting_for_its_lock() {
     let desk = Desk::new().await;
     let letter = desk.dead("dead").await;
     desk.publish("e", None, "h").await;
     let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned());
-    // What a settlement, a takeover and a requeue have in common.
+    // Simulate the change that a settlement, a takeover and a requeue all make to a row.
     let others = desk
         .run("BEGIN; UPDATE @deliveries SET claims = claims + 1, dead = false")
         .await;
@@ -122,7 +122,7 @@ async fn a_step_that_has_waited_for_a_row_compares_again() {
 }
 
 #[tokio::test]
-async fn a_session_is_ended_behind_the_completion_that_is_open() {
+async fn ending_a_session_waits_for_its_uncommitted_completion() {
     let desk = Desk::new().await;
     let store = &desk.store;
     desk.publish("done", None, "h").await;
@@ -147,14 +147,14 @@ async fn a_session_is_ended_behind_the_completion_that_is_open() {
 }
 
 #[tokio::test]
-async fn a_key_that_goes_on_takes_what_was_handed_over_in_its_order() {
+async fn a_running_key_receives_reassigned_deliveries_in_order() {
     let desk = Desk::new().await;
     for (id, to) in [("1", "old"), ("2", "h"), ("3", "old")] {
         desk.publish(id, Some("k"), to).await;
     }
     let mut worker = Worker::new(&desk.store, &["h"], at(0)).await;
     let running = worker.claim(10, at(0)).await.remove(0);
-    // A publisher holds the key, which keeps no step waiting.
+    // A publisher holds the key's lock, which must not block the admin step.
     let mut tx = desk
         .store
         .begin(&TransactionOptions::default())
@@ -176,7 +176,7 @@ async fn a_key_that_goes_on_takes_what_was_handed_over_in_its_order() {
 }
 
 #[tokio::test]
-async fn an_event_that_is_published_again_meanwhile_gets_its_handler_once() {
+async fn a_duplicate_publish_racing_with_admin_actions_creates_one_delivery() {
     let desk = Desk::new().await;
     desk.publish("e", Some("k"), "old").await;
     let mut tx = desk
@@ -200,7 +200,7 @@ async fn an_event_that_is_published_again_meanwhile_gets_its_handler_once() {
 }
 
 #[tokio::test]
-async fn consecutive_steps_share_a_connection() {
+async fn consecutive_admin_steps_share_a_connection() {
     let desk = Desk::new().await;
     let mut letters: Vec<Change> = Vec::new();
     for number in 0..10 {
@@ -228,10 +228,10 @@ async fn consecutive_steps_share_a_connection() {
 }
 
 #[tokio::test]
-async fn a_purge_leaves_what_a_step_holds_and_a_dropped_step_leaves_nothing() {
+async fn a_purge_skips_rows_locked_by_an_admin_step_and_a_cancelled_step_changes_nothing() {
     let desk = Desk::new().await;
     let requeue = Change::Requeue(vec![(desk.dead("e").await, at(1))]);
-    // Holds a step between its change and its commit.
+    // This trigger blocks the admin step between its change and its commit.
     let lock = desk
         .run(
             "BEGIN; CREATE TABLE @gate (); CREATE FUNCTION @wait() RETURNS trigger LANGUAGE plpgsql
@@ -254,7 +254,7 @@ async fn a_purge_leaves_what_a_step_holds_and_a_dropped_step_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn questions_that_hang_leave_connections_to_workers_and_end() {
+async fn blocked_admin_queries_leave_connections_for_workers_and_time_out() {
     let desk = Desk::new().await;
     let lock = desk.run("BEGIN; LOCK @actions").await;
     let questions = futures_util::future::join_all((0..8).map(|_| desk.admin().records(None, 1)));
@@ -269,14 +269,14 @@ async fn questions_that_hang_leave_connections_to_workers_and_end() {
         answers = questions => panic!("{answers:?}"),
         () = beside => {}
     }
-    // The server ends them by their time limit.
+    // The server cancels the queries when they time out.
     desk.blocked(0).await;
     commit(lock).await;
     assert_eq!(desk.admin().records(None, 1).await.unwrap(), []);
 }
 
 #[tokio::test]
-async fn paused_keys_with_many_followers_hide_no_other() {
+async fn paused_keys_with_large_backlogs_do_not_starve_other_keys() {
     let desk = Desk::new().await;
     let batch = fresh(0, 5_000, |n| Some(format!("k{}", n % 4)), &["h"], at(0));
     desk.store.append_alone(&batch).await.unwrap();
@@ -310,7 +310,7 @@ async fn paused_keys_with_many_followers_hide_no_other() {
 }
 
 #[tokio::test]
-async fn what_the_servers_clock_has_timed_is_located() {
+async fn locate_finds_deliveries_scheduled_by_the_servers_clock() {
     let desk = Desk::new().await;
     for delays in [&[0][..], &[60], &[0, 60], &[60, 0, 90], &[60, 60]] {
         let mut batch = fresh(
@@ -333,7 +333,7 @@ async fn what_the_servers_clock_has_timed_is_located() {
 }
 
 #[tokio::test]
-async fn what_a_clock_that_was_set_back_has_moved_is_located() {
+async fn locate_finds_deliveries_rescheduled_after_the_clock_jumped_back() {
     let desk = Desk::new().await;
     let all = ["released", "closed", "waits"];
     desk.store
@@ -354,7 +354,7 @@ async fn what_a_clock_that_was_set_back_has_moved_is_located() {
 }
 
 #[tokio::test]
-async fn what_a_takeover_has_put_off_is_located() {
+async fn locate_finds_a_delivery_postponed_by_a_takeover() {
     let desk = Desk::new().await;
     desk.publish("e", None, "h").await;
     for now in [at(0), at(1_000)] {
@@ -375,7 +375,7 @@ async fn what_a_takeover_has_put_off_is_located() {
 }
 
 #[tokio::test]
-async fn what_the_store_buries_by_itself_has_an_error_id() {
+async fn deliveries_that_the_store_itself_dead_letters_have_an_error_id() {
     let desk = Desk::new().await;
     desk.publish("gone", None, "h").await;
     desk.run("DELETE FROM @events").await;
@@ -393,7 +393,7 @@ async fn what_the_store_buries_by_itself_has_an_error_id() {
 }
 
 #[tokio::test]
-async fn what_the_version_before_has_stored_is_found_after_the_upgrade() {
+async fn deliveries_of_the_previous_schema_version_are_found_after_the_upgrade() {
     for is_by_setup in [true, false] {
         let desk = Desk::new().await;
         let letter = desk.dead("dead").await;

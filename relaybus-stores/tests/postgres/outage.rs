@@ -1,5 +1,4 @@
-//! A server of a test's own, two workers and a publisher on it, and what must be true
-//! after an outage.
+//! Helpers for outage tests: a private server, two workers and a publisher, and the checks to run after an outage.
 
 use std::collections::HashMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,11 +18,10 @@ use sqlx::{ConnectOptions as _, Row as _};
 
 use relaybus_servers::cluster::{self, Cluster, Keeper};
 
-/// A worker's lease and its poll.
+/// The duration of a worker's lease.
 pub const LEASE: Duration = Duration::from_secs(3);
 pub const POLL: Duration = Duration::from_millis(200);
-/// Everything must be done this long after the outage: a lease, the margin, a poll, and room
-/// for a slow machine.
+/// The timeout for recovery from an outage. It covers a lease, the takeover margin, a poll and a slow machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 const KEYS: u64 = 8;
 
@@ -40,10 +38,10 @@ struct Moved {
     key: String,
 }
 
-/// What handlers saw.
+/// State that the handlers share with the test.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// The highest attempt.
+    /// The highest attempt number that a handler has seen.
     pub attempt: AtomicU64,
     pub noted: AtomicU64,
     /// Milliseconds that the transactional handler waits in the middle of its transaction.
@@ -64,7 +62,7 @@ async fn ledger(
         .map_err(|error| Error::store("no effect", Some(error.into())))?;
     let pause = seen.pause.load(Ordering::Relaxed);
     if pause > 0 {
-        // sleep: the server's patience is what is tested.
+        // sleep: keeps the transaction idle, to trigger the server's timeout.
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
     Ok(())
@@ -88,7 +86,7 @@ async fn note(_: &Moved, seen: State<Seen>, context: &HandlerContext) -> Result 
     Ok(())
 }
 
-/// Counts what the dispatchers report.
+/// Counts the failures that the dispatchers report.
 #[derive(Debug, Default)]
 pub struct Failures(AtomicU64);
 
@@ -98,7 +96,7 @@ impl Observer for Failures {
     }
 }
 
-/// The server.
+/// A PostgreSQL server that belongs to one test.
 pub struct Server {
     pub cluster: Cluster,
     _keeper: Keeper,
@@ -130,7 +128,7 @@ impl Server {
         server
     }
 
-    /// A standby of a server that runs.
+    /// Starts a standby of a running server.
     pub fn replica_of(primary: &Self) -> Self {
         let folder = tempfile::Builder::new()
             .prefix("relaybus-replica-")
@@ -165,7 +163,7 @@ impl Server {
         self.cluster.url().parse().unwrap()
     }
 
-    /// A connection of a role whose settings are nobody's: that of the person who repairs.
+    /// Opens an administrator's connection, which is independent of any store.
     pub async fn connect(&self) -> PgConnection {
         self.options().connect().await.unwrap()
     }
@@ -289,7 +287,7 @@ impl Life {
                     break;
                 }
                 answered += u64::from(publish(&publishes, number).await.is_ok());
-                // sleep: an application's pace.
+                // sleep: limits the rate of publishing.
                 tokio::time::sleep(Duration::from_millis(4)).await;
             }
             let _ = publishes.stop().await;
@@ -304,7 +302,7 @@ impl Life {
         }
     }
 
-    /// Deliveries go on.
+    /// Waits until the workers have handled 50 events.
     pub async fn warm_up(&self) {
         let began = Instant::now();
         while self.seen.noted.load(Ordering::Relaxed) < 50 {
@@ -318,10 +316,10 @@ impl Life {
         self.failures.0.load(Ordering::Relaxed)
     }
 
-    /// After the outage: all that was answered is there, each effect once and in order, and nobody
-    /// had to be restarted.
+    /// Checks the recovery: every acknowledged publish was handled exactly once and in order, without restarting a
+    /// worker.
     pub async fn all_is_well(mut self, server: &Server) {
-        // sleep: life after the outage.
+        // sleep: lets the publisher continue for a while after the outage.
         tokio::time::sleep(Duration::from_millis(500)).await;
         self.stop.store(true, Ordering::Relaxed);
         let answered = self.publisher.take().unwrap().await.unwrap();
@@ -345,7 +343,7 @@ impl Life {
                     .unwrap();
                 panic!("{left} deliveries are left {PATIENCE:?} after the outage: {rows:#?}");
             }
-            // sleep: the workers are not this test's.
+            // sleep: polls the database while the deliveries are handled in the background.
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let business = names(&mut connection, "business").await;
@@ -386,7 +384,7 @@ async fn publish(
             },
         )
         .await?;
-        // Behind the event, so that its number is in the order of the key's commits.
+        // Insert after the publish has locked the key, so that the row numbers follow the key's commit order.
         let insert = sqlx::query("INSERT INTO business (name, key) VALUES ($1, $2)");
         insert.bind(&name).bind(&key).execute(&mut **tx).await?;
         Ok::<_, relaybus::BoxError>(())
@@ -394,7 +392,7 @@ async fn publish(
     .await
 }
 
-/// The names of a table in their order, by key.
+/// Returns the `name` column of `table` for each key, in insertion order.
 async fn names(connection: &mut PgConnection, table: &str) -> HashMap<String, Vec<String>> {
     let text = format!("SELECT name, key FROM {table} ORDER BY number");
     let mut names: HashMap<String, Vec<String>> = HashMap::new();

@@ -1,5 +1,5 @@
-//! The plans of the store's statements over 1,000,000 deliveries: what a claim or a settlement
-//! costs must not grow with the backlog, whatever the server knows of the tables.
+//! The query plans of the store's statements on a large backlog. The cost of a claim or a settlement must not grow with
+//! the backlog, whatever the table statistics say.
 
 use relaybus::store::EventStore;
 use sqlx::postgres::PgConnection;
@@ -10,8 +10,8 @@ use crate::kit::{Schema, connect};
 /// The settings of a session's connection.
 const SESSION: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off; SET jit = off";
 
-/// Statements that a session sends. Every plan must be one of indexes and places, before the tables
-/// were analysed too.
+/// The statements that a session sends. Each plan must find rows by index or by `ctid`, even before the tables are
+/// analysed.
 const OF_A_SESSION: [&str; 15] = [
     "turn_marked",
     "due_keys",
@@ -55,7 +55,7 @@ async fn run(connection: &mut PgConnection, sql: String) {
     done.unwrap_or_else(|error| panic!("{error}: {sql}"));
 }
 
-/// The steps of the generic plan of a text.
+/// Returns the lines of a statement's generic plan.
 async fn plan(connection: &mut PgConnection, name: &str, text: &str) -> Vec<String> {
     let parameters = (1..=40)
         .rev()
@@ -111,7 +111,7 @@ async fn fill(connection: &mut PgConnection, schema: &str) {
 }
 
 #[tokio::test]
-async fn no_statement_of_an_events_way_walks_over_a_table() {
+async fn no_hot_path_statement_scans_a_whole_table() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -184,7 +184,7 @@ async fn a_claim_reads_due_rows_in_the_order_of_their_index() {
         let name = format!("Index Scan using relaybus_{index}");
         let at = steps.iter().position(|step| step.contains(&name));
         let at = at.unwrap_or_else(|| panic!("no scan of {index}:\n{}", steps.join("\n")));
-        // What reads it stops it when it has enough: right above it is its limit, not a sort.
+        // The scan's parent node must be a limit and not a sort, so that the scan stops early.
         let above = steps[..at]
             .iter()
             .rev()
@@ -203,8 +203,7 @@ async fn a_claim_reads_due_rows_in_the_order_of_their_index() {
         "{}",
         steps.join("\n")
     );
-    // However many rows the planner expects to be picked: their events are found one by one, and
-    // never by reading all.
+    // However many claimed rows the planner expects, it must look up their events by primary key.
     run(&mut session, "SET enable_nestloop = off".to_owned()).await;
     let steps = plan(&mut session, &name, &text).await;
     let at = steps

@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, Executor};
 use crate::crashes;
 use crate::kit::{Schema, Worker, at, connect, ids, named, url};
 
-/// Processes of one machine have one clock.
+/// Opens a store with a short takeover margin, which is safe because all processes share this machine's clock.
 fn open(place: &str) -> PostgresStore {
     let (schema, url) = place.split_once(' ').unwrap();
     PostgresStore::builder(url)
@@ -20,7 +20,7 @@ fn open(place: &str) -> PostgresStore {
         .unwrap()
 }
 
-/// Not a test by itself: what a started process does.
+/// Not a test: the entry point of the worker process that the poison message tests start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker() {
     if let Some(place) = crashes::place() {
@@ -37,7 +37,7 @@ async fn opened() -> (Schema, String, PostgresStore) {
 
 crashes::only_culprits_die!("poison_messages::a_worker", opened());
 
-/// Another program wrote its id: it becomes a dead letter, and the claim goes on.
+/// Another program has written an invalid event id. That delivery is dead-lettered, and the claim continues.
 #[tokio::test]
 async fn an_unreadable_event_blocks_no_other_delivery() {
     let (schema, _, store) = opened().await;

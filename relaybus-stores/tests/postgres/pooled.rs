@@ -1,4 +1,4 @@
-//! Through PgBouncer: the contract, what is found out and said, what is told to others.
+//! The store behind PgBouncer: the contract, detection of the pooler, warnings and wake-ups.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,7 +18,7 @@ use crate::kit::{self, LEASE, Schema, SchemaFactory, Worker, at, completions, fr
 use crate::log::Warnings;
 use relaybus_servers::pgbouncer::Pooler;
 
-/// What an operator sets who knows what clients send.
+/// The PgBouncer setting that ignores the startup parameters which the store's connections send.
 pub const IGNORING: &str = "ignore_startup_parameters = extra_float_digits,options";
 const NOT_KEPT: &str = "does not support prepared statements";
 
@@ -36,8 +36,8 @@ pub fn start(settings: &str) -> Pooler {
         .expect("PgBouncer starts")
 }
 
-/// One pooler that ignores what it does not know, and one that refuses it. Both end
-/// with this process.
+/// Returns the options for one of two shared poolers: one ignores unknown startup parameters, and the other rejects
+/// them. Both stop with this process.
 fn options(ignoring: bool) -> PgConnectOptions {
     static POOLERS: [OnceLock<Pooler>; 2] = [OnceLock::new(), OnceLock::new()];
     let running =
@@ -51,7 +51,7 @@ fn builder(ignoring: bool, schema: &str) -> PostgresStoreBuilder {
         .max_connections(4)
 }
 
-// Half of the stores are told of the pooler, and the others find it.
+// Half of the stores are configured for the pooler, and the others must detect it.
 relaybus_testing::store_contract! {
     mod contract;
     factory = if relaybus_servers::halves::is_second() {
@@ -210,9 +210,9 @@ async fn works(store: &PostgresStore, id: &str) {
     worker.close(at(2)).await;
 }
 
-/// Whoever forgets to tell is told, once, and loses nothing.
+/// A store that is not configured for the pooler logs one warning and loses no event.
 #[tokio::test]
-async fn a_pooler_is_found_before_the_first_statement() {
+async fn a_pooler_is_detected_before_the_first_statement() {
     for ignoring in [true, false] {
         let schema = Schema::new();
         let warnings = Warnings::collect();
@@ -232,7 +232,7 @@ async fn a_pooler_is_found_before_the_first_statement() {
 }
 
 #[tokio::test]
-async fn nothing_is_said_to_who_told_or_connects_directly() {
+async fn a_store_that_is_configured_for_the_pooler_or_connects_directly_logs_no_warning() {
     let schema = Schema::new();
     let warnings = Warnings::collect();
     let told = builder(true, &schema.name)
@@ -255,10 +255,10 @@ async fn nothing_is_said_to_who_told_or_connects_directly() {
     direct.close().await.unwrap();
 }
 
-/// PgBouncer in session mode gives each connection a session: all works but the
-/// settings of the start.
+/// In session mode, PgBouncer gives each connection its own server session, so everything works except startup
+/// parameters.
 #[tokio::test]
-async fn a_pooler_in_session_mode_is_told_apart() {
+async fn a_pooler_in_session_mode_keeps_prepared_statements_and_wake_ups() {
     let schema = Schema::new();
     let running = start("pool_mode = session\nserver_reset_query = DISCARD ALL");
     let warnings = Warnings::collect();
@@ -275,10 +275,10 @@ async fn a_pooler_in_session_mode_is_told_apart() {
     store.close().await.unwrap();
 }
 
-/// A pooler that appears later, as after a change of an address: the statement that meets it is run
-/// again, and none is prepared from there on.
+/// A pooler can appear later, for example after an address change. The store retries the failed statement and stops
+/// preparing statements.
 #[tokio::test]
-async fn statements_that_are_gone_are_no_failure() {
+async fn losing_prepared_statements_fails_no_publish() {
     let schema = Schema::new();
     let warnings = Warnings::collect();
     let pool = PgPoolOptions::new()
@@ -291,7 +291,7 @@ async fn statements_that_are_gone_are_no_failure() {
         .build()
         .unwrap();
     store.setup().await.unwrap();
-    // What is large goes by the pool.
+    // A large batch is published through the connection pool.
     let large = |from: u64| fresh(from, 101, |_| None, &["other"], at(0));
     store.append_alone(&large(0)).await.unwrap();
     works(&store, "a").await;
@@ -315,10 +315,9 @@ async fn statements_that_are_gone_are_no_failure() {
     store.close().await.unwrap();
 }
 
-/// Nobody listens through the pooler, but what is published through it is heard by those who
-/// connect directly.
+/// `LISTEN` does not work through the pooler, but `NOTIFY` does.
 #[tokio::test]
-async fn a_publisher_behind_a_pooler_wakes_a_worker_in_front_of_it() {
+async fn a_publisher_behind_a_pooler_wakes_a_directly_connected_worker() {
     let schema = Schema::new();
     let (publisher, worker) = (
         builder(true, &schema.name).build().unwrap(),
@@ -365,7 +364,7 @@ async fn a_publisher_behind_a_pooler_wakes_a_worker_in_front_of_it() {
     worker.close().await.unwrap();
 }
 
-/// Works until nothing comes any more: the events in the order in which it got them.
+/// Runs a worker until it stays idle. Returns the event ids in the order of their claims.
 async fn handled_by_one(store: PostgresStore) -> Vec<String> {
     let mut worker = Worker::new(&store, &["h"], at(1)).await;
     let (mut seen, mut idle, mut done) = (Vec::new(), 0, Vec::new());
@@ -382,9 +381,8 @@ async fn handled_by_one(store: PostgresStore) -> Vec<String> {
     seen
 }
 
-/// Many at once, with more clients than sessions: each event once, in the order of its key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_share_few_sessions() {
+async fn many_clients_on_few_server_connections_deliver_every_event_in_key_order() {
     const KEYS: u64 = 5;
     const EVENTS: u64 = 60;
     let schema = Schema::new();

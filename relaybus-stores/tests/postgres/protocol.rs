@@ -30,8 +30,7 @@ fn event_for_other(now: Timestamp) -> AppendBatch {
     AppendBatch::new(vec![event("b", None, &["other"], now)], now)
 }
 
-/// Lanes whose owner has no row, or whose owner does not know the handler: nobody would ever
-/// claim from them.
+/// Counts the lanes whose owner has no session row or lacks the handler. No worker would ever claim from them.
 async fn orphaned_lanes(schema: &Schema) -> i64 {
     let text = format!(
         "SELECT count(*) FROM {0}.relaybus_handlers h, generate_series(0, 255) l WHERE get_byte(h.owners, l) <> 0
@@ -71,8 +70,7 @@ async fn a_dead_worker_that_wakes_up_orphans_no_lane() {
     store.close().await.unwrap();
 }
 
-/// A statement that runs late, behind a newer one of its session, changes nothing and
-/// hands out nothing.
+/// A statement that runs after a newer statement of its session changes nothing and claims nothing.
 #[tokio::test]
 async fn a_late_statement_is_fenced_by_its_number() {
     let schema = Schema::new();
@@ -157,9 +155,10 @@ async fn an_expired_session_renews() {
     store.close().await.unwrap();
 }
 
-/// A crash right after a failure charges neither the failed delivery again nor its follower.
+/// A crash right after a recorded failure counts no further attempt, for either the failed delivery or the next one of
+/// its key.
 #[tokio::test]
-async fn a_crash_after_a_failure_charges_nothing_more() {
+async fn a_crash_after_a_failure_counts_no_further_attempt() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -186,9 +185,8 @@ async fn a_crash_after_a_failure_charges_nothing_more() {
     store.close().await.unwrap();
 }
 
-/// An earlier delivery that comes back to a hot key is found while the key is hot.
 #[tokio::test]
-async fn an_earlier_delivery_that_comes_back_is_found() {
+async fn a_requeued_delivery_is_claimed_while_its_key_stays_busy() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let names: Vec<String> = (0..60).map(|n| format!("e{n:02}")).collect();
@@ -215,7 +213,7 @@ async fn an_earlier_delivery_that_comes_back_is_found() {
     let mut done: Vec<Completed> = Vec::new();
     let mut order = Vec::new();
     for second in 0..200_i64 {
-        // The key goes on with every turn; time passes, so that sweeps come by themselves.
+        // Every cycle claims the key's next delivery. The time advances, so that sweeps start automatically.
         let now = at(2 + second / 4);
         let turn = worker.turn(&done, 1, 1, now).await.unwrap();
         done = crate::kit::completions(&turn.runs);
@@ -244,10 +242,9 @@ async fn an_earlier_delivery_that_comes_back_is_found() {
     panic!("the requeued head was passed over: {order:?}");
 }
 
-/// Lanes that are to be handed back drain although their keys are hot: a key does
-/// not go on in a lane that leaves.
+/// A worker stops claiming from a lane that it is releasing, so the lane drains even if its keys are hot.
 #[tokio::test]
-async fn lanes_with_hot_keys_are_handed_back() {
+async fn lanes_with_hot_keys_are_released_to_another_worker() {
     const KEYS: usize = 300;
     let schema = Schema::new();
     let store = store(&schema).await;
@@ -275,7 +272,7 @@ async fn lanes_with_hot_keys_are_handed_back() {
     let mut other = Worker::new(&store, &["h"], at(1)).await;
     let mut seen: Vec<String> = Vec::new();
     for second in 2..9 {
-        // Each turn completes and goes on with every key it may.
+        // Each cycle completes its deliveries, and claims the next delivery of every key that it may.
         let turn = worker.sweep(&done, KEYS, at(second)).await.unwrap();
         done = crate::kit::completions(&turn.runs);
         let turn = other.sweep(&[], 5, at(second)).await.unwrap();
@@ -304,8 +301,8 @@ async fn lanes_with_hot_keys_are_handed_back() {
     store.close().await.unwrap();
 }
 
-/// A completion that misses its row because the table was rewritten is found by its index,
-/// and its follower waits.
+/// A table rewrite moves the delivery's row. The completion then finds the row by index, and the key's next delivery
+/// waits for that.
 #[tokio::test]
 async fn a_rewritten_table_loses_no_completion() {
     let schema = Schema::new();
@@ -351,7 +348,7 @@ async fn a_rewritten_table_loses_no_completion() {
     store.close().await.unwrap();
 }
 
-/// A failure finds its row where a rewrite of the table has put it: it is charged and waits.
+/// A table rewrite moves the delivery's row. The failure must still count an attempt and schedule the retry.
 #[tokio::test]
 async fn a_rewritten_table_loses_no_failure() {
     let schema = Schema::new();
@@ -379,10 +376,9 @@ async fn a_rewritten_table_loses_no_failure() {
     store.close().await.unwrap();
 }
 
-/// An event that gets a handler between the two statements of a purge, and
-/// completes, keeps its time.
+/// Between a purge's two statements, the event gets a new delivery that completes. The event must then be retained.
 #[tokio::test]
-async fn a_purge_asks_every_condition_again() {
+async fn a_purge_rechecks_every_condition_when_it_deletes() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -441,9 +437,10 @@ async fn a_purge_asks_every_condition_again() {
     store.close().await.unwrap();
 }
 
-/// A session whose row is locked, by its own turn or by another takeover, is left for later.
+/// If a session's row is locked, by its own dispatch cycle or by another takeover, a later sweep takes the session
+/// over.
 #[tokio::test]
-async fn a_takeover_waits_for_nobody() {
+async fn a_takeover_does_not_wait_for_locks() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -494,9 +491,8 @@ async fn a_takeover_waits_for_nobody() {
     store.close().await.unwrap();
 }
 
-/// A session that cannot be taken over yet keeps nobody from those that expired after it.
 #[tokio::test]
-async fn a_locked_session_does_not_hide_others() {
+async fn a_locked_session_does_not_delay_the_takeover_of_other_sessions() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -541,9 +537,9 @@ async fn a_locked_session_does_not_hide_others() {
     store.close().await.unwrap();
 }
 
-/// An event that somebody deleted is buried at the first claim, and what is behind it goes on.
+/// The first claim dead-letters a delivery whose event was deleted, and later deliveries continue.
 #[tokio::test]
-async fn deliveries_without_their_event_are_buried() {
+async fn deliveries_without_their_event_are_dead_lettered() {
     for key in [None, Some("k")] {
         let schema = Schema::new();
         let store = store(&schema).await;
@@ -588,9 +584,9 @@ async fn deliveries_without_their_event_are_buried() {
     }
 }
 
-/// Attempts beyond the range of a small integer neither stop a reschedule nor a takeover.
+/// An attempt count beyond the range of `smallint` breaks neither a retry nor a takeover.
 #[tokio::test]
-async fn attempts_do_not_run_out() {
+async fn the_attempt_count_does_not_overflow() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -619,9 +615,8 @@ async fn attempts_do_not_run_out() {
     store.close().await.unwrap();
 }
 
-/// A session is taken over only after its lease and the margin for clocks.
 #[tokio::test]
-async fn a_takeover_keeps_a_margin_for_clocks() {
+async fn a_takeover_waits_for_the_lease_plus_a_margin_for_clock_skew() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let _dead = Worker::new(&store, &["h"], at(0)).await;
@@ -636,10 +631,9 @@ async fn a_takeover_keeps_a_margin_for_clocks() {
     store.close().await.unwrap();
 }
 
-/// An application whose transactions are serializable by default does not make
-/// the store's own so.
+/// The store's own transactions do not inherit the application's default isolation level.
 #[tokio::test]
-async fn the_default_isolation_of_others_does_no_harm() {
+async fn takeovers_work_under_a_serializable_default() {
     let schema = Schema::new();
     let strict = crate::kit::options().options([("default_transaction_isolation", "serializable")]);
     let store = PostgresStore::with_options(strict)

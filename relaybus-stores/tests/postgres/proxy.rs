@@ -1,5 +1,4 @@
-//! A proxy between a store and the server that counts what is sent, and loses answers
-//! when it is told to.
+//! A proxy between a store and the server. It counts requests, and can lose or stall requests and lose responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +9,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-/// What was sent so far.
+/// Counts of the traffic that clients have sent so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     /// Messages that ran statements.
@@ -19,7 +18,7 @@ pub struct Counts {
     pub statements: u64,
     /// Statements that were parsed.
     pub parsed: u64,
-    /// Times the server was asked to answer.
+    /// Round trips to the server.
     pub answered: u64,
     /// Commits after which a chain checked for a write freeze. Each has three more statements.
     pub freeze_checks: u64,
@@ -45,19 +44,20 @@ struct Shared {
     parsed: AtomicU64,
     answered: AtomicU64,
     freeze_checks: AtomicU64,
-    /// Questions until the answer to one is lost, and its connection with it; 0 for never.
+    /// Counts down to the request whose response and connection are lost. 0 disables the fault.
     lose_at: AtomicU64,
-    /// Questions until one never reaches the server, and its connection is lost; 0 for never.
+    /// Counts down to the request that is lost, with its connection, before it reaches the server. 0 disables the
+    /// fault.
     cut_at: AtomicU64,
-    /// Questions until one is kept back, with its connection open; 0 for never.
+    /// Counts down to the request that is stalled while its connection stays open. 0 disables the fault.
     hold_at: AtomicU64,
-    /// Lets what is kept back go on.
+    /// Releases a stalled request.
     go_on: Notify,
     /// A word to misspell in the next message that contains it.
     misspelled: std::sync::Mutex<Option<&'static str>>,
 }
 
-/// The proxy; it ends with the runtime of its test.
+/// A running proxy, which stops with the test's runtime.
 #[derive(Clone)]
 pub struct Proxy {
     port: u16,
@@ -115,18 +115,17 @@ impl Proxy {
         }
     }
 
-    /// The server will do what the `n`-th question from now on asks, but its answer is lost.
+    /// Lets the server run the `n`-th request from now, but loses the response.
     pub fn lose_answer(&self, n: u64) {
         self.shared.lose_at.store(n, Ordering::SeqCst);
     }
 
-    /// The `n`-th question from now on never reaches the server.
+    /// Loses the `n`-th request from now before it reaches the server.
     pub fn lose_question(&self, n: u64) {
         self.shared.cut_at.store(n, Ordering::SeqCst);
     }
 
-    /// The `n`-th question from now on is kept back, and its connection stays open: as if its
-    /// process were stopped.
+    /// Stalls the `n`-th request from now and keeps its connection open, as if the client were frozen.
     pub fn hold_question(&self, n: u64) {
         self.shared.hold_at.store(n, Ordering::SeqCst);
     }
@@ -136,17 +135,17 @@ impl Proxy {
         *self.shared.misspelled.lock().unwrap() = Some(word);
     }
 
-    /// What is kept back goes on.
+    /// Releases a stalled request.
     pub fn go_on(&self) {
         self.shared.go_on.notify_one();
     }
 
-    /// Whether a question was kept back.
+    /// Whether the request to stall has arrived.
     pub fn holds(&self) -> bool {
         self.shared.hold_at.load(Ordering::SeqCst) == 0
     }
 
-    /// Whether what was to be lost has been lost.
+    /// Whether the requested loss has happened.
     pub fn has_lost(&self) -> bool {
         self.shared.lose_at.load(Ordering::SeqCst) == 0
             && self.shared.cut_at.load(Ordering::SeqCst) == 0
@@ -162,7 +161,7 @@ async fn answers(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, deaf: Arc<Atom
     }
 }
 
-/// Passes on whole messages: a kind, a length, a body. The first has no kind.
+/// Forwards whole messages, each with a type byte, a length and a body. The startup message has no type byte.
 async fn requests(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
@@ -227,7 +226,7 @@ async fn requests(
                 }
             }
         }
-        // The parts of a question travel together, as a client sends them.
+        // Forward the messages of one request in one write, as a client sends them.
         let is_part = !first && matches!(message[0], b'P' | b'B' | b'D' | b'E' | b'C');
         first = false;
         question.extend(message);

@@ -1,4 +1,4 @@
-//! Publishing without a transaction: the order of keys, what others hold, and the connections.
+//! Detached publishing: the order within a key, keys that transactions have locked, and the use of connections.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use sqlx::{AssertSqlSafe, Row as _};
 use crate::detached_batching::{one, publish};
 use crate::kit::{Schema, any_id, at, connect, event, fresh, handler, options};
 
-/// A snapshot never shows an event of a key without those of lower sequence, however publishes
-/// share statements, and while transactions hold keys for longer than a statement waits for them.
+/// No snapshot shows an event without the earlier events of its key. This holds however publishes are batched, and even
+/// if a transaction holds a key for longer than a batch waits for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_order_of_a_key_is_that_of_commits_when_many_publish() {
+async fn keys_keep_commit_order_with_concurrent_publishers() {
     const KEYS: u64 = 10;
     const EACH: u64 = 60;
     let schema = Schema::new();
@@ -50,7 +50,7 @@ async fn the_order_of_a_key_is_that_of_commits_when_many_publish() {
                 .append(tx.handle(), &one(100_000 + n, Some(&format!("key-{n}"))))
                 .await
                 .unwrap();
-            // sleep: longer than a statement of many waits.
+            // sleep: holds the key for longer than a batched publish waits for it.
             tokio::time::sleep(Duration::from_millis(80)).await;
             tx.commit().await.unwrap();
         }
@@ -66,7 +66,8 @@ async fn the_order_of_a_key_is_that_of_commits_when_many_publish() {
     store.close().await.unwrap();
 }
 
-/// Looks until `ended`, and once more. Events and looks.
+/// Checks the order of each key repeatedly until `ended` is set, and then once more. Returns the numbers of events and
+/// of checks.
 pub async fn watch_order(schema: String, ended: Arc<AtomicBool>) -> (usize, usize) {
     let mut connection = connect().await;
     let text = format!("SELECT key, sequence FROM {schema}.relaybus_events ORDER BY sequence");
@@ -96,10 +97,9 @@ pub async fn watch_order(schema: String, ended: Arc<AtomicBool>) -> (usize, usiz
     }
 }
 
-/// A transaction that holds a key holds up the events of that key only, and is itself no
-/// victim of theirs.
+/// A transaction that holds a key blocks only the publishes of that key, and they do not block the transaction.
 #[tokio::test]
-async fn a_key_that_is_held_holds_up_its_own_events_only() {
+async fn a_locked_key_blocks_only_its_own_events() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -114,7 +114,7 @@ async fn a_key_that_is_held_holds_up_its_own_events_only() {
             tokio::spawn(async move { publish(&store, one(n, Some("held"))).await })
         })
         .collect();
-    // From inside the transaction too: it waits for them, and they do not wait for it.
+    // The open transaction awaits these publishes of other keys, so they must not wait for it.
     join_all((10..30).map(|n| async move { n }).map(|n| async {
         let n = n.await;
         publish(&store, one(n, (n % 2 == 0).then_some("free")))
@@ -163,7 +163,7 @@ async fn an_exhausted_pool_stops_no_publish() {
     )
     .await
     .unwrap();
-    // What may have to be extended needs a transaction.
+    // Adding a handler to a stored event needs a transaction, and therefore a connection from the pool.
     let again = AppendBatch::new(
         vec![event(
             "01890000-0000-7000-8000-000000000003",
@@ -182,9 +182,8 @@ async fn an_exhausted_pool_stops_no_publish() {
     store.close().await.unwrap();
 }
 
-/// Connections that nobody uses are closed, and those that are closed with the store.
 #[tokio::test]
-async fn connections_for_publishing_end() {
+async fn publishing_connections_close_when_idle_or_when_the_store_closes() {
     let schema = Schema::new();
     let store = schema.builder().wake_up(WakeUpMode::Poll).build().unwrap();
     store.setup().await.unwrap();
@@ -206,7 +205,7 @@ async fn connections_for_publishing_end() {
     }
 }
 
-/// Connections that published last, when they are as many as `wanted`, or after a while.
+/// Counts the connections whose last statement was a publish. Waits up to two seconds for the count to reach `wanted`.
 async fn connections(watch: &mut PgConnection, schema: &str, wanted: i64) -> i64 {
     let text = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE $1";
     let like = format!("%INSERT INTO \"{schema}\".\"relaybus_events\"%");
@@ -220,16 +219,16 @@ async fn connections(watch: &mut PgConnection, schema: &str, wanted: i64) -> i64
         if count == wanted {
             break;
         }
-        // sleep: a process of the server ends by itself.
+        // sleep: a backend exits some time after its connection closes.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     count
 }
 
-/// Whatever way a large event comes, its deliveries tell what it takes in memory: claims count it
-/// without reading it.
+/// However a large event is published, its deliveries record its size, so that a claim can limit memory use without
+/// reading the event.
 #[tokio::test]
-async fn deliveries_of_large_events_tell_their_size() {
+async fn deliveries_of_large_events_record_their_size() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -264,7 +263,7 @@ async fn deliveries_of_large_events_tell_their_size() {
         batch.events[0].envelope.payload =
             RawPayload::stored(format!("\"{}\"", "x".repeat(20_000)));
         store.append_alone(&batch).await.unwrap();
-        // A handler that comes later.
+        // Publish the event again for an additional handler.
         batch.events[0].handlers = [handler("h"), handler("later")].into();
         batch.events[0].fresh_id = false;
         store.append_alone(&batch).await.unwrap();

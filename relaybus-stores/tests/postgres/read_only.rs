@@ -1,5 +1,5 @@
-//! A server that can write nothing for a while, and connections that were opened meanwhile or lead
-//! to it still: soon after it is over they are no more, and nobody was charged.
+//! A server that is read-only for a while. Soon afterwards, the store has replaced every read-only connection, and no
+//! delivery has lost an attempt.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,7 +16,7 @@ use sqlx::postgres::{PgConnection, PgPool, PgPoolOptions, Postgres};
 
 use crate::outage::{Life, Server};
 
-/// After this all is well again.
+/// The time within which the store must recover.
 const SOON: Duration = Duration::from_secs(5);
 
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
@@ -25,7 +25,7 @@ struct Noted {
     name: String,
 }
 
-/// Nobody handles it.
+/// An event without a handler.
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
 #[event("readonly.unheard.v1")]
 struct Unheard {}
@@ -36,7 +36,7 @@ fn noted(name: impl Into<String>) -> Noted {
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// The highest attempt.
+    /// The highest attempt number that a handler has seen.
     attempt: AtomicU32,
 }
 
@@ -74,10 +74,10 @@ async fn write(bus: &RelayBus<PostgresStore>, name: String) -> Result<(), BoxErr
     .await
 }
 
-/// Every connection of a pool is opened while new ones can write nothing. The dispatcher's is
-/// older, so it goes on claiming. The last pool never has an idle connection, like a busy one.
+/// All connections of the pool are opened while the database is read-only by default. The dispatcher's connection is
+/// older, so it continues to claim. The last pool never has an idle connection, like a busy one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_of_a_read_only_time_do_not_outlive_it() {
+async fn read_only_connections_are_replaced_once_the_database_is_writable() {
     for (is_own, keeps_idle) in [(true, true), (false, true), (false, false)] {
         let server = Server::start().await;
         let theirs = || {
@@ -130,7 +130,7 @@ async fn connections_of_a_read_only_time_do_not_outlive_it() {
         while over.elapsed() < SOON {
             number += 1;
             let _ = write(&bus, format!("at-once-{number}")).await;
-            // sleep: an application's pace.
+            // sleep: limits the rate of publishing.
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let answers = join_all((0..16).map(|n| write(&bus, format!("after-{n}")))).await;
@@ -148,7 +148,7 @@ async fn connections_of_a_read_only_time_do_not_outlive_it() {
     }
 }
 
-/// Opens all connections of a pool, which can write nothing.
+/// Fills the pool with read-only connections.
 async fn fill(pool: &PgPool) {
     let mut held: Vec<PoolConnection<Postgres>> = Vec::new();
     while held.len() < 4 {
@@ -160,13 +160,14 @@ async fn fill(pool: &PgPool) {
         if answer == "on" {
             held.push(connection);
         } else {
-            // The bus opened it before the server became read-only.
+            // The bus opened this connection before the server became read-only.
             connection.close().await.unwrap();
         }
     }
 }
 
-/// Waits until every delivery has ended and at least `effects` are there; none may be dead.
+/// Waits until every delivery is completed and the handlers have written at least `effects` rows. Panics on a dead
+/// letter.
 async fn settled(server: &Server, effects: i64) {
     let mut connection = server.connect().await;
     let began = Instant::now();
@@ -187,13 +188,12 @@ async fn settled(server: &Server, effects: i64) {
             began.elapsed() < Duration::from_secs(40),
             "{left} deliveries are left, {there} effects"
         );
-        // sleep: the dispatcher is not this test's.
+        // sleep: polls the database while the deliveries are handled in the background.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// A replica takes over, and the old primary goes on as a server that may only be read, with every
-/// connection to it open.
+/// A replica is promoted. The old primary keeps running read-only, and all connections to it stay open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_replica_is_found_by_all_connections() {
     let old = Server::start().await;
@@ -215,15 +215,15 @@ async fn a_promoted_replica_is_found_by_all_connections() {
         .await;
     let written: String = one(&old, "SELECT pg_current_wal_flush_lsn()::text").await;
     while one::<String>(&new, "SELECT pg_last_wal_replay_lsn()::text").await < written {
-        // sleep: the replica is not this test's.
+        // sleep: polls until the replica has caught up.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     new.cluster.promote().unwrap();
     proxy.redirect(&address(&new));
-    // sleep: the time in which all must be well again.
+    // sleep: the time within which the store must recover.
     tokio::time::sleep(SOON).await;
     let reported = life.reported();
-    // sleep: life after the fail-over.
+    // sleep: the period in which no further failure may be reported.
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(
         life.reported() - reported,

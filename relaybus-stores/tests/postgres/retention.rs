@@ -1,4 +1,4 @@
-//! What a purge goes by: completions that are recorded, and those that need not be.
+//! How a purge determines an event's age, with and without a recorded completion time.
 
 use relaybus::store::EventStore;
 use relaybus::store::{PurgeRequest, Settled};
@@ -7,11 +7,10 @@ use sqlx::AssertSqlSafe;
 use crate::admin_kit::{Desk, commit};
 use crate::kit::{Schema, Worker, at, connect, named};
 
-/// What a writer leaves unrecorded, because it is soon after its event, never makes an
-/// event look completed before it was: a purge assumes a later time, and the difference is more
-/// than a slow statement and wrong clocks take.
+/// The store records no time for a completion soon after the publish. A purge then assumes a later completion time,
+/// with a margin for slow statements and clock skew.
 #[tokio::test]
-async fn an_unrecorded_completion_is_not_forgotten_early() {
+async fn an_event_without_a_recorded_completion_is_not_purged_early() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -39,8 +38,7 @@ async fn an_unrecorded_completion_is_not_forgotten_early() {
         request.completed_before = Some(at(before));
         store.purge(&request).await.unwrap().events
     };
-    // Ten minutes after the one that nobody recorded, it is still there; the one that was
-    // recorded counts exactly.
+    // The event without a record is kept ten minutes longer. The other one is purged by its exact completion time.
     assert_eq!(purge(3_000).await, 0);
     assert_eq!(purge(3_599).await, 1, "the one whose completion is known");
     assert_eq!(purge(3_601).await, 1);

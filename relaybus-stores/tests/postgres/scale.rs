@@ -1,7 +1,6 @@
-//! A claim costs the same whatever lies in the tables: pages that are read, as the server counts
-//! them, beside 1,000,000 deliveries that nobody can pick now, behind a deep backlog, and while an
-//! old transaction keeps the dead rows. What is read of dead rows then is what was completed in the
-//! last half minute; sweeps, once a second, read all of them.
+//! The cost of a claim, in pages read, does not depend on the tables' contents. The tests cover many deliveries that
+//! cannot be claimed now, a deep backlog, and an old transaction that keeps dead rows. In the last case, a claim reads
+//! only the dead rows of the last half minute, while the sweep reads all of them once per second.
 
 use relaybus::store::{AppendBatch, Completed};
 use relaybus::{clock::Timestamp, store::EventStore};
@@ -14,10 +13,10 @@ use crate::kit::{Schema, Worker, at, completions, connect, fresh};
 /// Deliveries that are claimed and completed, ten at a time.
 const WORK: usize = 400;
 const LIMIT: usize = 10;
-/// What a claim may cost beside the crowd, as a multiple of what it costs without.
+/// The highest allowed cost of a claim with a backlog, as a multiple of its cost without one.
 const MOST: f64 = 1.5;
 
-/// The number of deliveries that are in the way, which `RELAYBUS_CROWD` sets.
+/// The size of the backlog, which `RELAYBUS_CROWD` sets.
 fn crowd_size() -> u64 {
     std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap())
 }
@@ -54,11 +53,11 @@ async fn pages(connection: &mut PgConnection, schema: &str) -> i64 {
     }
 }
 
-/// A handler of the crowd, in the way of `h`.
+/// A backlog that could slow the claims of the handler `h`.
 #[derive(Clone, Copy)]
 enum Crowd {
     None,
-    /// Of this handler, due at this second; all of one key or of none.
+    /// The backlog's handler, its due time in seconds, and the key that all its deliveries share, if any.
     Of(&'static str, i64, Option<&'static str>),
 }
 
@@ -73,7 +72,7 @@ impl Place {
         let mut watch = connect().await;
         let store = schema.builder().build().unwrap();
         store.setup().await.unwrap();
-        // The server's own cleaning reads pages too.
+        // Disable autovacuum, because its page reads would be counted.
         run(
             &mut watch,
             format!(
@@ -95,7 +94,7 @@ impl Place {
             );
             run(&mut watch, copy).await;
             if key.is_some() {
-                // Its head waits: the others are due and cannot be picked.
+                // Postpone the key's first delivery, so that the others are due but blocked.
                 run(
                     &mut watch,
                     format!(
@@ -118,7 +117,7 @@ impl Place {
         Self { schema, watch }
     }
 
-    /// Pages a delivery, of a worker that has handler `h` and `others` without a free slot.
+    /// Returns the pages read per delivery by a worker for the handler `h`. Its handlers in `others` have no free slot.
     async fn cost(&mut self, others: &[&str], now: Timestamp) -> f64 {
         let store = self.schema.builder().build().unwrap();
         let handlers: Vec<&str> = ["h"].into_iter().chain(others.iter().copied()).collect();
@@ -130,7 +129,7 @@ impl Place {
         {
             slots.limit = 0;
         }
-        // A new session looks from the beginning, and comes to where it goes on from.
+        // Warm up, because a new session first scans from the start of the index.
         let done = self.work(&mut worker, Vec::new(), WORK / 4, now).await;
         let before = self.told(&mut worker, now).await;
         let done = self.work(&mut worker, done, WORK, now).await;
@@ -141,10 +140,9 @@ impl Place {
         (after - before) as f64 / WORK as f64
     }
 
-    /// Pages so far, those of the worker's connection too: it tells at the end of a statement a
-    /// second after it told last.
+    /// Returns the pages read so far, including those of the worker's connection.
     async fn told(&mut self, worker: &mut Worker, now: Timestamp) -> i64 {
-        // sleep: as above.
+        // sleep: a connection reports its reads after a statement only if its last report is a second old.
         tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
         worker.turn(&[], 0, 1, now).await.unwrap();
         pages(&mut self.watch, &self.schema.name).await
@@ -169,7 +167,7 @@ impl Place {
     }
 }
 
-/// Deliveries to work on: half with keys, or none.
+/// Publishes the events that a measurement handles. With `keys`, half of them have a key.
 async fn publish(schema: &Schema, from: u64, keys: bool, now: Timestamp) {
     let count = WORK as u64 * 2;
     let key = |n: u64| (keys && n.is_multiple_of(2)).then(|| format!("key-{}", n % 200));
@@ -197,12 +195,12 @@ async fn compare(what: &str, crowd: Crowd, others: &[&str]) {
 }
 
 #[tokio::test]
-async fn beside_a_million_of_a_handler_that_nobody_has() {
+async fn the_backlog_of_an_unknown_handler_does_not_slow_claims() {
     compare("unknown handler", Crowd::Of("unknown", 0, None), &[]).await;
 }
 
 #[tokio::test]
-async fn beside_a_million_of_a_handler_at_its_limit() {
+async fn the_backlog_of_a_handler_at_its_limit_does_not_slow_claims() {
     compare(
         "handler at its limit",
         Crowd::Of("full", 0, None),
@@ -212,7 +210,7 @@ async fn beside_a_million_of_a_handler_at_its_limit() {
 }
 
 #[tokio::test]
-async fn beside_a_million_followers_of_a_blocked_key() {
+async fn the_backlog_of_a_blocked_key_does_not_slow_claims() {
     compare(
         "followers of a blocked key",
         Crowd::Of("h", 0, Some("blocked")),
@@ -222,19 +220,19 @@ async fn beside_a_million_followers_of_a_blocked_key() {
 }
 
 #[tokio::test]
-async fn before_a_million_due_next_week() {
+async fn a_backlog_that_is_due_next_week_does_not_slow_claims() {
     compare("due next week", Crowd::Of("h", 700_000, None), &[]).await;
 }
 
 #[tokio::test]
-async fn at_the_head_of_a_million_that_are_due() {
+async fn a_deep_backlog_of_due_deliveries_does_not_slow_claims() {
     compare("deep backlog", Crowd::Of("h", 5, None), &[]).await;
 }
 
-/// An old snapshot keeps every dead row and its index entries. The cursor passes them; a key's
-/// first delivery is found behind those of its own, which is why these have none.
+/// An old snapshot keeps every dead row and its index entries, which the scan cursor skips. These events have no keys,
+/// because finding a key's first delivery does read that key's dead rows.
 #[tokio::test]
-async fn while_an_old_transaction_is_open() {
+async fn an_old_open_transaction_does_not_slow_claims() {
     let mut place = Place::new(Crowd::None, false).await;
     let mut old = connect().await;
     let mut snapshot = old
@@ -247,7 +245,7 @@ async fn while_an_old_transaction_is_open() {
         .unwrap();
     let mut costs = Vec::new();
     for round in 0..4 {
-        // What was completed half a minute ago is behind every cursor.
+        // Every cursor has passed the deliveries that were completed half a minute ago.
         let start = 60 * round;
         costs.push(place.cost(&[], at(start + 10)).await);
         publish(
@@ -265,9 +263,10 @@ async fn while_an_old_transaction_is_open() {
     );
 }
 
-/// Nor can the versions of a session's row go, one a turn: the next turn does not pass them.
+/// Each dispatch cycle leaves a version of the session's row, which an old snapshot keeps. Later cycles must not read
+/// those versions.
 #[tokio::test]
-async fn a_sessions_row_while_an_old_transaction_is_open() {
+async fn old_versions_of_the_session_row_do_not_slow_dispatch_cycles() {
     let mut place = Place::new(Crowd::None, false).await;
     let mut old = connect().await;
     let mut snapshot = old
@@ -311,7 +310,7 @@ async fn a_sessions_row_while_an_old_transaction_is_open() {
     store.close().await.unwrap();
 }
 
-/// Pages that a sweep of one worker reads while another has a key with so many followers.
+/// Returns the pages that one worker's sweep reads while another worker runs a key with this many waiting deliveries.
 async fn swept_beside(followers: u64) -> i64 {
     let schema = Schema::new();
     let setup: PostgresStore = schema.builder().build().unwrap();
@@ -336,7 +335,7 @@ async fn swept_beside(followers: u64) -> i64 {
         theirs.sweep(&[], 1, at(second)).await.unwrap();
         mine.sweep(&[], 1, at(second)).await.unwrap();
     }
-    // Of the lanes that were handed over: the upper half.
+    // The key must be in the upper half of the lanes, which the other worker has taken.
     assert!(relaybus::store::lane_of("k") >= 128);
     let head: AppendBatch = fresh(1, 1, |_| Some("k".to_owned()), &["h"], at(5));
     append(&place.schema, &head).await;
@@ -371,7 +370,7 @@ async fn swept_beside(followers: u64) -> i64 {
 }
 
 #[tokio::test]
-async fn a_sweep_beside_followers_in_the_lane_of_another_worker() {
+async fn the_backlog_of_a_key_in_another_workers_lane_does_not_slow_a_sweep() {
     let (alone, beside) = (swept_beside(0).await, swept_beside(crowd_size() / 5).await);
     println!("followers in another's lane: {beside} pages a sweep, {alone} without");
     assert!(

@@ -1,4 +1,5 @@
-//! Tables: created by many at once, by hand, beside others, and used by a role with few rights.
+//! Creating and upgrading the tables: concurrently, from a script, next to other tables, and for a role with few
+//! privileges.
 
 use relaybus::store::EventStore;
 use relaybus::store::{AppendBatch, DeliveryQuery, HandleOf, Settled, TransactionOptions};
@@ -52,7 +53,7 @@ async fn fifty_setups_at_once_all_succeed() {
 }
 
 #[tokio::test]
-async fn tables_of_another_layout_are_refused_and_left_alone() {
+async fn tables_of_another_layout_are_rejected_and_left_alone() {
     let schema = Schema::new();
     let mut connection = connect().await;
     run(
@@ -91,7 +92,7 @@ async fn tables_of_another_layout_are_refused_and_left_alone() {
 }
 
 #[tokio::test]
-async fn a_wrong_address_says_what_is_wrong_with_it() {
+async fn the_error_for_a_wrong_address_names_the_cause() {
     let absent = PostgresStore::builder("postgres://app:secret@127.0.0.1:1/none")
         .build()
         .unwrap();
@@ -130,9 +131,9 @@ async fn a_wrong_address_says_what_is_wrong_with_it() {
     );
 }
 
-/// A setting of the role and a standby server look alike from here: the words name both.
+/// The store cannot distinguish a read-only role from a standby server, so the error names both causes.
 #[tokio::test]
-async fn a_connection_that_may_not_write_says_why() {
+async fn the_error_on_a_read_only_connection_names_the_possible_causes() {
     let schema = Schema::new();
     schema.builder().build().unwrap().setup().await.unwrap();
     let options = options().options([("default_transaction_read_only", "on")]);
@@ -168,10 +169,9 @@ async fn a_store_that_is_not_set_up_says_so() {
     store.close().await.unwrap();
 }
 
-/// The DDL as text, run by somebody else; a role that may only read and write; a search path
-/// that finds nothing.
+/// Another role runs the DDL script. The store's role may only read and write rows, and has an empty search path.
 #[tokio::test]
-async fn a_run_role_needs_only_dml_rights() {
+async fn the_runtime_role_needs_only_dml_privileges() {
     let schema = Schema::new();
     let mut connection = connect().await;
     let ddl = schema
@@ -226,7 +226,7 @@ async fn a_prefix_may_repeat_the_start_of_a_table_name() {
 }
 
 #[tokio::test]
-async fn stores_share_a_schema_by_their_prefixes() {
+async fn stores_with_different_prefixes_can_share_a_schema() {
     let schema = Schema::new();
     let long = "p".repeat(41);
     let stores = ["relaybus_", "a", &long]
@@ -245,7 +245,7 @@ async fn stores_share_a_schema_by_their_prefixes() {
 /// The schema revision of this code.
 const REVISION: i64 = 5;
 
-/// Two versions after this one, as later releases will have them.
+/// Two invented schema revisions that stand for later releases.
 const STEPS: [&str; 2] = [
     "ALTER TABLE {events} ADD COLUMN IF NOT EXISTS region text; UPDATE {events} SET region = 'somewhere' WHERE region IS NULL",
     "CREATE INDEX IF NOT EXISTS later ON {events} (region)",
@@ -263,9 +263,9 @@ async fn revision(connection: &mut PgConnection, schema: &Schema) -> i64 {
         .get(0)
 }
 
-/// Tables of this version, with events in them, under fifty processes of a later one.
+/// Fifty setups of a later release run concurrently on current tables that contain events.
 #[tokio::test]
-async fn older_tables_are_upgraded_in_place_by_many_at_once() {
+async fn concurrent_setups_upgrade_older_tables_in_place() {
     let schema = Schema::new();
     let old = schema.builder().build().unwrap();
     old.setup().await.unwrap();
@@ -330,9 +330,9 @@ async fn older_tables_are_upgraded_in_place_by_many_at_once() {
     old.close().await.unwrap();
 }
 
-/// The text for other tools makes new tables and upgrades older ones, and may run again.
+/// The script for migration tools creates new tables, upgrades older ones, and is idempotent.
 #[tokio::test]
-async fn the_text_of_the_tables_upgrades_too() {
+async fn the_schema_script_also_upgrades_tables() {
     let schema = Schema::new();
     let mut connection = connect().await;
     let first = schema
@@ -375,7 +375,7 @@ async fn a_failed_upgrade_records_only_complete_revisions() {
     old.close().await.unwrap();
 }
 
-/// Tables that change under a living worker: its statements are prepared anew.
+/// When the tables change under a running worker, it prepares its statements again.
 #[tokio::test]
 async fn a_worker_continues_after_alter_table() {
     let schema = Schema::new();
@@ -407,7 +407,7 @@ async fn a_worker_continues_after_alter_table() {
         );
         run(&mut connection, change.replace("{}", &schema.name)).await;
         let mut got = Vec::new();
-        // A turn may fail: the next finds the tables as they are.
+        // One dispatch cycle may fail, but the next one uses the changed tables.
         for _ in 0..6 {
             if let Ok(turn) = worker.sweep(&[], 10, at(0)).await {
                 got.extend(turn.runs.into_iter().flat_map(|run| run.deliveries));
@@ -428,8 +428,8 @@ async fn a_worker_continues_after_alter_table() {
     store.close().await.unwrap();
 }
 
-/// Emptied tables know none of the handlers that a process remembers: its session ends, and the
-/// next one registers them.
+/// Emptied tables lack the handlers that a worker has cached. Its session ends, and its next session registers them
+/// again.
 #[tokio::test]
 async fn emptied_tables_end_sessions() {
     let schema = Schema::new();
@@ -468,7 +468,7 @@ async fn emptied_tables_end_sessions() {
 
 /// Whatever a role or a database sets for its connections, the store's statements mean the same.
 #[tokio::test]
-async fn settings_of_others_do_no_harm() {
+async fn unusual_connection_settings_do_not_affect_the_store() {
     for setting in [
         ("standard_conforming_strings", "off"),
         ("bytea_output", "escape"),
@@ -512,10 +512,10 @@ async fn settings_of_others_do_no_harm() {
     }
 }
 
-/// A handler's error or an event may hold any character, and one text that the server refuses would
-/// come again and again.
+/// An event or a handler's error may contain any character, and a write that the server rejects would be retried
+/// forever.
 #[tokio::test]
-async fn a_database_that_cannot_hold_every_text_is_refused() {
+async fn a_database_whose_encoding_is_not_utf_8_is_rejected() {
     let schema = Schema::new();
     let mut admin = connect().await;
     let name = format!("{}_latin1", schema.name);

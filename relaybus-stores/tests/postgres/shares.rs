@@ -1,5 +1,5 @@
-//! One pool for handlers, waiting publishes and the application: nobody takes the last connection,
-//! and nobody waits for itself.
+//! Handlers, blocked publishes and the application share one connection pool. The bus never takes the last connection,
+//! and never deadlocks with its caller.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,15 +13,15 @@ use tokio::sync::Semaphore;
 
 use crate::kit::{Schema, options};
 
-/// What the application waits for a connection at most: less than the budget of a transaction, and
-/// enough on a busy machine.
+/// The longest that the application may wait for a connection: less than the transaction timeout, but enough on a busy
+/// machine.
 const SOON: Duration = Duration::from_secs(4);
 
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
 #[event("shares.slow.v1")]
 struct Slow {}
 
-/// Nobody handles it.
+/// An event without a handler.
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
 #[event("shares.kept.v1", key = key)]
 struct Kept {
@@ -48,7 +48,7 @@ async fn slow(_: &Slow, tx: &mut PgConnection, gate: State<Gate>) -> Result<(), 
     Ok(())
 }
 
-/// The bus on a pool of ten, whose connections are not waited for much longer.
+/// Starts a bus on a pool of ten connections, with `SOON` as the acquire timeout.
 async fn bus(schema: &Schema, gate: &Arc<Gate>) -> RelayBus<PostgresStore> {
     let pool = PgPoolOptions::new()
         .max_connections(10)
@@ -74,7 +74,7 @@ fn gate() -> Arc<Gate> {
     })
 }
 
-/// Transactions of the application, one after another: how long the longest took.
+/// Runs 20 application transactions one after another, and returns the longest duration.
 async fn transactions(bus: &RelayBus<PostgresStore>) -> Result<Duration, BoxError> {
     let mut longest = Duration::ZERO;
     for n in 0..20 {
@@ -86,7 +86,7 @@ async fn transactions(bus: &RelayBus<PostgresStore>) -> Result<Duration, BoxErro
     Ok(longest)
 }
 
-/// As many slow transactional handlers as the dispatcher runs, and the pool has connections.
+/// There are enough slow transactional handlers to occupy every connection of the pool.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_handlers_leave_connections_to_the_application() {
     let (schema, gate) = (Schema::new(), gate());
@@ -95,7 +95,7 @@ async fn slow_handlers_leave_connections_to_the_application() {
     while gate.began.load(Ordering::SeqCst) < 7 {
         tokio::task::yield_now().await;
     }
-    // sleep: the others would have their connections by now.
+    // sleep: long enough for more handlers to start if they could get a connection.
     tokio::time::sleep(Duration::from_millis(300)).await;
     transactions(&bus).await.unwrap();
     assert_eq!(gate.began.load(Ordering::SeqCst), 7, "of ten connections");
@@ -119,8 +119,7 @@ async fn publishes_that_wait_leave_connections_to_the_application() {
         .map(|n| {
             let bus = bus.clone();
             tokio::spawn(async move {
-                // relaybus-lint: allow(publish_detached): they are others, which wait for
-                // the transaction
+                // relaybus-lint: allow(publish_detached): these separate tasks are meant to wait for the transaction
                 let publish = bus.publish_detached(kept("held"));
                 if n % 2 == 0 {
                     publish.await
@@ -130,7 +129,7 @@ async fn publishes_that_wait_leave_connections_to_the_application() {
             })
         })
         .collect();
-    // sleep: until they wait.
+    // sleep: lets the publishes start waiting for the key.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let longest = transactions(&bus).await.unwrap();
     assert!(
@@ -151,9 +150,9 @@ async fn publishes_that_wait_leave_connections_to_the_application() {
     bus.stop().await.unwrap();
 }
 
-/// It would wait for its own caller, until that one's time is up.
+/// Otherwise the publish would block until its caller's transaction timed out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_publish_that_would_wait_for_its_own_transaction_is_refused() {
+async fn a_publish_that_would_wait_for_its_own_transaction_is_rejected() {
     let (schema, gate) = (Schema::new(), gate());
     let bus = bus(&schema, &gate).await;
     let (one, began) = (&bus, Instant::now());
@@ -161,23 +160,23 @@ async fn a_publish_that_would_wait_for_its_own_transaction_is_refused() {
         .transaction(async |tx| {
             one.publish(&mut *tx, kept("mine")).await?;
             one.publish(&mut *tx, Slow {}).id("my-id").await?;
-            // What it does not hold is anybody's.
-            // relaybus-lint: allow(publish_detached): which are refused is tested
+            // Keys and ids that the transaction has not locked can be published.
+            // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
             one.publish_detached(kept("free")).await?;
-            // relaybus-lint: allow(publish_detached): which are refused is tested
+            // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
             one.publish_detached(Slow {}).await?;
-            // Each on the heap: together they are too large for the stack of a test.
+            // The futures are boxed, because together they are too large for a test's stack.
             let refused = [
-                // relaybus-lint: allow(publish_detached): which are refused is tested
+                // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
                 Box::pin(async { one.publish_detached(kept("mine")).await.unwrap_err() }).await,
                 Box::pin(async {
-                    // relaybus-lint: allow(publish_detached): which are refused is tested
+                    // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
                     one.publish_all_detached(vec![kept("free"), kept("mine")])
                         .await
                         .unwrap_err()
                 })
                 .await,
-                // relaybus-lint: allow(publish_detached): which are refused is tested
+                // relaybus-lint: allow(publish_detached): the test checks which calls are rejected
                 Box::pin(async { one.publish_detached(Slow {}).id("my-id").await.unwrap_err() })
                     .await,
                 Box::pin(async {
@@ -191,7 +190,7 @@ async fn a_publish_that_would_wait_for_its_own_transaction_is_refused() {
                 assert_eq!(error.code(), "RELAYBUS_TRANSACTION_REQUIRED");
                 assert!(error.to_string().contains("bus.publish(tx, ..)"), "{error}");
             }
-            // Its connection is the transaction too, for functions that take one.
+            // Publishing through the transaction's connection counts as the same transaction.
             one.publish(tx.connection(), kept("mine")).await?;
             one.publish(tx, kept("mine")).await?;
             Ok(())

@@ -1,4 +1,4 @@
-//! Sessions of one process: the first leaves lanes to those that follow, but not for ever.
+//! Several sessions of one process: the first leaves lanes free for the later ones, but only for a limited time.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn one_of(sessions: usize, store: &PostgresStore, owner: &str) -> Postgres
     store.open_session(&request).await.unwrap()
 }
 
-/// How much a sweep claims.
+/// Runs a sweep, and returns the number of runs that it claimed.
 async fn sweep(store: &PostgresStore, session: &mut PostgresSession) -> usize {
     let slots = [HandlerSlots::new(handler("h"), EVENTS)];
     let mut request = TurnRequest::new(at(2)).claiming(ClaimRequest::new(&slots, EVENTS, 1));
@@ -42,7 +42,7 @@ async fn lane_changes(schema: &Schema) -> i64 {
 }
 
 #[tokio::test]
-async fn both_have_their_share_with_their_first_claim() {
+async fn two_sessions_each_own_their_share_of_lanes_at_their_first_claim() {
     let schema = Schema::new();
     let store = filled(&schema).await;
     let mut first = one_of(2, &store, "first").await;
@@ -54,7 +54,7 @@ async fn both_have_their_share_with_their_first_claim() {
 }
 
 #[tokio::test]
-async fn the_share_of_one_that_never_comes_waits_for_one_sweep() {
+async fn lanes_left_for_a_session_that_never_opens_are_taken_after_one_sweep() {
     let schema = Schema::new();
     let store = filled(&schema).await;
     let mut only = one_of(2, &store, "only").await;

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::kit::{Schema, Worker, at, completions, fresh};
 
-/// More than a claim takes, and than a session holds.
+/// More deliveries than one claim takes, and more than a session can hold.
 const BACKLOG: u64 = 5_000;
 const LIMIT: usize = 100;
 
@@ -44,8 +44,8 @@ async fn publish(
         .unwrap();
 }
 
-/// A turn whose claim comes in, and completes at once what it claimed; where `apart`, by turns
-/// that claim nothing.
+/// Completes `done` and claims again, in separate dispatch cycles if `apart` is set. Returns the claimed keys, and
+/// whether more may be due.
 async fn round(
     worker: &mut Worker,
     done: &mut Vec<Completed>,
@@ -110,8 +110,8 @@ async fn the_store_requests_more_cycles_until_every_handler_was_scanned() {
     let mut done = Vec::new();
     worker.sweep(&[], 1, at(0)).await.unwrap();
     while round(&mut worker, &mut done, false, at(0)).await.1 {}
-    // No sweep is due any more. What is published now is handed out before the store says that
-    // there is no more.
+    // No further sweep is due. Events published from now on must be claimed before the store reports that nothing is
+    // left.
     for number in 0..150_usize {
         let (first, other) = (number * 7 % names.len(), number * 3 % names.len());
         let backlogs = [
@@ -163,7 +163,7 @@ async fn a_key_continues_after_its_run_ended_in_a_cycle_without_a_claim() {
     worker.sweep(&[], 0, at(0)).await.unwrap();
     let mut done = Vec::new();
     for seconds in [0, 10, 20] {
-        // The sweep of this second finds the key in hand.
+        // This second's sweep finds the key in flight.
         while worker
             .sweep(&[], LIMIT, at(seconds))
             .await
@@ -208,7 +208,8 @@ async fn a_key_continues_beside_a_backlog_after_its_run_ended_in_a_sweep() {
 #[event("passed.counted.v1")]
 struct Counted;
 
-/// More slots than a session holds deliveries: what ends makes room for the next, without a poll.
+/// The worker has more slots than a session can hold deliveries. Each completion must make room for a new claim without
+/// a poll.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_session_does_not_wait_for_the_next_poll() {
     let schema = Schema::new();

@@ -94,7 +94,7 @@ async fn a_trigger_publishes_with_its_transaction() {
 }
 
 #[tokio::test]
-async fn it_shares_key_locks_and_order_with_rust_publishers() {
+async fn the_sql_function_shares_key_locks_and_order_with_rust_publishers() {
     let rig = Rig::new().await;
     let open = rig
         .desk
@@ -129,7 +129,7 @@ async fn it_shares_key_locks_and_order_with_rust_publishers() {
 }
 
 #[tokio::test]
-async fn it_deduplicates_by_source_and_id_as_rust_publishers_do() {
+async fn the_sql_function_deduplicates_by_source_and_id_as_rust_publishers_do() {
     let (rig, mut connection) = (Rig::new().await, connect().await);
     let (uuid, long) = ("0193a3c4-1b2d-7c3e-8f40-123456789abc", "x".repeat(1_008));
     for id in ["1", "fifteen-letters", uuid, &long] {
@@ -155,7 +155,7 @@ async fn it_deduplicates_by_source_and_id_as_rust_publishers_do() {
 }
 
 #[tokio::test]
-async fn bad_arguments_are_named() {
+async fn the_error_names_each_invalid_argument() {
     let (rig, mut connection) = (Rig::new().await, connect().await);
     rig.call(&mut connection, "'note.v1', '1', id => 'taken'")
         .await
@@ -182,7 +182,7 @@ async fn bad_arguments_are_named() {
 }
 
 #[tokio::test]
-async fn a_registration_sees_its_transaction_and_fails_an_older_snapshot() {
+async fn subscribing_sees_an_open_sql_publish_and_fails_publishes_from_an_older_snapshot() {
     let rig = Rig::new().await;
     let subscriptions = rig.desk.store.subscription_store().unwrap();
     let mut old = rig

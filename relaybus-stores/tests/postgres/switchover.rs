@@ -68,7 +68,7 @@ async fn set_read_only(server: &Server, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_chain_obeys_a_write_freeze_within_half_a_second() {
+async fn chained_transactions_obey_a_write_freeze_within_half_a_second() {
     let server = Server::start().await;
     let (bus, calls) = with_backlog(&server).await;
     bus.start().await.unwrap();

@@ -192,7 +192,7 @@ async fn the_timers_of_other_keys_fire_in_the_first_pass_beside_a_busy_key() {
 }
 
 #[tokio::test]
-async fn detached_sets_that_wait_leave_connections_to_the_application() {
+async fn blocked_detached_timer_writes_leave_connections_to_the_application() {
     let desk = desk().await;
     let bus = bus(desk.store.clone());
     let mut holder = begin(bus.store()).await;
@@ -228,7 +228,7 @@ async fn statements(proxy: &Proxy, mut work: impl AsyncFnMut()) -> u64 {
 }
 
 #[tokio::test]
-async fn a_set_a_cancel_and_an_idle_pass_are_one_statement_each() {
+async fn setting_cancelling_and_idle_polling_of_timers_cost_one_statement_each() {
     let (desk, proxy) = (desk().await, Proxy::start(options()).await);
     let builder: PostgresStoreBuilder = PostgresStore::with_options(proxy.options())
         .schema(&desk.schema.name)
@@ -286,7 +286,7 @@ async fn take_page(store: &PostgresStore, now: Timestamp) -> usize {
 
 /// The timers' order on disk is unrelated to their due times, as after many replacements.
 #[tokio::test]
-async fn a_pass_reads_few_pages_beside_100_000_timers_whatever_the_statistics_say() {
+async fn a_timer_poll_reads_few_pages_among_100_000_timers_whatever_the_statistics_say() {
     const FILL: &str = "INSERT INTO @timers SELECT 't' || g, timestamptz '2100-01-01Z' + g * 7919 % 100000 * interval '1 s', now(), repeat('x', 100), false
         FROM generate_series(1, 100000) g";
     let (mut desk, mut total) = (desk().await, 0);
@@ -363,7 +363,7 @@ async fn a_rejected_write_leaves_the_transaction_usable_and_a_dropped_one_does_n
 }
 
 #[tokio::test]
-async fn the_servers_clock_replaces_the_clock_of_the_setter() {
+async fn a_timer_uses_the_servers_clock_and_not_the_callers() {
     const MINUTES: &str =
         "SELECT round(extract(epoch FROM due_at - now()) / 60)::bigint FROM @timers";
     let desk = desk().await;

@@ -1,4 +1,4 @@
-//! The main job for tests: a transactional handler adds each event to a total, in each of its three forms.
+//! A shared workload: a transactional handler, in each of its three forms, adds each event to a total.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! Transactions of the store: what ends them, what they leave behind, and their budget.
+//! The store's transactions: cancellation, failures, cleanup and timeouts.
 
 use std::time::Duration;
 
@@ -30,8 +30,8 @@ async fn count(schema: &Schema) -> i64 {
         .get(0)
 }
 
-/// The client forgets a transaction whose `BEGIN` was under way when its future was dropped.
-/// The store does not.
+/// sqlx loses track of a transaction if its future is dropped during `BEGIN`. The store must still end that
+/// transaction.
 #[tokio::test]
 async fn a_dropped_begin_leaves_no_open_transaction() {
     let schema = Schema::new();
@@ -42,7 +42,8 @@ async fn a_dropped_begin_leaves_no_open_transaction() {
         let limit = Duration::from_micros(round % 40 * 25);
         drop(tokio::time::timeout(limit, store.begin(&options)).await);
         if round % 10 == 0 {
-            // On the only connection: inside a forgotten transaction this would never be seen.
+            // The pool has one connection. If a transaction were left open on it, this event would never become
+            // visible.
             store
                 .append_alone(&named(&[&format!("e{round}")], None, at(0)))
                 .await
@@ -63,7 +64,7 @@ async fn a_dropped_begin_leaves_no_open_transaction() {
         }
         tries += 1;
         assert!(tries < 100, "a transaction stays open");
-        // sleep: the server shows the state of other connections, and tells nobody when it changes.
+        // sleep: `pg_stat_activity` can only be polled.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     store.close().await.unwrap();
@@ -92,7 +93,7 @@ async fn a_commit_after_an_unseen_error_is_a_rollback() {
 }
 
 #[tokio::test]
-async fn a_serialization_failure_is_told_apart() {
+async fn a_serialization_failure_at_commit_has_its_own_error_variant() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -138,10 +139,9 @@ async fn a_serialization_failure_is_told_apart() {
     store.close().await.unwrap();
 }
 
-/// An application's own statements fail with errors of sqlx: it can tell those after which a
-/// transaction may run again.
+/// The application's own statements return sqlx errors, and it needs to know which of them allow a retry.
 #[tokio::test]
-async fn applications_tell_serialization_failures_apart() {
+async fn applications_can_recognize_serialization_failures_in_sqlx_errors() {
     use relaybus_stores::postgres::is_serialization_failure;
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
@@ -186,7 +186,7 @@ async fn applications_tell_serialization_failures_apart() {
 }
 
 #[tokio::test]
-async fn the_budget_ends_a_transaction_and_stays_in_it() {
+async fn the_timeout_ends_a_transaction_and_does_not_leak_into_the_session() {
     let schema = Schema::new();
     let store = one_connection(&schema, "budget").await;
     let mut options = TransactionOptions::default();
@@ -214,13 +214,13 @@ async fn the_budget_ends_a_transaction_and_stays_in_it() {
         "0",
         "the session's own setting is as before"
     );
-    // Idle for longer than its budget, it is ended by the server.
+    // The server also ends a transaction that is idle for longer than its timeout.
     let mut tx = store.begin(&options).await.unwrap();
     store
         .append(tx.handle(), &named(&["late"], None, at(0)))
         .await
         .unwrap();
-    // sleep: the budget is the real time of the server.
+    // sleep: the server measures the timeout in real time.
     tokio::time::sleep(Duration::from_millis(600)).await;
     let ended = tx.commit().await.unwrap_err();
     let (CommitError::RolledBack(error) | CommitError::InDoubt(error)) = ended;
@@ -233,10 +233,10 @@ async fn the_budget_ends_a_transaction_and_stays_in_it() {
     store.close().await.unwrap();
 }
 
-/// Where the server can, it ends a transaction that is busy with many short statements too, and the
-/// store's first one already.
+/// From version 17, the server also ends a transaction that runs many short statements. This must apply even to the
+/// store's first transaction.
 #[tokio::test]
-async fn the_budget_ends_a_busy_transaction() {
+async fn the_timeout_ends_a_busy_transaction() {
     const SINCE: u32 = 170_000;
     let schema = Schema::new();
     if connect()
@@ -265,7 +265,6 @@ async fn the_budget_ends_a_busy_transaction() {
     store.close().await.unwrap();
 }
 
-/// A server that ends every connection is met by a new one; nothing has to be restarted.
 #[tokio::test]
 async fn terminated_connections_are_replaced() {
     let schema = Schema::new();
@@ -300,10 +299,10 @@ async fn setting(connection: &mut sqlx::PgConnection, name: &str) -> String {
         .get(0)
 }
 
-/// A machine that is lost says no goodbye. Its transaction, and what that has locked, must end
-/// before the leases of its workers do, and not with the two hours of a system's default.
+/// A machine that fails does not close its connections. The server must end its transactions and release their locks
+/// before the workers' leases expire, and not after the system's default of two hours.
 #[tokio::test]
-async fn the_server_looks_whether_a_silent_transaction_still_has_a_client() {
+async fn transactions_use_tcp_keepalives_to_detect_a_lost_client() {
     let schema = Schema::new();
     // The store's own connections have the setting for their whole session.
     let own = one_connection(&schema, "silent").await;
@@ -355,10 +354,10 @@ async fn the_server_looks_whether_a_silent_transaction_still_has_a_client() {
     store.close().await.unwrap();
 }
 
-/// Transactions that nobody ends keep deliveries locked. Who asks what became of these must not keep
-/// the few connections of the store's own work meanwhile.
+/// An abandoned transaction keeps its deliveries locked. Calls that inspect them must not occupy the store's few
+/// internal connections meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asks_about_a_locked_delivery_keeps_no_connection_for_long() {
+async fn inspecting_a_locked_delivery_does_not_hold_a_connection_for_long() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();

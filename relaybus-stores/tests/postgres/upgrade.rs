@@ -15,7 +15,7 @@ use crate::kit::{Worker, at, connect, event, options};
 use crate::log::Warnings;
 
 const DROP_INDEXES: &str = "DROP INDEX @deliveries_moved, @deliveries_failing, @deliveries_dead_kinds, @deliveries_dead_order";
-/// As release 0.2.0 leaves the marker.
+/// Removes the revision from `meta`, because release 0.2.0 does not record one.
 const NO_REVISION: &str = "DELETE FROM @meta WHERE name = 'revision'";
 /// A transaction that has read the deliveries, and keeps its snapshot.
 const LONG_READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM @deliveries";

@@ -107,7 +107,7 @@ async fn the_usual_publish_gets_a_generic_plan() {
 }
 
 #[tokio::test]
-async fn the_usual_publish_stores_the_rows_of_the_general_one() {
+async fn the_usual_publish_stores_the_same_rows_as_the_general_statement() {
     let (desk, plans) = (Desk::new().await, Warnings::collect());
     let mut tx = begin_with_plans(&desk.store).await;
     for (number, is_new) in [(1, true), (2, false)] {
@@ -132,7 +132,7 @@ async fn the_usual_publish_stores_the_rows_of_the_general_one() {
 
 /// The holder locks the key with an advisory lock, or with a row if it has many keys.
 #[tokio::test]
-async fn the_usual_publish_draws_its_number_after_the_holder_of_its_key_has_committed() {
+async fn the_usual_publish_gets_its_sequence_number_after_the_holder_of_its_key_has_committed() {
     for keys in [1, 200] {
         let desk = Desk::new().await;
         let (mut holder, mut waiter) = (begin(&desk.store).await, begin(&desk.store).await);

@@ -110,7 +110,7 @@ async fn run(url: &str, sql: &str) -> PgConnection {
 }
 
 #[tokio::test]
-async fn an_old_transaction_is_named_once_it_matters() {
+async fn an_old_transaction_is_reported_once_it_matters() {
     let server: Server = Server::start().await;
     // The oldest snapshot is in another database, where it does no harm.
     let _elsewhere: PgConnection = run(

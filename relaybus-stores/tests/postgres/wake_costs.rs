@@ -90,7 +90,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn every_way_to_publish_wakes_only_the_owner() {
+    async fn every_way_to_publish_wakes_only_the_owner_of_the_lane() {
         let schema = Schema::new();
         let store = || schema.builder().build().unwrap();
         let (publisher, stores) = (store(), vec![store(), store(), store()]);

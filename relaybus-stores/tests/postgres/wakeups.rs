@@ -1,4 +1,4 @@
-//! Wake-ups: told at commit, to every process, and after the listening connection was lost.
+//! Wake-ups: every process is notified at a commit, and again after its listening connection was lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::kit::{Schema, at, connect, named};
 
-/// Longer than any wake-up takes, shorter than a poll would.
+/// The timeout for a wake-up to arrive.
 const SOON: Duration = Duration::from_secs(10);
 
 pub fn signal() -> (Arc<Notify>, WakeUp) {
@@ -30,7 +30,7 @@ pub async fn woken(signal: &Notify) {
         .expect("a wake-up");
 }
 
-/// Waits until no wake-up of what went before is under way.
+/// Waits until the wake-ups of earlier commits have stopped arriving.
 pub async fn settle(signal: &Notify) {
     while tokio::time::timeout(Duration::from_millis(200), signal.notified())
         .await
@@ -55,8 +55,8 @@ async fn an_applications_commit_wakes_other_processes() {
             .append(tx.handle(), &named(&[&format!("e{round}")], None, at(0)))
             .await
             .unwrap();
-        // The trailing notification of the store may come before the commit: it is a hint,
-        // and finds nothing.
+        // The store's repeated notification may arrive before the commit. That is harmless, because a wake-up is only a
+        // hint.
         settle(&signal).await;
         tx.commit().await.unwrap();
         woken(&signal).await;
@@ -67,7 +67,7 @@ async fn an_applications_commit_wakes_other_processes() {
     worker.close().await.unwrap();
 }
 
-/// Whoever only writes wakes nobody.
+/// A transaction that writes without publishing wakes no worker.
 #[tokio::test]
 async fn a_transaction_of_the_application_wakes_once_if_it_published() {
     let schema = Schema::new();
@@ -92,7 +92,7 @@ async fn a_transaction_of_the_application_wakes_once_if_it_published() {
                 .unwrap();
         }
         tx.commit().await.unwrap();
-        // sleep: that nothing more comes can only be waited for.
+        // sleep: only waiting can show that no further wake-up arrives.
         tokio::time::sleep(Duration::from_millis(250)).await;
         assert_eq!(
             count.swap(0, Ordering::SeqCst),
@@ -122,7 +122,7 @@ async fn a_lost_listening_connection_is_replaced_and_wakes() {
         .await
         .unwrap();
     assert_eq!(killed.rows_affected(), 1, "one listening connection");
-    // It listens again and then wakes, for what was committed in between.
+    // The store listens again and then wakes the worker, in case it missed a commit.
     woken(&signal).await;
     settle(&signal).await;
     publisher
@@ -136,7 +136,7 @@ async fn a_lost_listening_connection_is_replaced_and_wakes() {
 }
 
 #[tokio::test]
-async fn a_store_that_polls_tells_nobody() {
+async fn a_store_in_poll_mode_sends_no_notifications() {
     let schema = Schema::new();
     let publisher = schema.builder().wake_up(WakeUpMode::Poll).build().unwrap();
     let worker = schema.builder().build().unwrap();
@@ -163,7 +163,7 @@ async fn a_store_that_polls_tells_nobody() {
     worker.close().await.unwrap();
 }
 
-/// Many publishes of a moment are few notifications, of bounded size.
+/// A burst of publishes sends only a few notifications, each of bounded size.
 #[tokio::test]
 async fn notifications_are_coalesced() {
     let schema = Schema::new();
@@ -199,10 +199,10 @@ async fn notifications_are_coalesced() {
     publisher.close().await.unwrap();
 }
 
-/// Of two transactions of the application that publish at once, one carries no notification: the
-/// other is heard of too, however much later it commits.
+/// When two application transactions publish at the same time, only one sends a notification. The other must wake the
+/// workers too, even if it commits much later.
 #[tokio::test]
-async fn transactions_at_the_same_time_wake_others_each() {
+async fn each_of_two_concurrent_transactions_wakes_other_processes() {
     let schema = Schema::new();
     let (publisher, worker) = (
         schema.builder().build().unwrap(),
@@ -223,7 +223,7 @@ async fn transactions_at_the_same_time_wake_others_each() {
             .await
             .unwrap();
         one.commit().await.unwrap();
-        // sleep: the transaction's own time.
+        // sleep: keeps the second transaction open.
         tokio::time::sleep(Duration::from_millis(hold)).await;
         while tokio::time::timeout(Duration::ZERO, signal.notified())
             .await
@@ -238,7 +238,7 @@ async fn transactions_at_the_same_time_wake_others_each() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bus_that_stops_leaves_those_on_clones_of_its_store() {
+async fn stopping_a_bus_does_not_affect_buses_on_clones_of_its_store() {
     let schema = Schema::new();
     crate::clones::a_bus_that_stops_leaves_the_others(schema.builder().build().unwrap()).await;
 }

@@ -98,7 +98,7 @@ async fn needs(admin: &Admin) -> Vec<Need> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_with_an_old_password_is_named_gives_way_and_recovers_without_events() {
+async fn a_worker_with_an_old_password_is_reported_yields_its_work_and_recovers_without_events() {
     let server = Server::start().await;
     // The pool keeps no connection, like one that has been idle for a while.
     let pool = PgPoolOptions::new().after_release(|_, _| Box::pin(async { Ok(false) }));

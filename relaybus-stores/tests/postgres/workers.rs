@@ -39,7 +39,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_full_worker_yields_to_the_previous_release_only_while_that_holds_nothing() {
+    async fn a_full_worker_yields_lanes_to_a_worker_of_the_previous_release_only_if_it_is_idle() {
         let schema: Schema = Schema::new();
         let store = Arc::new(schema.builder().build().unwrap());
         store.setup().await.unwrap();
@@ -72,7 +72,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn workers_that_take_at_the_same_time_get_different_lanes() {
+    async fn workers_that_take_lanes_concurrently_get_different_lanes() {
         let schema: Schema = Schema::new();
         let store = Arc::new(schema.builder().build().unwrap());
         store.setup().await.unwrap();
@@ -81,7 +81,7 @@ mod fleet {
             workers.push(Worker::open(&store, &["h"], at(0)).await);
         }
         workers.remove(0).close(at(0)).await;
-        // All read the same free lanes, and then wait for this lock.
+        // All workers read the same free lanes, and then wait for this lock.
         let mut holder = connect().await;
         let lock: String = format!(
             "BEGIN; SELECT FROM {}.relaybus_handlers FOR UPDATE",

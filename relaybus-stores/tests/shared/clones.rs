@@ -1,4 +1,4 @@
-//! Buses on clones of one store: whichever stops, and however, leaves the others alone.
+//! Buses on clones of one store: stopping one of them, gracefully or not, does not affect the others.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ struct Note {
     number: u32,
 }
 
-/// A bus that finds nothing by a poll, and what it handles.
+/// Returns a bus that relies on wake-ups instead of polls, and a channel with the numbers that it handles.
 fn bus<S: EventStore>(store: S, handler: &str) -> (RelayBus<S>, UnboundedReceiver<u32>) {
     let (sender, handled) = unbounded_channel();
     let keep = Handler::new(handler, move |event: Envelope<Note>, _: HandlerContext| {
@@ -40,7 +40,7 @@ async fn next(handled: &mut UnboundedReceiver<u32>) -> u32 {
         .unwrap()
 }
 
-/// Two work, one was never started. At the end, nothing is open any more.
+/// Uses two running buses and one that was never started. Stopping the last bus must close the store.
 pub(crate) async fn a_bus_that_stops_leaves_the_others<S: EventStore + Clone>(store: S) {
     let (last, _) = bus(store.clone(), "last");
     last.start().await.unwrap();

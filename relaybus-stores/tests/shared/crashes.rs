@@ -1,8 +1,6 @@
-//! Events that end the process that runs them, in real processes: this test program again,
-//! started as a worker.
+//! Poison messages in real processes: the test program starts itself again as a worker.
 //!
-//! A store's tests say how it is opened at a place, and have a test of their own that [`work`]s
-//! where it is asked to.
+//! Each store's tests supply the code that opens the store, and a test that calls [`work`] in the child process.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -20,11 +18,11 @@ use serde::{Deserialize, Serialize};
 const PLACE: &str = "RELAYBUS_TEST_CRASH_PLACE";
 const ATTEMPTS: &str = "RELAYBUS_TEST_CRASH_ATTEMPTS";
 const JOURNAL: &str = "RELAYBUS_TEST_CRASH_JOURNAL";
-/// Longer than a busy machine keeps a process from renewing.
+/// Long enough for a worker to renew its lease in time on a busy machine.
 const LEASE: Duration = Duration::from_secs(3);
-/// Nothing of a case lasts longer.
+/// The timeout of one test.
 const PATIENCE: Duration = Duration::from_secs(100);
-/// Events that do no harm.
+/// The number of healthy events.
 const INNOCENT: usize = 9;
 
 #[derive(Event, Serialize, Deserialize)]
@@ -53,7 +51,7 @@ fn bus<S: EventStore>(store: S, attempts: u32) -> RelayBusBuilder<S> {
                 writeln!(journal, "{job}").unwrap();
             }
             if job.starts_with("culprit") {
-                // By then everything that was claimed with it has begun.
+                // Let the other deliveries of the same claim start before the crash.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 std::process::abort();
             }
@@ -62,14 +60,14 @@ fn bus<S: EventStore>(store: S, attempts: u32) -> RelayBusBuilder<S> {
     ))
 }
 
-/// Where to work, if this process is a worker.
+/// Returns the store's location if this process was started as a worker.
 pub(crate) fn place() -> Option<String> {
     std::env::var(PLACE).ok()
 }
 
-/// Works until this process is ended.
+/// Runs a worker until this process is killed.
 pub(crate) async fn work<S: EventStore>(store: S) {
-    // Nothing outlives a test that was killed.
+    // Exit when standard input closes, so that the worker does not outlive a killed test.
     std::thread::spawn(|| {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(3);
@@ -84,17 +82,17 @@ pub(crate) async fn work<S: EventStore>(store: S) {
     std::future::pending::<()>().await;
 }
 
-/// What became of a case.
+/// The result of one scenario.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// The dead letters: names, with the attempts they were charged.
+    /// The name and the attempt count of each dead letter.
     pub(crate) dead: Vec<(String, u32)>,
-    /// How often the innocent ones were started, all together.
+    /// The total number of handler calls for the healthy events.
     pub(crate) innocent_starts: usize,
 }
 
-/// Runs `culprits` events that end their process beside [`INNOCENT`] others, with a new worker
-/// whenever one has died. `test` is the name of the test that works.
+/// Handles `culprits` poison messages among [`INNOCENT`] healthy events, and replaces each worker that crashes. `test`
+/// names the test that serves as the worker's entry point.
 pub(crate) async fn run<S: EventStore>(
     store: S,
     place: &str,
@@ -172,7 +170,7 @@ fn worker(place: &str, test: &str, attempts: u32, journal: &Path) -> ChildProces
     ChildProcess::spawn(&mut command).unwrap()
 }
 
-/// Checks all that is promised of a store.
+/// Defines the poison message tests for a store.
 macro_rules! only_culprits_die {
     ($test:literal, $open:expr) => {
         async fn outcome(culprits: usize, attempts: u32) -> crate::crashes::Outcome {

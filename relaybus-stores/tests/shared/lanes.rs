@@ -18,13 +18,26 @@ use relaybus_testing::store_suite::kit::{Worker, at, batch, event, handler};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-/// Defines the tests for a factory whose store shares out `$together` lanes as one, or has no lanes if that is 0.
+/// Defines the tests for a store factory. The store assigns lanes in groups of `$together`, or has no lanes if that is
+/// 0.
 macro_rules! tests {
     ($factory:expr, $together:expr) => {
         $crate::lanes::tests!($factory, $together, every_worker_gets_work);
-        $crate::lanes::tests!($factory, $together, events_pass_a_full_worker);
-        $crate::lanes::tests!($factory, $together, events_pass_a_full_handler);
-        $crate::lanes::tests!($factory, $together, events_pass_a_stopping_worker);
+        $crate::lanes::tests!(
+            $factory,
+            $together,
+            other_workers_get_the_events_of_a_full_worker
+        );
+        $crate::lanes::tests!(
+            $factory,
+            $together,
+            other_workers_get_the_events_of_a_handler_at_its_limit
+        );
+        $crate::lanes::tests!(
+            $factory,
+            $together,
+            other_workers_get_the_events_of_a_stopping_worker
+        );
         $crate::lanes::retries::tests!($factory);
     };
     ($factory:expr, $together:expr, $name:ident) => {
@@ -68,7 +81,7 @@ type Started = Arc<Mutex<HashMap<String, (usize, Instant)>>>;
 struct Fleet<S: EventStore> {
     buses: Vec<RelayBus<S>>,
     started: Started,
-    /// Closing it ends the long call.
+    /// Closing this semaphore ends the long call.
     long_call: Arc<Semaphore>,
 }
 
@@ -215,21 +228,30 @@ pub(crate) async fn every_worker_gets_work(factory: &impl StoreFactory, together
     fleet.stop().await;
 }
 
-pub(crate) async fn events_pass_a_full_worker(factory: &impl StoreFactory, together: u8) {
+pub(crate) async fn other_workers_get_the_events_of_a_full_worker(
+    factory: &impl StoreFactory,
+    together: u8,
+) {
     let fleet = Fleet::start(factory, 3, options().concurrency(1), 10).await;
     fleet
         .pass_a_long_call("a full worker", together, false)
         .await;
 }
 
-pub(crate) async fn events_pass_a_full_handler(factory: &impl StoreFactory, together: u8) {
+pub(crate) async fn other_workers_get_the_events_of_a_handler_at_its_limit(
+    factory: &impl StoreFactory,
+    together: u8,
+) {
     let fleet = Fleet::start(factory, 3, options(), 1).await;
     fleet
         .pass_a_long_call("a full handler", together, false)
         .await;
 }
 
-pub(crate) async fn events_pass_a_stopping_worker(factory: &impl StoreFactory, together: u8) {
+pub(crate) async fn other_workers_get_the_events_of_a_stopping_worker(
+    factory: &impl StoreFactory,
+    together: u8,
+) {
     let fleet = Fleet::start(factory, 3, options(), 10).await;
     fleet
         .pass_a_long_call("a stopping worker", together, true)

@@ -19,7 +19,10 @@ macro_rules! tests {
             $factory,
             a_broken_worker_leaves_its_retries_to_a_healthy_one
         );
-        $crate::lanes::retries::tests!($factory, retries_stay_when_every_worker_fails);
+        $crate::lanes::retries::tests!(
+            $factory,
+            retries_stay_on_their_worker_when_every_worker_fails
+        );
         $crate::lanes::retries::tests!($factory, a_busy_worker_does_not_wait_for_a_poll_to_retry);
     };
     ($factory:expr, $name:ident) => {
@@ -115,7 +118,9 @@ pub(crate) async fn a_broken_worker_leaves_its_retries_to_a_healthy_one(
     assert_eq!((calls.len(), dead), (EVENTS, 0), "{calls:?}");
 }
 
-pub(crate) async fn retries_stay_when_every_worker_fails(factory: &impl StoreFactory) {
+pub(crate) async fn retries_stay_on_their_worker_when_every_worker_fails(
+    factory: &impl StoreFactory,
+) {
     let (record, dead) = run(factory, [true, true]).await;
     let calls = record.calls.lock().unwrap();
     assert_eq!(dead, EVENTS as u64);

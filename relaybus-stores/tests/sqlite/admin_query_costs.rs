@@ -17,15 +17,16 @@ use sqlx::Executor;
 use crate::kit::{Fixture, ID_OF_X, act, all_dead, at, delivery_of, execute, fresh_id, handler};
 
 const PAGE: usize = 20;
-/// Steps of a page, or of a change of as many rows.
+/// The budget, in virtual machine steps, for reading or changing one page of rows.
 const A_PAGE: u64 = 10_000;
-/// Steps of one bounded count.
+/// The budget for one bounded count.
 const A_COUNT: u64 = 12 * COUNTED;
-/// Steps of a look at each of the kinds of errors.
+/// The budget for visiting every error group.
 const ALL_KINDS: u64 = 80 * 1_000;
 
-/// Deliveries of one handler, in eighths: due at one time; retried later; heads of keys; failing heads;
-/// two of a hot key; dead of one kind and time; dead of a thousand kinds.
+/// A store with one handler's deliveries, in eighths: due at the same time; waiting for a retry; first of their keys;
+/// first of their keys and failing; of one hot key (two eighths); dead with the same error and time; and dead in 1,000
+/// error groups.
 struct Crowd {
     fixture: Fixture,
     eighth: u64,
@@ -68,7 +69,7 @@ impl Crowd {
             }
         }
         for mut connection in connections {
-            // Reads the schema, which takes steps too.
+            // Load the schema first, so that those steps are not counted.
             connection
                 .execute("SELECT 1 FROM relaybus_meta")
                 .await
@@ -86,7 +87,7 @@ impl Crowd {
         self.fixture.store.operate().unwrap()
     }
 
-    /// The number of the event in the middle of an eighth.
+    /// Returns the number of the event in the middle of the given eighth of the deliveries.
     fn amid(&self, part: u64) -> u64 {
         part * self.eighth + self.eighth / 2
     }
@@ -100,7 +101,7 @@ impl Crowd {
         answer
     }
 
-    /// Tells how long the questions of a page of the dashboard take.
+    /// Prints how long the queries of one dashboard page take.
     async fn dashboard(&self) {
         let (admin, began) = (self.admin(), Instant::now());
         admin.queues(Counting::Bounded, at(0)).await.unwrap();

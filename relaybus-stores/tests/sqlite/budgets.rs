@@ -25,7 +25,7 @@ async fn log_bytes(fixture: &Fixture, operations: impl Future<Output = ()>) -> u
 }
 
 #[tokio::test]
-async fn publishing_is_one_call_and_a_turn_is_one_or_two() {
+async fn a_publish_costs_one_call_and_a_dispatch_cycle_one_or_two() {
     let fixture = Fixture::new().await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
     for count in [1, 7, 100] {
@@ -60,7 +60,7 @@ async fn publishing_is_one_call_and_a_turn_is_one_or_two() {
 }
 
 #[tokio::test]
-async fn an_idle_turn_is_one_read_and_no_write() {
+async fn an_idle_dispatch_cycle_costs_one_read_and_no_write() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 50, |_| None, at(1_000))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -83,9 +83,9 @@ async fn an_idle_turn_is_one_read_and_no_write() {
 }
 
 #[tokio::test]
-async fn the_log_grows_within_its_budget() {
+async fn the_write_ahead_log_grows_within_its_budget() {
     let fixture = Fixture::new().await;
-    // Some depth, so that pages are as full as they are in use.
+    // Start with a backlog, so that the pages are as full as in real use.
     fixture.append(fresh(1, 100, |_| None, at(0))).await;
     let one = log_bytes(&fixture, async {
         for n in 0..20 {
@@ -109,15 +109,14 @@ async fn the_log_grows_within_its_budget() {
 }
 
 #[tokio::test]
-async fn a_keyed_event_and_a_turn_write_within_their_budgets() {
+async fn a_keyed_event_and_a_dispatch_cycle_write_within_their_budgets() {
     let fixture = Fixture::new().await;
     fixture
         .append(fresh(1, 100, |n| Some(format!("order-{}", n % 20)), at(0)))
         .await;
-    // A key with a backlog adds a follower. A new key adds a head and its place in the index of
-    // keys, one page more, and there is no way around it: to find out that a key has no head, each
-    // publish must look the key up in something that is ordered by key, and what has just been
-    // found missing there must be added there.
+    // An event of a key with a backlog adds only a waiting delivery. An event of a new key also adds an entry to the
+    // index of keys, which writes one more page. That is unavoidable: each publish needs the index to find out whether
+    // its key already has a delivery.
     for (keys, budget) in [(20, 15_500), (1_000_000, 17_600)] {
         let keyed = log_bytes(&fixture, async {
             for n in 0..40 {

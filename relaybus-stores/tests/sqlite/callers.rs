@@ -1,5 +1,4 @@
-//! What callers do wrong with transactions: each is refused at once, with words
-//! that say what to do.
+//! Misuse of transactions: each mistake is rejected immediately, with an error that explains the fix.
 
 use relaybus::store::{DeliveryQuery, DeliveryRecord, DeliveryStatus};
 use relaybus::{
@@ -43,7 +42,8 @@ async fn stored(fixture: &Fixture) -> i64 {
         .unwrap()
 }
 
-/// The future is refused for being inside a transaction. A call that waited for the lock would have another code.
+/// Asserts that `call` is rejected because it runs inside a transaction. A lock timeout would have a different error
+/// code.
 async fn refused_inside<T>(what: &str, call: impl Future<Output = Result<T>>) {
     let error = call
         .await
@@ -62,25 +62,25 @@ async fn refused_inside<T>(what: &str, call: impl Future<Output = Result<T>>) {
 
 #[consumer(Note, id = "detached", transactional, retry(attempts = 1))]
 async fn detached(_: &Note, _: &mut SqliteConnection, bus: State<RelayBus<SqliteStore>>) -> Result {
-    // relaybus-lint: allow(publish_detached): that it is refused is what is tested
+    // relaybus-lint: allow(publish_detached): the test checks that this call is rejected
     bus.publish_detached(note("from a handler")).await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_would_wait_for_its_own_transaction_is_refused_at_once() {
+async fn a_call_that_would_wait_for_its_own_transaction_is_rejected_at_once() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
-    // Another bus on the same file waits just as well.
+    // A call through another bus on the same file would deadlock too.
     let peer = bus_on(&fixture.peer().await);
     for bus in [&bus, &peer] {
         let kept: Result<()> = peer
             .transaction(async |tx| {
-                // relaybus-lint: allow(publish_detached): that it is refused is what is tested
+                // relaybus-lint: allow(publish_detached): the test checks that this call is rejected
                 refused_inside("publish_detached", bus.publish_detached(note("a"))).await;
                 refused_inside(
                     "publish_all_detached",
-                    // relaybus-lint: allow(publish_detached): that it is refused is what is tested
+                    // relaybus-lint: allow(publish_detached): the test checks that this call is rejected
                     bus.publish_all_detached([note("b")]),
                 )
                 .await;
@@ -105,7 +105,7 @@ async fn what_would_wait_for_its_own_transaction_is_refused_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_publishes_beside_its_transaction_fails_with_these_words() {
+async fn a_detached_publish_in_a_transactional_handler_fails_and_explains_the_fix() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     bus.publish_detached(note("first")).await.unwrap();
@@ -118,7 +118,7 @@ async fn a_handler_that_publishes_beside_its_transaction_fails_with_these_words(
     assert_eq!(stored(&fixture).await, 1);
 }
 
-/// What a handler sends on its transaction, by the text of its event.
+/// Writes a row, and then runs the event's text as SQL in the handler's transaction.
 #[consumer(Note, id = "sends", transactional, retry(attempts = 1))]
 async fn sends(event: &Note, tx: &mut SqliteConnection) -> std::result::Result<(), sqlx::Error> {
     tx.execute("CREATE TABLE IF NOT EXISTS effects (x)").await?;
@@ -138,7 +138,7 @@ fn bus_that_sends(store: &SqliteStore) -> RelayBus<SqliteStore> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_ends_its_transaction_is_told_so() {
+async fn a_handler_that_ends_its_transaction_gets_an_error() {
     for text in [
         "ROLLBACK",
         "COMMIT",
@@ -159,7 +159,7 @@ async fn a_handler_that_ends_its_transaction_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_that_ends_its_transaction_is_told_so() {
+async fn a_closure_that_ends_its_transaction_gets_an_error() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     for text in ["ROLLBACK", "COMMIT"] {
@@ -183,7 +183,7 @@ async fn a_closure_that_ends_its_transaction_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_handler_changes_on_its_connection_meets_nobody_else() {
+async fn a_handlers_changes_to_its_connection_do_not_leak_into_later_transactions() {
     let changes = [
         "PRAGMA query_only = ON",
         "PRAGMA locking_mode = EXCLUSIVE",
@@ -218,7 +218,7 @@ async fn what_a_handler_changes_on_its_connection_meets_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_nobody_changed_is_used_again() {
+async fn an_unchanged_connection_is_reused() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     let mut most = 0;
@@ -240,7 +240,7 @@ async fn a_connection_that_nobody_changed_is_used_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_left_open_on_a_reader_meets_nobody_else() {
+async fn a_transaction_left_open_on_a_reader_does_not_affect_later_reads() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     for _ in 0..6 {
@@ -261,7 +261,7 @@ async fn what_is_left_open_on_a_reader_meets_nobody_else() {
 }
 
 #[tokio::test]
-async fn after_a_stop_every_call_says_so() {
+async fn every_call_after_a_stop_returns_a_lifecycle_error() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     bus.start().await.unwrap();
@@ -300,12 +300,12 @@ async fn dead_letter(bus: &RelayBus<SqliteStore>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_task_does_beside_its_transaction_waits_its_turn() {
+async fn a_detached_publish_joined_with_a_transaction_in_one_task_waits_for_the_lock() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     let inside = bus.transaction(async |tx| -> Result<()> {
         bus.publish(tx, note("inside")).await?;
-        // Lets the other one ask for the lock.
+        // Let the detached publish request the write lock.
         for _ in 0..10 {
             tokio::task::yield_now().await;
         }
@@ -335,7 +335,7 @@ async fn a_connection_without_a_transaction_publishes_nothing() {
     );
     assert_eq!(stored(&fixture).await, 0);
 
-    // However the transaction was begun, it is one; and the look leaves none behind.
+    // The store accepts a transaction however it was begun, and its check leaves no transaction open.
     connection.execute("BEGIN IMMEDIATE").await.unwrap();
     bus.publish(&mut connection, note("by hand")).await.unwrap();
     connection.execute("COMMIT").await.unwrap();
@@ -348,7 +348,7 @@ async fn a_connection_without_a_transaction_publishes_nothing() {
 }
 
 #[tokio::test]
-async fn a_transaction_of_another_file_is_refused_and_stays_usable() {
+async fn a_transaction_of_another_file_is_rejected_and_stays_usable() {
     let (ours, theirs) = (Fixture::new().await, Fixture::new().await);
     let (our_bus, their_bus) = (bus_on(&ours.store), bus_on(&theirs.store));
     let refused = |error: Error| {

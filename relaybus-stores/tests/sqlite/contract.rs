@@ -1,5 +1,5 @@
-//! The contract suite, half of it with a completion history and scheduling. Its peers are stores with connections of
-//! their own.
+//! Runs the contract suite. Half of the cases use a completion history and scheduling. Each peer is a store with its
+//! own connections.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};

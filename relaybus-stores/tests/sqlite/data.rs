@@ -1,4 +1,4 @@
-//! Data comes back as it went in, and what another program broke stops nobody else.
+//! Stored data is returned unchanged, and a row that another program has corrupted blocks no other delivery.
 
 use relaybus::store::{
     AppendBatch, AppendOutcome, DeliveryQuery, DeliveryStatus, TransactionOptions,
@@ -78,7 +78,7 @@ async fn a_payload_of_20_megabytes_and_a_key_of_64_kib_work() {
 }
 
 #[tokio::test]
-async fn a_run_of_large_payloads_is_cut() {
+async fn a_run_of_large_payloads_is_limited_by_size() {
     let fixture = Fixture::new().await;
     let payload = format!("\"{}\"", "p".repeat(40_000));
     for n in 1..=50 {
@@ -139,7 +139,7 @@ async fn an_event_that_is_too_large_fails_before_the_first_statement() {
 }
 
 #[tokio::test]
-async fn a_row_that_another_program_broke_is_buried_and_the_rest_goes_on() {
+async fn a_corrupted_row_is_dead_lettered_and_other_deliveries_continue() {
     let fixture = Fixture::new().await;
     fixture
         .append(fresh(1, 5, |n| (n > 3).then(|| "k".to_owned()), at(0)))

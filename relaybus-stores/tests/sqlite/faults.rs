@@ -1,5 +1,4 @@
-//! Faults of the disk and of callers: what is cut off midway leaves no transaction open and
-//! nothing half done.
+//! Full disks and cancelled calls: an interrupted operation leaves no open transaction and no partial write.
 
 use std::future::Future;
 use std::pin::pin;
@@ -28,7 +27,7 @@ async fn drop_after<F: Future>(polls: usize, future: F) -> bool {
         {
             return true;
         }
-        // sleep: the connection's thread is real and tells nobody how far it is.
+        // sleep: the connection runs on its own thread, which does not signal its progress.
         tokio::time::sleep(Duration::from_micros(300)).await;
     }
     false
@@ -101,7 +100,7 @@ async fn dropped_calls_leave_no_transaction_open() {
     assert_complete(&fixture).await;
 }
 
-/// Every event has its deliveries, each key its head.
+/// Asserts that every event has its deliveries, and that every key has a first delivery.
 async fn assert_complete(fixture: &Fixture) {
     let mut reader = fixture.store.reader().await.unwrap();
     let check = async |connection: &mut SqliteConnection, what: &str, text: &'static str| {
@@ -130,7 +129,7 @@ async fn assert_complete(fixture: &Fixture) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_append_that_was_dropped_is_whole_or_absent_in_the_callers_transaction() {
+async fn a_cancelled_append_is_atomic_in_the_callers_transaction() {
     let fixture = Fixture::new().await;
     let mut connection = raw(&fixture).await;
     for polls in 0..25_u64 {
@@ -156,7 +155,7 @@ async fn an_append_that_was_dropped_is_whole_or_absent_in_the_callers_transactio
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn marks_whose_answer_was_lost_are_freed_by_the_next_turn() {
+async fn claims_of_a_cancelled_dispatch_cycle_are_released_by_the_next_cycle() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 400, |_| None, at(0))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -171,8 +170,8 @@ async fn marks_whose_answer_was_lost_are_freed_by_the_next_turn() {
         }
         handed_out += turn.runs.len();
     }
-    // What ended within its polls was handed out and dropped by this test: it is
-    // remembered as held.
+    // Some cycles finished before they could be cancelled. Their deliveries stay claimed, although the test discarded
+    // them.
     let statistics = fixture.store.statistics(at(0)).await.unwrap();
     assert_eq!(statistics.pending, 0);
     assert!(handed_out > 0);
@@ -214,7 +213,7 @@ async fn a_transaction_that_read_before_another_wrote_gets_a_retryable_error() {
     connection.execute("ROLLBACK").await.unwrap();
 }
 
-/// A store whose file may not grow past `pages`, and what is needed to fill it.
+/// Opens a store whose file cannot grow beyond `pages` pages.
 async fn small_store(folder: &std::path::Path, pages: u32) -> SqliteStore {
     let store = SqliteStore::builder(folder.join("bus.db"))
         .max_page_count(pages)
@@ -233,7 +232,7 @@ fn large(number: u64) -> AppendBatch {
 }
 
 #[tokio::test]
-async fn a_full_disk_keeps_what_was_answered_and_goes_on_when_there_is_room() {
+async fn a_full_disk_gives_a_retryable_error_and_loses_no_acknowledged_event() {
     let folder = tempfile::tempdir().unwrap();
     let store = small_store(folder.path(), 60).await;
     let mut stored = 0;
@@ -263,7 +262,7 @@ async fn a_full_disk_keeps_what_was_answered_and_goes_on_when_there_is_room() {
 }
 
 #[tokio::test]
-async fn a_disk_that_fills_up_inside_a_transaction_takes_the_whole_of_it_back() {
+async fn a_full_disk_rolls_back_the_whole_transaction() {
     let folder = tempfile::tempdir().unwrap();
     let store = small_store(folder.path(), 60).await;
     store
@@ -280,7 +279,7 @@ async fn a_disk_that_fills_up_inside_a_transaction_takes_the_whole_of_it_back() 
             .execute("CREATE TABLE effects (x)")
             .await
             .unwrap();
-        // The handler swallows the error of a full disk and goes on, which it must not.
+        // Simulate a faulty handler that ignores the error of a full disk and continues.
         let full = loop {
             let filled = transaction
                 .execute("INSERT INTO effects VALUES (zeroblob(50000))")
@@ -310,7 +309,7 @@ async fn a_disk_that_fills_up_inside_a_transaction_takes_the_whole_of_it_back() 
     assert_eq!(effects, 0);
     let kept = store.inspect(&lease).await.unwrap();
     assert_eq!(kept, relaybus::store::LeaseState::Held);
-    // The connections that met the fault are not used again: a good transaction works at once.
+    // The store does not reuse the connections that had the error, so the next transaction succeeds immediately.
     let mut transaction = store.begin(&options).await.unwrap();
     let completed = Completed::new(lease, RunPart::Last);
     assert_eq!(
@@ -323,8 +322,7 @@ async fn a_disk_that_fills_up_inside_a_transaction_takes_the_whole_of_it_back() 
     transaction.commit().await.unwrap();
 }
 
-/// A real disk that is full, where the test may mount one; where it may not, the two tests above
-/// have shown the same.
+/// Fills a real file system if the test may mount one. Otherwise it limits the file's size, like the two tests above.
 #[tokio::test]
 async fn a_full_file_system_is_survived() {
     let folder = tempfile::tempdir().unwrap();
@@ -358,7 +356,7 @@ async fn a_full_file_system_is_survived() {
     store.close().await.unwrap();
     drop(store);
     if mounted {
-        // Lazily: the gate's file and the last connection may close a moment later.
+        // Unmount lazily, because the lock file and the last connection may close a moment later.
         let status = std::process::Command::new("umount")
             .arg("-l")
             .arg(folder.path())

@@ -1,5 +1,4 @@
-//! What a store is opened on: every file that is not one, and every path that cannot be one, is
-//! refused by its name.
+//! Opening a store: an unsuitable file or path is rejected with an error that names it.
 
 use std::path::Path;
 
@@ -13,7 +12,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 
 use crate::kit::{Fixture, LEASE, at, fresh, handler};
 
-/// The message of opening a store that must be refused.
+/// Asserts that opening the store fails with `code`, and returns the error message.
 async fn refused(builder: SqliteStoreBuilder, code: &str) -> String {
     let error = match builder.build().await {
         Ok(store) => store.setup().await.expect_err("the file is refused"),
@@ -42,7 +41,7 @@ async fn make_foreign(path: &Path, id: i64) {
 }
 
 #[tokio::test]
-async fn paths_that_cannot_be_a_store_are_refused() {
+async fn paths_that_cannot_be_a_store_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
     let configuration = "RELAYBUS_CONFIGURATION";
@@ -74,7 +73,7 @@ async fn paths_that_cannot_be_a_store_are_refused() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn what_is_no_regular_file_is_refused_without_waiting_for_it() {
+async fn pipes_sockets_and_devices_are_rejected_without_blocking() {
     let folder = tempfile::tempdir().unwrap();
     let pipe = folder.path().join("pipe.db");
     assert!(
@@ -100,8 +99,8 @@ async fn what_is_no_regular_file_is_refused_without_waiting_for_it() {
     }
 }
 
-/// Makes the file with `text` in it and opens the store on it, which must be refused
-/// and change nothing.
+/// Creates a database with the SQL in `text`, and asserts that the store rejects it without changing it. Returns the
+/// error message.
 async fn refused_with(text: &'static str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("app.db");
@@ -119,7 +118,7 @@ async fn refused_with(text: &'static str) -> String {
 }
 
 #[tokio::test]
-async fn tables_of_the_application_under_our_names_are_refused_with_what_was_found() {
+async fn application_tables_with_the_stores_names_are_rejected_and_described() {
     let others = [
         "CREATE TABLE relaybus_events (id INTEGER PRIMARY KEY, kind TEXT)",
         "CREATE TABLE RelayBus_Events (id INTEGER PRIMARY KEY, kind TEXT)",
@@ -141,7 +140,7 @@ async fn tables_of_the_application_under_our_names_are_refused_with_what_was_fou
 }
 
 #[tokio::test]
-async fn every_table_index_and_trigger_must_be_there_and_ours() {
+async fn a_missing_or_altered_table_index_or_trigger_is_rejected() {
     let fixture = Fixture::new().await;
     let path = fixture.store.path().to_owned();
     let mut connection = raw(&path).await;
@@ -197,7 +196,7 @@ async fn every_table_index_and_trigger_must_be_there_and_ours() {
 }
 
 #[tokio::test]
-async fn tables_of_another_version_are_named_so() {
+async fn the_error_for_newer_tables_names_their_version() {
     let fixture = Fixture::new().await;
     let mut connection = raw(fixture.store.path()).await;
     connection
@@ -221,7 +220,7 @@ async fn tables_of_another_version_are_named_so() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn a_file_with_two_names_is_refused() {
+async fn a_file_with_hard_links_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = (folder.path().join("one.db"), folder.path().join("two.db"));
     std::fs::write(&one, "").unwrap();
@@ -233,7 +232,7 @@ async fn a_file_with_two_names_is_refused() {
 // Windows requires a privilege to create a symbolic link.
 #[cfg(unix)]
 #[tokio::test]
-async fn a_symbolic_link_leads_to_one_store() {
+async fn a_symbolic_link_opens_the_same_store() {
     let fixture = Fixture::new().await;
     let link = fixture.folder.path().join("link.db");
     std::os::unix::fs::symlink(fixture.store.path(), &link).unwrap();
@@ -279,7 +278,7 @@ async fn the_file_of_another_application_stays_as_it_is() {
 }
 
 #[tokio::test]
-async fn the_users_own_database_gets_our_tables_and_keeps_its_id() {
+async fn an_existing_database_gets_the_stores_tables_and_keeps_its_application_id() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("app.db");
     make_foreign(&path, 0).await;
@@ -304,7 +303,7 @@ async fn the_users_own_database_gets_our_tables_and_keeps_its_id() {
 }
 
 #[tokio::test]
-async fn a_file_of_ours_carries_our_mark_and_two_prefixes_share_it() {
+async fn a_new_file_gets_the_relaybus_application_id_and_can_hold_two_prefixes() {
     let fixture = Fixture::new().await;
     let mut reader = fixture.store.reader().await.unwrap();
     let id: i64 = sqlx::query_scalar("PRAGMA application_id")
@@ -328,7 +327,7 @@ async fn a_file_of_ours_carries_our_mark_and_two_prefixes_share_it() {
 }
 
 #[tokio::test]
-async fn without_setup_the_error_says_so() {
+async fn errors_before_setup_say_to_call_setup() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
     let store = SqliteStore::open(&path).await.unwrap();
@@ -350,7 +349,7 @@ async fn without_setup_the_error_says_so() {
 }
 
 #[tokio::test]
-async fn a_truncated_or_damaged_file_is_named_as_damaged() {
+async fn a_truncated_or_damaged_file_is_reported_as_damaged() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 500, |_| None, at(0))).await;
     fixture.store.close().await.unwrap();
@@ -466,7 +465,7 @@ async fn a_replaced_file_is_noticed_at_the_next_sweep_and_left_alone() {
 }
 
 #[tokio::test]
-async fn durability_is_what_was_asked_for_on_every_connection_that_writes() {
+async fn every_writing_connection_uses_the_configured_durability() {
     use relaybus::store::TransactionOptions;
     use relaybus_stores::sqlite::Durability;
     for (durability, level) in [(Durability::Normal, 1_i64), (Durability::Full, 2)] {
@@ -500,7 +499,7 @@ async fn durability_is_what_was_asked_for_on_every_connection_that_writes() {
 }
 
 #[tokio::test]
-async fn a_log_that_grew_behind_a_long_read_is_reported_and_then_cut_at_a_sweep() {
+async fn a_wal_that_grew_during_a_long_read_is_reported_and_then_truncated_by_a_sweep() {
     let folder = tempfile::tempdir().unwrap();
     let limit = 200_000;
     let store = SqliteStore::builder(folder.path().join("bus.db"))
@@ -539,13 +538,13 @@ async fn a_log_that_grew_behind_a_long_read_is_reported_and_then_cut_at_a_sweep(
     reader.execute("COMMIT").await.unwrap();
     assert!(!is_reported().await && log() > limit);
     worker.sweep(1, at(1)).await.unwrap();
-    // What the sweep itself wrote after it.
+    // The log contains only what the sweep wrote after truncating it.
     assert!(log() < limit, "{}", log());
     assert_eq!(store.statistics(at(1)).await.unwrap().pending, 798);
 }
 
 #[tokio::test]
-async fn a_file_with_utf_16_is_refused() {
+async fn a_file_with_utf_16_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("wide.db");
     let mut connection = raw(&path).await;
@@ -577,7 +576,7 @@ async fn a_reader_reads_and_does_not_write() {
 }
 
 #[tokio::test]
-async fn names_with_signs_are_paths_as_they_are() {
+async fn special_characters_in_file_names_are_taken_literally() {
     let folder = tempfile::tempdir().unwrap();
     for name in [
         "with space.db",

@@ -1,4 +1,4 @@
-//! What the tests of this store share: events, sessions, turns.
+//! Shared helpers for the SQLite tests: events, sessions and dispatch cycles.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) fn at(seconds: i64) -> Timestamp {
     Timestamp::from_micros(1_700_000_000_000_000 + seconds * 1_000_000)
 }
 
-/// An id as the bus makes them: a UUID that rises.
+/// Returns an id in the bus's format: a UUID that increases with the number.
 pub(crate) fn fresh_id(number: u64) -> EventId {
     EventId::new(format!("01890000-0000-7000-8000-{number:012x}")).unwrap()
 }
@@ -44,7 +44,7 @@ pub(crate) fn event(id: EventId, key: Option<&str>, payload: &str, now: Timestam
     NewEvent::new(envelope, Arc::from([handler("h")]), now)
 }
 
-/// `count` events with fresh ids from `from` on.
+/// Creates `count` events with ids in the bus's UUID format, numbered from `from`.
 pub(crate) fn fresh(
     from: u64,
     count: u64,
@@ -66,7 +66,7 @@ pub(crate) fn fresh(
     AppendBatch::new(events.collect(), now)
 }
 
-/// A store in a folder of its own, set up.
+/// A store that is set up in its own temporary folder.
 pub(crate) struct Fixture {
     pub(crate) folder: TempDir,
     pub(crate) store: SqliteStore,
@@ -111,8 +111,8 @@ pub(crate) fn raise_open_file_limit() {
     }
 }
 
-/// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary turn, so tests
-/// can count the cost of one.
+/// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary dispatch
+/// cycle, so tests can count the cost of one cycle.
 pub(crate) struct Worker {
     pub(crate) store: SqliteStore,
     pub(crate) session: SqliteSession,
@@ -149,7 +149,7 @@ impl Worker {
         self.store.turn(&mut self.session, &request).await
     }
 
-    /// Claims and completes until nothing is due. The events in the order of their hand-out.
+    /// Claims and completes deliveries until nothing is due. Returns the event ids in the order of their claims.
     pub(crate) async fn drain(&mut self, limit: usize, now: Timestamp) -> Vec<String> {
         let (mut done, mut seen) = (Vec::new(), Vec::new());
         loop {
@@ -167,7 +167,7 @@ impl Worker {
     }
 }
 
-/// Completes every run to its end in one go.
+/// Returns a completion for every delivery of these runs.
 pub(crate) fn completions(runs: &[Run], seen: &mut Vec<String>) -> Vec<Completed> {
     let mut done = Vec::new();
     for run in runs {
@@ -189,7 +189,7 @@ pub(crate) fn claimed(runs: &[Run]) -> Vec<&Claimed> {
     runs.iter().flat_map(|run| &run.deliveries).collect()
 }
 
-/// The only step of a new action.
+/// Wraps `change` in a new admin action of one step.
 pub(crate) fn step(change: Change) -> Step {
     static PLANS: AtomicU64 = AtomicU64::new(0);
     Step {
@@ -202,13 +202,13 @@ pub(crate) fn step(change: Change) -> Step {
     }
 }
 
-/// Makes a change. The rows that it hit.
+/// Applies `change` as an admin action, and returns the number of affected rows.
 pub(crate) async fn act(store: &SqliteStore, change: Change) -> u64 {
     let step = step(change);
     store.operate().unwrap().step(&step).await.unwrap().count
 }
 
-/// The one delivery that is left of an event.
+/// Returns the event's only remaining delivery.
 pub(crate) async fn delivery_of(store: &SqliteStore, number: u64) -> Delivery {
     let located = store.operate().unwrap().locate(&fresh_id(number)).await;
     let mut deliveries = located.unwrap().unwrap().deliveries;

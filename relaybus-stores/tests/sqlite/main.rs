@@ -1,5 +1,4 @@
-//! Tests of the SQLite store: the contract that every store passes, and what only this
-//! one can do wrong.
+//! Tests of the SQLite store: the contract that every store passes, and behaviour specific to SQLite.
 #![cfg(feature = "sqlite")]
 #![allow(
     clippy::disallowed_methods,

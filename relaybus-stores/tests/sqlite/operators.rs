@@ -1,4 +1,4 @@
-//! Operators beside workers, each with connections of their own: the interleavings of `operate/mod.rs`.
+//! Races between admin actions and workers on separate connections, as described in `operate/mod.rs`.
 
 use std::cell::Cell;
 
@@ -26,7 +26,7 @@ async fn give_up(store: &SqliteStore, number: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn a_follower_in_a_run_is_not_given_up() {
+async fn give_up_skips_a_later_delivery_of_a_claimed_run() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, one_key, at(0))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -38,7 +38,7 @@ async fn a_follower_in_a_run_is_not_given_up() {
 }
 
 #[tokio::test]
-async fn a_follower_that_was_claimed_a_moment_ago_is_not_made_due() {
+async fn run_now_skips_a_later_delivery_of_a_run_that_was_just_claimed() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, one_key, at(1))).await;
     let read = delivery_of(&fixture.store, 2).await;
@@ -51,13 +51,13 @@ async fn a_follower_that_was_claimed_a_moment_ago_is_not_made_due() {
 }
 
 #[tokio::test]
-async fn a_follower_that_is_made_due_behind_a_claim_does_not_stop_its_key() {
+async fn a_late_run_now_on_a_claimed_delivery_does_not_block_its_key() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, one_key, at(61))).await;
     let read = delivery_of(&fixture.store, 2).await;
     let mut worker = Worker::new(&fixture.store, at(61)).await;
     let runs = worker.turn(&[], 1, at(61)).await.unwrap().runs;
-    // The step has the time at which it began to wait for the lock, over a minute ago.
+    // The admin step's timestamp is from when it began to wait for the lock, over a minute ago.
     assert_eq!(act(&fixture.store, Change::RunNow(read.into())).await, 1);
     let done = completions(&runs, &mut Vec::new());
     let turn = worker.turn(&done, 0, at(61)).await.unwrap();
@@ -81,7 +81,7 @@ async fn an_ended_session_is_taken_over_though_its_dispatcher_lives() {
     worker.turn(&[], 1, at(0)).await.unwrap();
     assert_eq!(act(store, Change::EndSession("worker".into())).await, 1);
     let mut sibling = Worker::new(store, at(0)).await;
-    // As it is stored without a sign of life.
+    // This is the stored name of a session that has no liveness lock.
     let living = ["worker ".to_owned()];
     let mut sweep = TurnRequest::new(at(0));
     (sweep.sweep, sweep.living) = (true, &living);
@@ -95,7 +95,7 @@ async fn an_ended_session_is_taken_over_though_its_dispatcher_lives() {
 }
 
 #[tokio::test]
-async fn a_step_whose_record_fails_changes_nothing() {
+async fn an_admin_step_whose_audit_record_fails_changes_nothing() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 2, one_key, at(0))).await;
     let fail = "CREATE TRIGGER fail BEFORE UPDATE ON relaybus_actions BEGIN SELECT RAISE(ABORT, 'no'); END";
@@ -104,14 +104,14 @@ async fn a_step_whose_record_fails_changes_nothing() {
     let admin = fixture.store.operate().unwrap();
     let step = step(Change::GiveUp(before.clone().into(), "no".into()));
     admin.step(&step).await.unwrap_err();
-    // Needs the lock, so it comes behind the end of that transaction.
+    // `verify` needs the write lock, so it waits until the failed transaction has ended.
     fixture.store.verify().await.unwrap();
     assert_eq!(delivery_of(&fixture.store, 1).await, before);
     assert_eq!(admin.records(None, 1).await.unwrap(), []);
 }
 
 #[tokio::test]
-async fn questions_and_workers_do_not_wait_for_each_other() {
+async fn admin_queries_and_workers_do_not_block_each_other() {
     let fixture = Fixture::new().await;
     let store = &fixture.store;
     fixture.append(fresh(1, 3, |_| None, at(0))).await;
@@ -128,7 +128,7 @@ async fn questions_and_workers_do_not_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn a_paused_key_takes_no_write_lock_whatever_is_in_it() {
+async fn polling_a_paused_key_takes_no_write_lock_even_if_it_has_special_characters() {
     let fixture = Fixture::new().await;
     let key = "a\n\"\\\u{1b}\u{202e}🔑";
     fixture
@@ -152,7 +152,7 @@ async fn a_paused_key_takes_no_write_lock_whatever_is_in_it() {
 }
 
 #[tokio::test]
-async fn what_was_brought_forward_with_the_clock_is_located() {
+async fn locate_finds_deliveries_rescheduled_after_the_clock_jumped_back() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 1, |_| None, at(3_600))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -224,7 +224,7 @@ async fn whatever_operators_do_meanwhile_every_delivery_completes_once() {
     assert_eq!(queues.await.unwrap(), []);
 }
 
-/// Two operators send the same steps at once, about deliveries that workers are busy with.
+/// Two operators concurrently apply the same admin steps to deliveries that workers are handling.
 async fn meddle(operators: &[SqliteStore; 2], round: u64) {
     let [one, other] = operators.each_ref().map(|store| store.operate().unwrap());
     let mut changes = vec![requeue_all(&operators[0]).await, purge()];
@@ -253,7 +253,8 @@ async fn requeue_all(store: &SqliteStore) -> Change {
     Change::Requeue(dead.map(|dead| (dead, at(0))).collect())
 }
 
-/// Claims runs, and fails some at their first attempt. The events whose completions were committed.
+/// Claims runs, and fails some deliveries at their first attempt. Returns the ids of the events whose completions were
+/// committed.
 async fn work(store: &SqliteStore, is_over: &Cell<bool>) -> Vec<String> {
     let mut done = Vec::new();
     let mut worker = Worker::new(store, at(0)).await;

@@ -1,5 +1,4 @@
-//! Several stores on one file: setup at once, crossing writers, takeovers step by step,
-//! wake-ups between them.
+//! Several stores on one file: concurrent setup, concurrent writers, takeovers and wake-ups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,11 +15,11 @@ use sqlx::{ConnectOptions, Connection, Executor};
 
 use crate::kit::{Fixture, LEASE, Worker, at, claimed, completions, fresh, handler, open};
 
-/// Long after a session of time 0 expired.
+/// A time, in seconds, long after a session opened at time 0 has expired.
 const LATER: i64 = 3_600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn eight_may_set_up_a_new_file_at_once() {
+async fn eight_stores_can_set_up_a_new_file_concurrently() {
     for _ in 0..3 {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bus.db");
@@ -47,7 +46,7 @@ async fn eight_may_set_up_a_new_file_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn crossing_writers_lose_nothing_and_meet_no_lock_error() {
+async fn concurrent_writers_lose_nothing_and_get_no_lock_error() {
     let fixture = Fixture::new().await;
     let mut tasks = Vec::new();
     for n in 0..4_u64 {
@@ -137,7 +136,7 @@ async fn a_session_that_wakes_up_during_its_takeover_claims_nothing_more() {
         2
     );
     assert_eq!(taken.len(), 6, "{taken:?}");
-    // It wakes up with the time it had when it fell asleep.
+    // The stalled worker resumes with the timestamp that it read before it froze.
     let done: Vec<_> = old
         .iter()
         .map(|lease| Completed::new(lease.clone(), RunPart::Last))
@@ -163,7 +162,7 @@ async fn a_session_that_wakes_up_during_its_takeover_claims_nothing_more() {
 }
 
 #[tokio::test]
-async fn an_expired_session_that_nobody_took_over_goes_on() {
+async fn an_expired_session_continues_if_it_was_not_taken_over() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 2, |_| None, at(0))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -193,8 +192,7 @@ async fn a_takeover_that_dies_midway_is_finished_by_the_next() {
     fixture.append(fresh(1, 3, |_| None, at(0))).await;
     let mut dead = Worker::new(&fixture.store, at(0)).await;
     dead.turn(&[], 3, at(0)).await.unwrap();
-    // What the first step of a takeover leaves behind: the session is fenced, its
-    // rows are not free.
+    // Simulate the first step of a takeover: the session is fenced, but its deliveries are not released yet.
     let mut transaction = fixture
         .store
         .begin(&TransactionOptions::default())
@@ -216,9 +214,9 @@ async fn a_takeover_that_dies_midway_is_finished_by_the_next() {
 }
 
 #[tokio::test]
-async fn a_follower_that_came_late_runs_after_the_run_and_is_not_lost() {
+async fn a_delivery_added_to_an_earlier_event_runs_after_the_current_run_of_its_key() {
     let fixture = Fixture::new().await;
-    // Event 1 is stored for nobody yet; 2 to 4 wait in its key.
+    // Event 1 has no delivery yet. Events 2 to 4 have the same key and are pending.
     let mut first = fresh(1, 1, |_| Some("k".to_owned()), at(0));
     first.events[0].handlers = Arc::from([]);
     fixture.append(first).await;
@@ -244,7 +242,7 @@ async fn a_follower_that_came_late_runs_after_the_run_and_is_not_lost() {
     assert_eq!(rest, [crate::kit::fresh_id(1).to_string()]);
 }
 
-/// Whoever only writes wakes nobody, in its own process or another.
+/// A transaction that writes without publishing wakes no worker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_of_the_application_wakes_once_if_it_published() {
     let fixture = Fixture::new().await;
@@ -299,13 +297,13 @@ async fn a_transaction_of_the_application_wakes_once_if_it_published() {
             transaction.commit().await.unwrap();
         }
         for _ in 0..30 {
-            // sleep: that nothing more comes can only be waited for.
+            // sleep: only waiting can show that no further wake-up arrives.
             tokio::time::sleep(Duration::from_millis(300)).await;
             if !publishes || count.load(Ordering::SeqCst) > 0 {
                 break;
             }
         }
-        // What went with a savepoint may have been told.
+        // A publish that was rolled back to a savepoint may still cause a wake-up.
         let told = count.swap(0, Ordering::SeqCst);
         assert!(
             told == usize::from(publishes) || (round == 4 && told == 1),
@@ -331,7 +329,6 @@ async fn a_commit_wakes_the_watchers_of_other_stores_and_its_own() {
     };
     let own = watch(&fixture.store, &counts[0]).await;
     let other = watch(&peer, &counts[1]).await;
-    // Through a connection of the application, which the stores know nothing of.
     let mut transaction = fixture
         .store
         .begin(&TransactionOptions::default())
@@ -349,14 +346,14 @@ async fn a_commit_wakes_the_watchers_of_other_stores_and_its_own() {
         tokio::task::yield_now().await;
     }
     drop((own, other));
-    // sleep: what was on its way when the watch ended gives no sign of having arrived.
+    // sleep: lets any wake-up arrive that was in flight when the watch was dropped.
     tokio::time::sleep(Duration::from_millis(20)).await;
     let before: Vec<usize> = counts
         .iter()
         .map(|count| count.load(Ordering::SeqCst))
         .collect();
     fixture.append(fresh(2, 1, |_| None, at(0))).await;
-    // sleep: that nothing comes can only be waited for.
+    // sleep: only waiting can show that no further wake-up arrives.
     tokio::time::sleep(Duration::from_millis(50)).await;
     let after: Vec<usize> = counts
         .iter()
@@ -365,8 +362,8 @@ async fn a_commit_wakes_the_watchers_of_other_stores_and_its_own() {
     assert_eq!(before, after, "a watch that was dropped is silent");
 }
 
-/// Opens a session of a process on the file, and ends that process without a word. What it held,
-/// and the file of its session.
+/// Simulates a worker that claims deliveries and crashes. Returns how many it claimed, and the path of its liveness
+/// lock file.
 async fn crashed(fixture: &Fixture) -> (usize, std::path::PathBuf) {
     let gone = fixture.peer().await;
     let owner = format!("orders-{:032x}", 7);
@@ -397,7 +394,7 @@ async fn crashed(fixture: &Fixture) -> (usize, std::path::PathBuf) {
 }
 
 #[tokio::test]
-async fn a_dead_process_is_taken_over_before_its_lease_ends_if_it_has_a_sign() {
+async fn a_dead_process_is_taken_over_before_its_lease_ends_if_its_liveness_lock_file_exists() {
     for (sign_is_there, taken) in [(true, 3), (false, 0)] {
         let fixture = Fixture::new().await;
         fixture.append(fresh(1, 3, |_| None, at(0))).await;
@@ -424,15 +421,15 @@ async fn a_dead_process_is_taken_over_before_its_lease_ends_if_it_has_a_sign() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bus_that_stops_leaves_those_on_clones_of_its_store() {
+async fn stopping_a_bus_does_not_affect_buses_on_clones_of_its_store() {
     let Fixture { folder, store } = Fixture::new().await;
     crate::clones::a_bus_that_stops_leaves_the_others(store).await;
     drop(folder);
 }
 
-/// Containers of one machine may each have a name of their own for its clock.
+/// Containers on one machine may identify the same clock by different names.
 #[tokio::test]
-async fn a_session_that_lives_is_not_ended_by_one_with_another_clock() {
+async fn a_live_session_is_not_taken_over_by_a_worker_with_another_clock() {
     let fixture = Fixture::new().await;
     let owner = |number: u8| format!("orders-{number:032x}");
     let request = |number| SessionRequest::new(owner(number), vec![handler("h")], LEASE, at(0));
@@ -441,7 +438,7 @@ async fn a_session_that_lives_is_not_ended_by_one_with_another_clock() {
     let options = SqliteConnectOptions::new().filename(fixture.store.path());
     let mut raw = options.connect().await.unwrap();
     let lives = fixture.store.open_session(&request(1)).await.unwrap();
-    // It has no sign: nobody can tell that it lives.
+    // This session has no liveness lock, so other workers cannot see that it is alive.
     let without = SessionRequest::new("worker", vec![handler("h")], LEASE, at(0));
     let ended = fixture.store.open_session(&without).await.unwrap();
     raw.execute(other_clock).await.unwrap();
@@ -484,7 +481,7 @@ async fn without_a_shared_clock_a_lagging_worker_is_taken_over_only_when_it_stop
     assert_eq!(taken_over_at, Some(if shares_clock { 0 } else { 130 }));
 }
 
-/// However many handlers wait to write, somebody else waits for one or two of them.
+/// However many handlers are waiting for the write lock, another writer waits for only one or two of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_handlers_let_others_write_in_between() {
     let fixture = Fixture::new().await;
@@ -494,7 +491,7 @@ async fn slow_handlers_let_others_write_in_between() {
         tokio::spawn(async move {
             loop {
                 let transaction = store.begin(&TransactionOptions::of_handler()).await;
-                // sleep: a handler that is slow for real, for SQLite waits for real.
+                // sleep: a slow handler, because SQLite waits for the lock in real time.
                 tokio::time::sleep(Duration::from_millis(150)).await;
                 drop(transaction);
                 ended.fetch_add(1, Ordering::SeqCst);

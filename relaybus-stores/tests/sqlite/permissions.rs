@@ -9,10 +9,10 @@ use relaybus_servers::is_root;
 use crate::kit::{at, fresh, open};
 use crate::processes::{FILE, ROLE, answer_of};
 
-/// A user who may do nothing, on every system that has numbers for users.
+/// The id of the unprivileged user `nobody`.
 const NOBODY: u32 = 65534;
 
-/// A user without rights, where this process may become one: else itself, which has no more.
+/// Runs the child process without privileges: as `nobody` if this process is root, and otherwise as the current user.
 fn powerless(role: &str, file: &Path, program: &Path) -> String {
     use std::os::unix::process::CommandExt as _;
     let mut command = Command::new(program);
@@ -31,8 +31,7 @@ fn allow(path: &Path, mode: u32) {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
 }
 
-/// A store that nobody else may use, in a folder of the powerless user's, and the program where
-/// that user can start it.
+/// Creates a store in a folder of the unprivileged user, and a copy of the test program that this user can run.
 async fn guarded() -> (tempfile::TempDir, PathBuf, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     allow(folder.path(), 0o755);

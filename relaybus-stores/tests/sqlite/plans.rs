@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Row};
 
 use crate::kit::Fixture;
 
-/// Texts that walk over whole tables, each with the reason. None is on the way of an event.
+/// The statements that may scan a whole table, each with the reason. None is on the hot path.
 const WALKS: [(&str, &str); 14] = [
     (
         "orphans",
@@ -48,7 +48,7 @@ const WALKS: [(&str, &str); 14] = [
     ("list_processing_of_handler", "as `list_of_handler`"),
 ];
 
-/// Texts that begin at a handler's first row and end at a limit: `admin_query_costs.rs` counts their steps.
+/// The statements that scan from a handler's first row up to a limit. `admin_query_costs.rs` checks their cost.
 const CUT_SHORT: [&str; 4] = [
     "queues",
     "count_heads",
@@ -64,7 +64,7 @@ async fn plan(connection: &mut SqliteConnection, statement: &str) -> Vec<String>
     rows.iter().map(|row| row.get::<String, _>(3)).collect()
 }
 
-/// The statements of a text that have a plan.
+/// Splits SQL into its statements, and omits those without a query plan.
 fn statements(text: &str) -> Vec<String> {
     let parts = text.split(';').map(|part| part.trim().to_owned());
     parts
@@ -84,7 +84,7 @@ async fn connect(fixture: &Fixture) -> SqliteConnection {
 }
 
 #[tokio::test]
-async fn no_statement_walks_over_a_table_unless_it_says_so() {
+async fn only_the_listed_statements_scan_a_whole_table() {
     let fixture = Fixture::new().await;
     let mut connection = connect(&fixture).await;
     let (mut checked, mut walked) = (0, Vec::new());
@@ -129,7 +129,7 @@ async fn no_statement_walks_over_a_table_unless_it_says_so() {
 }
 
 #[tokio::test]
-async fn claims_do_not_sort_what_is_due() {
+async fn claims_do_not_sort_the_due_deliveries() {
     let fixture = Fixture::new().await;
     let mut connection = connect(&fixture).await;
     let (mut claims, mut ranges) = (0, 0);
@@ -163,9 +163,9 @@ async fn claims_do_not_sort_what_is_due() {
     fixture.store.close().await.unwrap();
 }
 
-/// SQLite prepares a statement anew at each execution when a bind is a whole `LIMIT`.
+/// SQLite prepares a statement again at each execution if its `LIMIT` is a bare parameter.
 #[tokio::test]
-async fn no_statement_is_prepared_anew_for_its_limit() {
+async fn no_statement_uses_a_bare_parameter_as_its_limit() {
     let fixture = Fixture::new().await;
     let mut limits = 0;
     for (name, text) in fixture.store.texts() {

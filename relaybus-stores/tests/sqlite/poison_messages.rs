@@ -5,7 +5,7 @@ use relaybus_stores::SqliteStore;
 
 use crate::crashes;
 
-/// Not a test by itself: what a started process does.
+/// Not a test: the entry point of the worker process that the poison message tests start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker() {
     if let Some(place) = crashes::place() {

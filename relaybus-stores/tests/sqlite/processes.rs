@@ -1,4 +1,4 @@
-//! Separate processes on one file: this test program again, started for one role.
+//! Separate processes on one file. The test program starts itself again, with a role for the child process.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -15,7 +15,7 @@ use crate::kit::{Fixture, at, fresh, open};
 pub(crate) const ROLE: &str = "RELAYBUS_TEST_ROLE";
 pub(crate) const FILE: &str = "RELAYBUS_TEST_FILE";
 
-/// Not a test by itself: what a started process does. Its errors go to its output.
+/// Not a test: the entry point of the child process, which prints its errors.
 #[tokio::test]
 async fn a_process() {
     let (Ok(role), Some(file)) = (std::env::var(ROLE), std::env::var_os(FILE)) else {
@@ -109,8 +109,8 @@ async fn a_commit_in_another_process_wakes_this_one() {
         let child = process(&format!("{role} {number}"), fixture.store.path())
             .spawn()
             .unwrap();
-        // The child's opening may wake too: what counts is that the commit is there
-        // after a wake-up.
+        // Opening the store in the child may also cause a wake-up, so the test waits for one after which the commit is
+        // visible.
         let seen = async {
             loop {
                 woken.notified().await;

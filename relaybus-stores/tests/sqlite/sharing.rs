@@ -225,7 +225,8 @@ async fn a_call_from_before_a_restore_does_not_free_the_event_that_reuses_its_po
 }
 
 #[tokio::test]
-async fn a_restore_frees_what_a_living_worker_has_finished_and_not_what_it_runs() {
+async fn after_a_restore_a_live_workers_finished_deliveries_are_released_but_not_its_running_ones()
+{
     let fixture = Fixture::new().await;
     let key = |number: u64| Some(format!("key-{}", number % 5));
     fixture.append(fresh(0, 5, key, at(0))).await;

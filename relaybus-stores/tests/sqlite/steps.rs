@@ -1,7 +1,6 @@
-//! The steps of SQLite's virtual machine, counted: a claim's cost does not grow with what
-//! it does not claim.
+//! Counts the steps of SQLite's virtual machine, to show that a claim's cost does not grow with the backlog.
 //!
-//! SQLite calls a progress handler after each step; the count is the same at each run.
+//! SQLite calls a progress handler after each step, and the count is deterministic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,8 +69,8 @@ async fn fill(
     transaction.commit().await.unwrap();
 }
 
-/// Steps of one turn that claims ten, steps of looking whether anything is due, and what it
-/// claimed; the turn is taken back.
+/// Returns the steps of a claim of ten deliveries, the steps of the check for due deliveries, and the number claimed.
+/// The claim is rolled back.
 async fn steps(fixture: &Fixture) -> (u64, u64, usize) {
     let (mut connection, count) = counted(fixture).await;
     let texts = fixture.store.texts();
@@ -90,7 +89,7 @@ async fn steps(fixture: &Fixture) -> (u64, u64, usize) {
         .await
         .unwrap();
     let now = 1_000_i64;
-    // Two completions that there are not, then the fixed binds, then four handlers.
+    // Bind nulls for two unused completions, then the fixed parameters, then four handlers.
     let claim = text("claim_followers").replace("COMMIT;", "");
     let mut query = sqlx::query(AssertSqlSafe(claim));
     for _ in 0..14 {
@@ -136,7 +135,7 @@ async fn steps(fixture: &Fixture) -> (u64, u64, usize) {
 }
 
 #[tokio::test]
-async fn a_claim_looks_at_no_more_rows_beside_any_backlog() {
+async fn the_cost_of_a_claim_does_not_grow_with_any_kind_of_backlog() {
     let (small, large) = (
         1_000,
         std::env::var("RELAYBUS_CROWD").map_or(20_000, |size| size.parse().unwrap()),
@@ -168,7 +167,7 @@ async fn a_claim_looks_at_no_more_rows_beside_any_backlog() {
     ] {
         assert_eq!(steps(fixture).await, alone, "beside {large} {name}");
     }
-    // A head that is held far away in the range, with everything of its key behind it.
+    // Another session holds the first delivery of a key, and the key's whole backlog waits behind it.
     let held = Fixture::new().await;
     fill(&held, 1_000_000, large, "h", 1, Some(7), "blocked").await;
     fill(&held, 1, small, "h", 10, None, "").await;
@@ -180,13 +179,14 @@ async fn a_claim_looks_at_no_more_rows_beside_any_backlog() {
 }
 
 #[tokio::test]
-async fn work_in_flight_costs_a_claim_four_steps_each_time_it_is_passed() {
+async fn skipping_an_in_flight_delivery_costs_a_claim_four_steps() {
     let fixture = Fixture::new().await;
     fill(&fixture, 1, 1_000, "h", 10, None, "").await;
     let alone = steps(&fixture).await;
     fill(&fixture, 10_000, 100, "h", 5, Some(7), "").await;
     let beside = steps(&fixture).await;
-    // Read for what is handed out, for its followers, and for the marks.
+    // A claim scans three times: to return the deliveries, to find the later ones of their keys, and to mark them as
+    // claimed.
     assert!(
         beside.0 - alone.0 <= 3 * 4 * 100,
         "{beside:?} after {alone:?}"

@@ -127,7 +127,7 @@ async fn an_event_with_an_old_id_is_like_any_other() {
 }
 
 #[tokio::test]
-async fn a_set_is_one_statement_and_an_idle_pass_one_read_without_the_write_lock() {
+async fn setting_a_timer_costs_one_statement_and_an_idle_poll_one_read_without_the_write_lock() {
     let Fixture {
         folder: _folder,
         store,
@@ -152,7 +152,7 @@ fn text(store: &SqliteStore, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn passes_and_takes_cost_the_same_among_many_timers() {
+async fn polling_and_taking_timers_cost_the_same_among_many_timers() {
     let mut costs: Vec<[u64; 3]> = Vec::new();
     for timers in [100, 20_000] {
         let Fixture {

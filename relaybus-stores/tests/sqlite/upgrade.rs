@@ -1,4 +1,4 @@
-//! Tables that this store did not make: those of earlier versions, of a migration, and none at all.
+//! Opening a file whose tables come from an earlier version or from a migration script, or are missing.
 
 use std::path::Path;
 
@@ -10,13 +10,13 @@ use sqlx::sqlite::SqliteConnectOptions;
 
 use crate::kit::{ID_OF_X, Worker, at, delivery_of, execute, fresh, handler, open};
 
-/// What makes tables of version 1 of those of version 2: what is not in them any more
-/// had another text.
+/// Downgrades the tables from version 2 to version 1. The views are placeholders for their older definitions.
 const VERSION_1: &str = "DROP VIEW relaybus_new_events; DROP VIEW relaybus_known_events; ALTER TABLE relaybus_events DROP COLUMN unordered; \
     CREATE VIEW relaybus_new_events AS SELECT 1 AS old; CREATE VIEW relaybus_known_events AS SELECT 1 AS old; \
     UPDATE relaybus_meta SET value = '1' WHERE name = 'schema_version'";
 
-/// A plain, a delayed and a retried delivery, two of a key, and 2,500 dead letters.
+/// Creates version 2 tables with a plain, a delayed and a retried delivery, two deliveries of one key, and 2,500 dead
+/// letters.
 async fn make_version_2(path: &Path) {
     let tables = include_str!("version_2.sql");
     let text = format!(
@@ -33,7 +33,7 @@ async fn make_version_2(path: &Path) {
 }
 
 #[tokio::test]
-async fn older_tables_are_upgraded_in_place_by_many_at_once() {
+async fn concurrent_setups_upgrade_older_tables_in_place() {
     for version in [1, 2] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bus.db");
@@ -75,7 +75,7 @@ async fn older_tables_are_upgraded_in_place_by_many_at_once() {
 }
 
 #[tokio::test]
-async fn the_printed_schema_does_in_place_of_setup() {
+async fn the_schema_script_can_replace_setup() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
     let builder = SqliteStore::builder(&path).table_prefix("shop_");
@@ -90,7 +90,7 @@ async fn the_printed_schema_does_in_place_of_setup() {
 }
 
 #[tokio::test]
-async fn looking_at_a_missing_file_leaves_nothing_behind() {
+async fn querying_a_missing_file_creates_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(&folder.path().join("typo.db")).await;
     let asked = store.operate().unwrap().queues(Counting::Bounded, at(0));

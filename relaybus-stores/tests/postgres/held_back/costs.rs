@@ -1,4 +1,5 @@
-//! Buffers per event and per idle second. The test takes a dispatcher's steps in virtual time, so load changes nothing.
+//! Measures the buffers read per event and per idle second. The test performs a dispatcher's steps in virtual time, so
+//! machine load does not affect it.
 
 use std::time::Duration;
 
@@ -20,22 +21,22 @@ const PERIOD: u32 = 10;
 const AWA: f64 = 211.0;
 
 #[tokio::test]
-async fn without_keys_behind_a_writer() {
+async fn without_keys_reads_stay_bounded_during_an_old_write_transaction() {
     stays_flat(Load::Unkeyed, WRITER).await;
 }
 
 #[tokio::test]
-async fn with_a_key_per_event_behind_a_reader() {
+async fn with_a_key_per_event_reads_stay_bounded_during_an_old_read_transaction() {
     stays_flat(Load::Keys(u64::MAX), READER).await;
 }
 
 #[tokio::test]
-async fn with_recurring_keys_behind_a_reader() {
+async fn with_recurring_keys_reads_stay_bounded_during_an_old_read_transaction() {
     stays_flat(Load::Keys(pinned_events() / 200), READER).await;
 }
 
 #[tokio::test]
-async fn with_scheduling_behind_a_reader() {
+async fn with_scheduling_reads_stay_bounded_during_an_old_read_transaction() {
     stays_flat(Load::Scheduled, READER).await;
 }
 
@@ -83,7 +84,7 @@ async fn stays_flat(load: Load, pin: &str) {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Load {
     Unkeyed,
-    /// This many keys in turn, beside one that stays blocked.
+    /// The events rotate through this many keys, while one other key stays blocked.
     Keys(u64),
     Scheduled,
 }

@@ -1,6 +1,7 @@
-//! Random histories of several workers that use marks, checked against queries that use none.
+//! Random histories of several workers whose scans start at low-water marks, checked against queries that use no marks.
 //!
-//! Every claim must return its key's first delivery. Two poll intervals after any change, nothing claimable may be left.
+//! Every claim must return its key's first delivery. Two poll intervals after any change, nothing claimable may be
+//! left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ const DUE: &str = "SELECT count(*), count(*) FILTER (WHERE
     WHERE h.name = 'h' AND NOT d.dead AND d.available_at <= to_timestamp($1::bigint / 1000000)";
 
 #[tokio::test]
-async fn marks_change_neither_what_is_delivered_nor_its_order() {
+async fn low_water_marks_change_neither_what_is_delivered_nor_its_order() {
     for seed in 0..size("RELAYBUS_PINNED_SEEDS", 1) {
         let mut history: History = History::start(seed).await;
         let _old: PgConnection = history.database.run(READER).await;
@@ -130,7 +131,7 @@ impl History {
         at(self.second)
     }
 
-    /// A new event. Keys above 5 stand for none.
+    /// Creates an event. It has no key if `key` is above 5 or is locked by the open transaction.
     fn draft(&mut self, key: u8) -> Draft {
         self.published += 1;
         let draft: Draft = event(&format!("event-{}", self.published));
@@ -265,7 +266,7 @@ impl History {
         }
     }
 
-    /// Steady time stands still, so that no lease ends.
+    /// The monotonic time is frozen, so that no lease expires.
     fn request(&self) -> TurnRequest<'static> {
         let mut request: TurnRequest<'_> = TurnRequest::new(self.now());
         request.steady = at(0);
