@@ -17,47 +17,49 @@ pub const EFFECTS: &str = "CREATE TABLE effects (position bigserial, number bigi
 /// What a handler does after its write.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub enum Act {
-    /// It returns `Ok`.
+    /// The handler returns `Ok`.
     Succeed,
-    /// It publishes a [`Note`].
+    /// The handler publishes a [`Note`].
     Publish,
-    /// It returns an error, in every run. The following acts happen only in the first run.
+    /// The handler returns an error in every run. The following variants apply only to the first run, unless they say
+    /// otherwise.
     Fail,
-    /// It panics.
+    /// The handler panics.
     Panic,
-    /// It never returns.
+    /// The handler never returns.
     Hang,
-    /// It returns a serialization failure of the server.
+    /// The handler returns a serialization failure of the server.
     Conflict,
-    /// It returns a deadlock error of the server.
+    /// The handler returns a deadlock error of the server.
     Deadlock,
-    /// It ignores a failed statement.
+    /// The handler ignores a failed statement.
     SwallowError,
-    /// It runs `ROLLBACK`.
+    /// The handler runs `ROLLBACK`.
     RollBack,
-    /// Its connection is terminated.
+    /// The handler's connection is terminated.
     LoseConnection,
-    /// The response to its commit is lost.
+    /// The response to the handler's commit is lost.
     LoseCommitResponse,
-    /// Another connection deletes its delivery.
+    /// Another connection deletes the handler's delivery.
     LoseDelivery,
     /// Another connection drops the functions that complete a delivery.
     LoseFunctions,
-    /// It writes in a nested transaction that it abandons.
+    /// The handler writes in a nested transaction that it abandons.
     AbandonNested,
-    /// It returns a serialization failure of the server inside `anyhow::Error`.
+    /// The handler returns a serialization failure of the server inside `anyhow::Error`.
     HiddenConflict,
-    /// It waits for an advisory lock.
+    /// The handler waits for an advisory lock.
     WaitForLock,
-    /// It cancels a nested transaction at this await point, in every run.
+    /// The handler cancels a nested transaction at this await point, in every run.
     CancelNested(usize),
-    /// It does the same inside a nested transaction, which it then commits.
+    /// The handler cancels a nested transaction at this await point inside another nested transaction, which it then
+    /// commits.
     CancelInNested(usize),
-    /// It runs `COMMIT` in every run, and ignores an error.
+    /// The handler runs `COMMIT` in every run, and ignores an error.
     AlwaysCommit,
-    /// It runs `ROLLBACK` in every run.
+    /// The handler runs `ROLLBACK` in every run.
     AlwaysRollBack,
-    /// It raises the isolation level before its write, in every run.
+    /// The handler raises the isolation level before its write, in every run.
     Isolate,
 }
 

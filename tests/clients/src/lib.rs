@@ -41,9 +41,9 @@ pub type Body<'b, C> =
 /// How the application ends its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It commits.
+    /// The application commits.
     Commit,
-    /// It rolls back.
+    /// The application rolls back.
     Rollback,
 }
 
@@ -87,7 +87,7 @@ impl HookCalls {
 pub trait Client: Sized + Send + Sync + 'static {
     /// The store that opens transactions on the pool.
     type Store: EventStore<Family = PostgreSql>;
-    /// What transactional handlers take.
+    /// The transaction type that transactional handlers take as a parameter.
     type Handle: HandleOf<PostgreSql> + 'static;
 
     /// What the client needs from a PgBouncer without support for prepared statements.

@@ -1,4 +1,4 @@
-//! deadpool-postgres, and the plain transactions of tokio-postgres.
+//! The test client for deadpool-postgres, and for the plain transactions of tokio-postgres.
 
 use deadpool_postgres::{Hook, Manager, Object, Pool};
 use futures_util::future::BoxFuture;

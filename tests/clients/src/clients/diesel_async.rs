@@ -1,4 +1,4 @@
-//! diesel-async.
+//! The test client for diesel-async.
 
 use diesel_async::pooled_connection::deadpool::{Hook, Pool};
 use diesel_async::pooled_connection::{

@@ -1,4 +1,4 @@
-//! Synchronous Diesel 2.
+//! The test client for synchronous Diesel 2.
 
 use diesel::connection::{AnsiTransactionManager, SimpleConnection, TransactionManager};
 use diesel::r2d2::event::CheckinEvent;

@@ -1,4 +1,4 @@
-//! What an application writes with each client.
+//! The application code that the tests run with each PostgreSQL client.
 
 mod deadpool;
 mod diesel_async;

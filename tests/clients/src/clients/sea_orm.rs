@@ -1,4 +1,4 @@
-//! SeaORM.
+//! The test client for SeaORM.
 
 use futures_util::future::BoxFuture;
 use relaybus::bus::RelayBusBuilder;

@@ -1,4 +1,4 @@
-//! What the application, its pool and its monitoring can notice of the bus.
+//! The bus's side effects on the application's connection pool and on the server's statistics.
 
 use std::sync::Arc;
 use std::time::Duration;

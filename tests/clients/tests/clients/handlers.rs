@@ -49,7 +49,7 @@ pub(crate) async fn single_events<C: Client>(lab: &Lab<C>) {
         (Act::Panic, 1, DEAD),
         (Act::SwallowError, 1, DEAD),
         (Act::RollBack, 1, DEAD),
-        // The handler has one attempt, so these do not use it.
+        // The handler has only one attempt, so success shows that these failures do not count toward the limit.
         (Act::Conflict, 2, HANDLED),
         (Act::Deadlock, 2, HANDLED),
         (Act::LoseConnection, 2, HANDLED),

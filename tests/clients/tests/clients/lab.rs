@@ -37,10 +37,10 @@ pub(crate) enum Route {
 /// The pool on which the bus opens its transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pool {
-    /// The store's own for sqlx 0.9, and otherwise the client's.
+    /// The store's own pool for sqlx 0.9, and otherwise the client's pool.
     Usual,
     Supplied,
-    /// The client's, with `chain_transactions`.
+    /// The client's pool, with `chain_transactions`.
     Chained,
 }
 
