@@ -1,5 +1,4 @@
-//! The check at the end: whatever happened on the way, the tables must agree with the file
-//! and the order log.
+//! The final check, which compares the tables with the imported file. It must pass even after crashes and retries.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,18 +9,17 @@ use crate::handlers::ARCHIVE_LIMIT;
 use crate::import::File;
 use crate::tables::{Rows, WebhookRow};
 
-/// Handlers that run again after a crash may log an event twice. The others are
-/// transactional and must not.
+/// The only handler that is not transactional, and may therefore log an event twice after a crash.
 const MAY_REPEAT: &str = "announce";
 
-/// What does not hold, in words; nothing when all is well.
+/// Runs all checks, and returns a message for each problem found.
 pub fn check(file: &File, times: usize, rows: &Rows, dead: &[DeliveryRecord]) -> Vec<String> {
     let mut problems = Vec::new();
     let webhooks: HashMap<&str, (usize, &WebhookRow)> = rows
         .webhooks
         .iter()
         .enumerate()
-        .map(|(place, row)| (row.event_id.as_str(), (place, row)))
+        .map(|(position, row)| (row.event_id.as_str(), (position, row)))
         .collect();
     check_import(file, times, &webhooks, &mut problems);
     check_projection(rows, &mut problems);
@@ -30,7 +28,7 @@ pub fn check(file: &File, times: usize, rows: &Rows, dead: &[DeliveryRecord]) ->
     problems
 }
 
-/// Every line of the file is in `webhooks`, as it is in the file.
+/// Checks that every line of the file has a matching row in `webhooks`.
 fn check_import(
     file: &File,
     times: usize,
@@ -55,7 +53,7 @@ fn check_import(
     }
 }
 
-/// The projection has counted every webhook once.
+/// Checks that the `activity` table counts every webhook exactly once.
 fn check_projection(rows: &Rows, problems: &mut Vec<String>) {
     let mut expected: BTreeMap<(String, String), i64> = BTreeMap::new();
     for row in &rows.webhooks {
@@ -80,8 +78,8 @@ fn check_projection(rows: &Rows, problems: &mut Vec<String>) {
     }
 }
 
-/// Every event of the file reached its handlers: each did its work, or refused it for
-/// good where it must.
+/// Checks that every delivery was either handled or dead-lettered, as expected, and that no transactional handler
+/// logged an event twice.
 fn check_deliveries(
     file: &File,
     times: usize,
@@ -116,10 +114,10 @@ fn check_deliveries(
     for round in 1..=times {
         for line in &file.lines {
             let id = file.event_id(round, line);
-            for (handler, is_refused) in expected(&line.webhook) {
+            for (handler, must_reject) in expected(&line.webhook) {
                 let delivery = (handler, id.as_str());
                 match (
-                    is_refused,
+                    must_reject,
                     logged.contains_key(&delivery),
                     dead.contains(&delivery),
                 ) {
@@ -133,7 +131,7 @@ fn check_deliveries(
     }
 }
 
-/// The handlers of a webhook, and whether they must refuse it.
+/// Returns each handler of a webhook, and whether that handler must reject it.
 fn expected(webhook: &Webhook) -> Vec<(&'static str, bool)> {
     match webhook {
         Webhook::Pushed(_) => vec![("activity", false), ("announce", false)],
@@ -145,13 +143,12 @@ fn expected(webhook: &Webhook) -> Vec<(&'static str, bool)> {
     }
 }
 
-/// The handler's name without the type of event: `activity` of `activity.push`.
+/// Returns the first part of a handler id, such as `activity` for `activity.push`.
 pub fn handler_of(id: &str) -> &str {
     id.split('.').next().unwrap_or(id)
 }
 
-/// Each handler did its work on the events of a repository in the order in which
-/// they were imported.
+/// Checks that each handler processed the events of each repository in import order.
 fn check_order(
     rows: &Rows,
     webhooks: &HashMap<&str, (usize, &WebhookRow)>,
@@ -160,7 +157,7 @@ fn check_order(
     let mut latest: HashMap<(&str, &str), usize> = HashMap::new();
     let mut seen: HashSet<(&str, &str)> = HashSet::new();
     for row in &rows.log {
-        let Some((place, webhook)) = webhooks.get(row.event_id.as_str()) else {
+        let Some((position, webhook)) = webhooks.get(row.event_id.as_str()) else {
             problems.push(format!(
                 "{} handled {}, which was never imported",
                 row.handler, row.event_id
@@ -171,8 +168,8 @@ fn check_order(
         if webhook.repository.is_empty() || is_repeat {
             continue;
         }
-        match latest.insert((&row.handler, &webhook.repository), *place) {
-            Some(before) if before > *place => {
+        match latest.insert((&row.handler, &webhook.repository), *position) {
+            Some(before) if before > *position => {
                 problems.push(format!(
                     "{} handled {} out of order",
                     row.handler, row.event_id

@@ -1,8 +1,7 @@
-//! The events: seven that are typed with the fields their handlers use, and one for
-//! every other webhook.
+//! The event types: seven for specific GitHub webhooks, and `Other` for all the rest.
 //!
-//! An event is a serde type with a name. Its `key` gives it an order: the events of one repository
-//! reach each handler one at a time, in the order in which they were committed.
+//! An event is a serde type with a stable name. Its `key` is its ordering key: each handler receives the events of one
+//! repository one at a time, in commit order.
 
 use relaybus::store::AnyStore;
 use relaybus::{AnyTransaction, Event, RelayBus, publish::Publish};
@@ -64,11 +63,11 @@ pub struct Forked {
     pub repository: Repository,
 }
 
-/// A webhook that has no type of its own here. Without a repository it has no key, and so no order.
+/// Any other webhook. If it names no repository, it has no ordering key and is handled in no particular order.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("github.other.v1", key = repository)]
 pub struct Other {
-    /// The type that the line gives.
+    /// The webhook's `type` in the imported file.
     pub kind: String,
     /// The payload's text, byte for byte.
     pub payload: String,
@@ -111,7 +110,7 @@ pub struct Release {
     pub tag_name: String,
 }
 
-/// A webhook as the event it is published as.
+/// A webhook, parsed into one of the event types.
 #[derive(Clone, Debug)]
 pub enum Webhook {
     Pushed(Pushed),
@@ -125,8 +124,7 @@ pub enum Webhook {
 }
 
 impl Webhook {
-    /// The event of a line. A payload without the fields of its type is an [`Other`] too: no
-    /// line is turned away.
+    /// Parses a webhook. A payload that lacks the fields of its type becomes an [`Other`], so parsing never fails.
     pub fn read(kind: &str, payload: &str, repository: &str) -> Self {
         let typed = match kind {
             "github.push.v1" => decode(payload).map(Self::Pushed),
@@ -148,8 +146,7 @@ impl Webhook {
         })
     }
 
-    /// Publishes it in the transaction of `tx`. Nothing happens until the returned
-    /// builder is awaited.
+    /// Publishes the event in `tx`. Nothing happens until the returned builder is awaited.
     pub fn publish<'a>(
         self,
         bus: &'a RelayBus,
@@ -168,7 +165,7 @@ impl Webhook {
     }
 }
 
-/// The event, when the payload has its fields and its key can be one.
+/// Returns `None` if the payload does not deserialize as `E`, or if its ordering key is invalid.
 fn decode<E: Event + DeserializeOwned>(payload: &str) -> Option<E> {
     serde_json::from_str(payload)
         .ok()

@@ -118,10 +118,10 @@ async fn announce(
     ledger: Ledger,
     bus: State<RelayBus>,
 ) -> Result<(), BoxError> {
-    // Every second push meets a room that does not answer at first. An error asks for another
-    // attempt, a little later.
-    let is_unlucky = event.id.as_str().ends_with(['0', '2', '4', '6', '8']);
-    if is_unlucky && context.attempt() == 1 {
+    // Simulate an unreliable chat room by failing the first attempt of about half of the pushes. Returning an error
+    // makes the bus retry the delivery after a delay.
+    let fails_once = event.id.as_str().ends_with(['0', '2', '4', '6', '8']);
+    if fails_once && context.attempt() == 1 {
         return Err("the chat room is not responding".into());
     }
     let note = format!("announced {}", event.payload.branch);
@@ -130,7 +130,7 @@ async fn announce(
     Ok(())
 }
 
-/// The longest payload that the archive takes, in bytes.
+/// The largest payload that `archive` accepts, in bytes.
 pub const ARCHIVE_LIMIT: usize = 8_000;
 
 #[consumer(Other, id = "archive", transactional)]

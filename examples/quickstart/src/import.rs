@@ -1,5 +1,4 @@
-//! Reading the file and importing it: each line becomes a row of `webhooks` and an event, in
-//! one transaction.
+//! Imports a file of webhooks. For each line, one transaction inserts a row into `webhooks` and publishes an event.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -17,20 +16,20 @@ type Result<T = (), E = BoxError> = std::result::Result<T, E>;
 /// The webhooks that come with the program.
 const DEFAULT_FILE: &str = include_str!("../data/webhooks.jsonl");
 
-/// A file of webhooks that was read and understood.
+/// A parsed file of webhooks.
 #[derive(Debug)]
 pub struct File {
     pub lines: Vec<Line>,
-    /// A short name for what is in it.
+    /// A hash of the file's contents, which is part of each event id.
     digest: u64,
 }
 
 #[derive(Debug)]
 pub struct Line {
-    /// Its number in the file, from 1.
+    /// The line number, starting at 1.
     pub number: usize,
     pub kind: String,
-    /// Empty without one.
+    /// Empty if the webhook names no repository.
     pub repository: String,
     pub webhook: Webhook,
 }
@@ -56,7 +55,7 @@ impl File {
         {
             let number = index + 1;
             let line = Line::parse(number, line).map_err(|error| {
-                // It knows only of this one line.
+                // serde parses each line separately, so its line number is always 1.
                 let error = error.to_string().replace(" at line 1 column", " at column");
                 format!("line {number} of {name} is not a webhook ({error}): expected `{{\"type\": .., \"payload\": ..}}`")
             })?;
@@ -68,7 +67,7 @@ impl File {
             )
             .into());
         }
-        // FNV-1a: short, and the same in every build.
+        // The FNV-1a hash, which is stable across Rust releases, unlike `DefaultHasher`.
         let digest = text
             .bytes()
             .fold(0xcbf2_9ce4_8422_2325, |digest: u64, byte| {
@@ -77,8 +76,8 @@ impl File {
         Ok(Self { lines, digest })
     }
 
-    /// The id of the event of a line in a round: the same whenever it is imported, so that it
-    /// is imported once.
+    /// Returns the event id for a line in one round of the import. The id is deterministic, so a later run can skip the
+    /// lines that are already imported.
     pub fn event_id(&self, round: usize, line: &Line) -> String {
         format!("{:016x}-{round:06}-{:06}", self.digest, line.number)
     }
@@ -114,8 +113,8 @@ impl Line {
     }
 }
 
-/// Imports the file `times` times, each time with ids of its own. What is there already is left as
-/// it is: that is how a run that was killed goes on.
+/// Imports the file `times` times, with different event ids in each round. Skips the lines that are already imported,
+/// so a killed run can be resumed.
 pub async fn import(
     file: &File,
     times: usize,
@@ -124,7 +123,7 @@ pub async fn import(
     tables: &Tables,
     progress: &mut Progress,
 ) -> Result {
-    let there: HashSet<&str> = before
+    let existing: HashSet<&str> = before
         .webhooks
         .iter()
         .map(|row| row.event_id.as_str())
@@ -132,7 +131,7 @@ pub async fn import(
     let all = (1..=times).flat_map(|round| file.lines.iter().map(move |line| (round, line)));
     for (done, (round, line)) in all.enumerate() {
         let id = file.event_id(round, line);
-        if !there.contains(id.as_str()) {
+        if !existing.contains(id.as_str()) {
             let imported = import_line(id, line, bus, tables).await;
             imported.map_err(|error| {
                 format!(
@@ -152,7 +151,7 @@ pub async fn import(
     Ok(())
 }
 
-/// The row and the event commit together: there is never one without the other.
+/// Inserts a webhook's row and publishes its event in one transaction.
 pub async fn import_line(id: String, line: &Line, bus: &RelayBus, tables: &Tables) -> Result {
     let write = async |tx: &mut AnyTransaction| -> Result {
         let row = WebhookRow {
@@ -165,8 +164,8 @@ pub async fn import_line(id: String, line: &Line, bus: &RelayBus, tables: &Table
         line.webhook.clone().publish(bus, tx).id(id.clone()).await?;
         Ok(())
     };
-    // MongoDB does not wait for another transaction, such as the one that a killed import left
-    // open for a minute: it refuses, and this one is run again.
+    // MongoDB reports a write conflict instead of waiting for another transaction, and a killed import can leave its
+    // transaction open for a minute. `transaction_at` retries after such conflicts.
     #[cfg(feature = "mongodb")]
     if matches!(tables, Tables::Mongodb(_)) {
         let level = relaybus::store::IsolationLevel::RepeatableRead;

@@ -6,7 +6,7 @@
 //! are its equivalents for those databases. `options`, `report` and `workers` are support code.
 #![allow(
     unreachable_pub,
-    reason = "a program has no callers: `pub` is short for its own modules"
+    reason = "in an executable, `pub` is equivalent to `pub(crate)`"
 )]
 #![allow(
     clippy::disallowed_methods,
@@ -82,7 +82,7 @@ async fn run(options: &Options) -> Result<bool> {
     metrics::serve(options.metrics.as_deref()).await?;
     let file = File::read(options.file.as_deref())?;
     let (bus, tables) = open(&options.store, options.workers == 0).await?;
-    let _alone = workers::be_the_only_one(&options.store).await?;
+    let _lock = workers::lock_import(&options.store).await?;
     bus.start().await?;
     tables.create(&bus).await?;
     let before = tables.read(&bus).await?;
@@ -124,30 +124,30 @@ async fn run(options: &Options) -> Result<bool> {
         report.explain_failures(&options.store, &tables);
     }
     #[cfg(feature = "metrics")]
-    metrics::stay().await?;
+    metrics::serve_until_ctrl_c().await?;
     bus.stop().await?;
     Ok(report.problems.is_empty())
 }
 
-/// Opens the store that a URL names, with the tables beside it.
-async fn open(url: &str, is_handling: bool) -> Result<(RelayBus, Tables)> {
+/// Opens the store at `url`. Returns its bus and the example's tables, which are in the same database.
+async fn open(url: &str, runs_handlers: bool) -> Result<(RelayBus, Tables)> {
     if url == "memory:" {
         let tables = Tables::Memory(Arc::default());
-        return Ok((build(MemoryStore::new(), &tables, is_handling)?, tables));
+        return Ok((build(MemoryStore::new(), &tables, runs_handlers)?, tables));
     }
     #[cfg(feature = "postgres")]
-    if postgres::is_named_by(url) {
+    if postgres::is_url(url) {
         let store = relaybus_stores::PostgresStore::builder(url).build()?;
         return Ok((
-            build(store, &Tables::Postgres, is_handling)?,
+            build(store, &Tables::Postgres, runs_handlers)?,
             Tables::Postgres,
         ));
     }
     #[cfg(feature = "mongodb")]
-    if mongodb::is_named_by(url) {
+    if mongodb::is_url(url) {
         let (store, collections) = mongodb::open(url).await?;
         let tables = Tables::Mongodb(collections);
-        return Ok((build(store, &tables, is_handling)?, tables));
+        return Ok((build(store, &tables, runs_handlers)?, tables));
     }
     if !url.starts_with("sqlite:") {
         let known = "use `sqlite://path`, `memory:`, or `postgres://..` and `mongodb://..` in a build with \
@@ -162,10 +162,13 @@ async fn open(url: &str, is_handling: bool) -> Result<(RelayBus, Tables)> {
         .foreign_keys(true)
         .build()
         .await?;
-    Ok((build(store, &Tables::Sqlite, is_handling)?, Tables::Sqlite))
+    Ok((
+        build(store, &Tables::Sqlite, runs_handlers)?,
+        Tables::Sqlite,
+    ))
 }
 
-/// A URL as it may be shown.
+/// Removes the password from a URL, so that the URL can be printed.
 pub fn without_password(url: &str) -> String {
     let password = || {
         let start = url.find("://")? + 3;
@@ -176,21 +179,20 @@ pub fn without_password(url: &str) -> String {
     relaybus::admin::words::without_passwords(password().as_deref().unwrap_or(url))
 }
 
-/// The bus, the same on every store.
+/// Builds the bus. Its configuration is the same for every store.
 fn build<S: EventStore>(
     store: S,
     tables: &Tables,
-    is_handling: bool,
+    runs_handlers: bool,
 ) -> relaybus::Result<RelayBus> {
     let dispatcher = DispatcherOptions::default()
-        .enabled(is_handling)
-        // Short, so that the work of a killed worker is taken over soon, and
-        // retries are found soon.
+        .enabled(runs_handlers)
+        // Both are short, so that a killed worker's deliveries are taken over quickly and retries start promptly.
         .lease("5s")
         .poll_interval("50ms");
     let builder = RelayBus::builder(store);
     #[cfg(feature = "metrics")]
-    let builder = metrics::watched(builder);
+    let builder = metrics::with_observer(builder);
     let bus = builder
         .source("quickstart")
         .durable_subscriptions(true)
@@ -200,7 +202,7 @@ fn build<S: EventStore>(
         .dispatcher(dispatcher)
         .transaction_timeout("30s")
         .build()?;
-    // The rest of the program does not care which store it is.
+    // Erase the store's type, so that the rest of the program need not be generic.
     Ok(bus.any())
 }
 
@@ -226,19 +228,19 @@ async fn finish(
         if left == 0 {
             return Ok(helper);
         }
-        workers.notice_losses()?;
-        if workers.started > 0 && workers.are_gone() && helper.is_none() {
+        workers.reap_exited()?;
+        if workers.started > 0 && workers.have_all_exited() && helper.is_none() {
             say("all workers have exited: this process will handle the remaining deliveries");
             let (own, _) = open(store, true).await?;
             own.start().await?;
             helper = Some(own);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// How often to look whether the work is done.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often `finish` checks for remaining deliveries.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 async fn dead_letters(bus: &RelayBus) -> Result<Vec<DeliveryRecord>> {
     let mut dead = Vec::new();

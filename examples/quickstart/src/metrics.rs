@@ -1,4 +1,4 @@
-//! `--metrics`: what the bus does, for Prometheus to scrape.
+//! `--metrics`: serves the bus's metrics for Prometheus to scrape.
 
 use std::collections::HashSet;
 use std::sync::OnceLock;
@@ -14,10 +14,10 @@ use tokio::net::TcpListener;
 use crate::Result;
 use crate::report::say;
 
-/// Set when metrics were asked for.
+/// The meter provider, which is set only with `--metrics`.
 static METERS: OnceLock<SdkMeterProvider> = OnceLock::new();
 
-/// Answers `GET /metrics` at this address, if there is one.
+/// Serves `GET /metrics` in the background, if an address was given.
 pub async fn serve(address: Option<&str>) -> Result {
     let Some(address) = address else {
         return Ok(());
@@ -52,8 +52,8 @@ pub async fn serve(address: Option<&str>) -> Result {
     Ok(())
 }
 
-/// Lets a bus report to what is served.
-pub fn watched<S: EventStore>(bus: RelayBusBuilder<S>) -> RelayBusBuilder<S> {
+/// Adds the observer that records the bus's metrics, if metrics are enabled.
+pub fn with_observer<S: EventStore>(bus: RelayBusBuilder<S>) -> RelayBusBuilder<S> {
     let Some(meters) = METERS.get() else {
         return bus;
     };
@@ -61,8 +61,8 @@ pub fn watched<S: EventStore>(bus: RelayBusBuilder<S>) -> RelayBusBuilder<S> {
     bus.observer(telemetry.observer()).backlog_interval("1s")
 }
 
-/// The work is done sooner than anybody scrapes.
-pub async fn stay() -> Result {
+/// Keeps the process running if metrics are enabled, because the import may finish before the first scrape.
+pub async fn serve_until_ctrl_c() -> Result {
     if METERS.get().is_some() {
         tokio::signal::ctrl_c().await?;
     }

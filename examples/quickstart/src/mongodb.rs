@@ -1,4 +1,4 @@
-//! The tables as collections of MongoDB, beside those of the store.
+//! The MongoDB version of the example's tables: three collections in the store's database.
 
 use mongodb::bson::{Document, Timestamp, doc};
 use mongodb::{ClientSession, Collection, Database};
@@ -7,18 +7,18 @@ use relaybus_stores::mongodb::{MongoOptions, MongoStore, MongoTransaction};
 
 use crate::tables::{LogRow, Result, Rows, WebhookRow};
 
-/// The server puts its own time in the place of this one: a number that rises with each write.
+/// MongoDB replaces an empty timestamp with an increasing one on insert, so it serves as a sequence number.
 const NEXT_NUMBER: Timestamp = Timestamp {
     time: 0,
     increment: 0,
 };
 
 /// Whether a URL names a MongoDB server.
-pub fn is_named_by(url: &str) -> bool {
+pub fn is_url(url: &str) -> bool {
     url.starts_with("mongodb://")
 }
 
-/// The store and the collections, in the database of the URL or else in `quickstart`.
+/// Opens the store and the collections in the URL's database, which defaults to `quickstart`.
 pub async fn open(url: &str) -> Result<(MongoStore, Collections)> {
     let client = mongodb::Client::with_uri_str(url).await?;
     let database = client
@@ -38,11 +38,11 @@ impl Collections {
         self.0.name()
     }
 
-    /// Transactions that create a collection by their first write would conflict with each other.
+    /// Creates the collections in advance, because transactions that create one implicitly conflict with each other.
     pub async fn create(&self) -> Result {
-        let there = self.0.list_collection_names().await?;
+        let existing = self.0.list_collection_names().await?;
         for name in ["webhooks", "activity", "order_log"] {
-            if !there.iter().any(|other| other == name) {
+            if !existing.iter().any(|other| other == name) {
                 self.0.create_collection(name).await?;
             }
         }

@@ -1,4 +1,4 @@
-//! The command line.
+//! Parses the command-line options.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ Usage: cargo run -p quickstart [-- OPTIONS]
   --metrics ADDR serve this process's Prometheus metrics at ADDR until Ctrl-C (needs `--features metrics`)
   --help         print this help";
 
-/// What was asked for.
+/// The parsed options, which [`HELP`] describes.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub file: Option<PathBuf>,
@@ -33,7 +33,7 @@ pub struct Options {
     pub json: bool,
     pub web: bool,
     pub help: bool,
-    /// Not for people: this process is one of `--workers`.
+    /// An internal flag that marks a child process started by `--workers`.
     pub worker: bool,
 }
 
@@ -51,7 +51,7 @@ impl Options {
             help: false,
             worker: false,
         };
-        let mut is_named = false;
+        let mut has_store = false;
         while let Some(argument) = arguments.next() {
             let mut value = || {
                 arguments
@@ -60,7 +60,7 @@ impl Options {
             };
             match argument.as_str() {
                 "--file" => options.file = Some(value()?.into()),
-                "--store" => (options.store, is_named) = (value()?, true),
+                "--store" => (options.store, has_store) = (value()?, true),
                 "--metrics" if cfg!(feature = "metrics") => options.metrics = Some(value()?),
                 "--times" => options.times = number(&argument, &value()?, 1)?,
                 "--workers" => options.workers = number(&argument, &value()?, 0)?,
@@ -71,8 +71,8 @@ impl Options {
                 _ => return Err(format!("`{argument}` is not an option: see `--help`")),
             }
         }
-        // What a visitor has paused or discarded would fail the check of the next plain run.
-        if options.web && !is_named {
+        // Use a separate file, because pausing or discarding in the dashboard would fail the next normal run's check.
+        if options.web && !has_store {
             options.store = "sqlite://quickstart-web.db".to_owned();
         }
         if options.workers > 0 && options.store == "memory:" {
@@ -82,11 +82,11 @@ impl Options {
     }
 }
 
-fn number(option: &str, value: &str, least: usize) -> Result<usize, String> {
+fn number(option: &str, value: &str, min: usize) -> Result<usize, String> {
     match value.parse() {
-        Ok(number) if (least..=100_000).contains(&number) => Ok(number),
+        Ok(number) if (min..=100_000).contains(&number) => Ok(number),
         _ => Err(format!(
-            "`{option} {value}` is invalid: expected a number from {least} to 100000"
+            "`{option} {value}` is invalid: expected a number from {min} to 100000"
         )),
     }
 }

@@ -1,6 +1,6 @@
-//! The tables in PostgreSQL, beside those of the store, and the lock of an import there.
+//! The PostgreSQL version of the example's tables, and the advisory lock that prevents concurrent imports.
 //!
-//! The statements that write and read are those of `tables`: both databases understand them.
+//! The read and write statements come from `tables`, because they are the same as on SQLite.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::tables::{
 };
 
 /// Whether a URL names a PostgreSQL server.
-pub fn is_named_by(url: &str) -> bool {
+pub fn is_url(url: &str) -> bool {
     url.starts_with("postgres://") || url.starts_with("postgresql://")
 }
 
@@ -104,26 +104,24 @@ pub async fn read(tx: &mut AnyTransaction) -> Result<Rows> {
     Ok(rows)
 }
 
-/// PostgreSQL's texts have no NUL.
+/// Replaces NUL characters, which PostgreSQL's `TEXT` cannot store.
 fn text(text: String) -> String {
     text.replace('\0', "\u{fffd}")
 }
 
-/// The number of the lock: an import of this program.
+/// The key of the advisory lock that an import holds.
 const LOCK: i64 = 0x7175_6963_6b73_7461;
-/// The lock of an import that was killed just now may still be there: the server has
-/// not noticed yet.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for the lock. The server may take a moment to release the lock of a killed import.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Takes the lock of an import: it lasts as long as the connection that is returned. `None`
-/// when another has it.
+/// Takes the import lock, and returns the connection that holds it. Returns `None` if another import holds the lock.
 pub async fn lock(url: &str) -> Result<Option<PgConnection>> {
     let options: PgConnectOptions = url.parse()?;
     let failed = |error: sqlx::Error| -> BoxError {
         format!("the server cannot be reached: {error}").into()
     };
     let mut connection = options.connect().await.map_err(failed)?;
-    let until = std::time::Instant::now() + PATIENCE;
+    let until = std::time::Instant::now() + LOCK_TIMEOUT;
     loop {
         let locked = sqlx::query_scalar("SELECT pg_try_advisory_lock($1)")
             .bind(LOCK)

@@ -1,4 +1,4 @@
-//! What the program prints: a progress bar, and a table or a JSON object at the end.
+//! Prints the progress bar, and the final report as a table or as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::check::handler_of;
 use crate::tables::{Rows, Tables};
 
-/// Prints a line. Nobody reading it is no reason to stop.
+/// Prints a line. Unlike `println!`, it does not panic if standard output is closed.
 pub fn say(line: impl Display) {
     let _ = writeln!(stdout(), "{line}");
 }
@@ -26,7 +26,7 @@ pub fn with_causes(error: BoxError) -> String {
     }
 }
 
-/// A bar on a terminal; elsewhere a line a second.
+/// Shows progress as a bar on a terminal, and otherwise as one line per second.
 #[derive(Debug)]
 pub struct Progress {
     is_terminal: bool,
@@ -35,7 +35,7 @@ pub struct Progress {
     shown: Instant,
 }
 
-/// Characters of a full bar.
+/// The width of the progress bar, in characters.
 const WIDTH: usize = 40;
 
 impl Progress {
@@ -47,7 +47,7 @@ impl Progress {
         }
     }
 
-    /// Shows how far it is, unless it did so just now.
+    /// Prints the progress, unless the last update was very recent.
     pub fn show(&mut self, done: usize, total: usize, what: impl Display) {
         let pause = Duration::from_millis(if self.is_terminal { 50 } else { 1000 });
         if self.shown.elapsed() < pause && done < total {
@@ -80,31 +80,31 @@ impl Progress {
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub store: String,
-    /// Events in the store's tables, all runs on it together.
+    /// The number of events that all runs on this store have imported.
     pub events: usize,
     /// Events that this run imported.
     pub imported: usize,
-    /// Deliveries that ended, by handler, all runs together.
+    /// The number of completed or dead-lettered deliveries per handler, over all runs.
     pub deliveries: BTreeMap<String, usize>,
-    /// Attempts after the first, all runs together.
+    /// The number of retries, over all runs.
     pub retries: i64,
-    /// Deliveries that were refused for good.
+    /// The number of deliveries that failed permanently.
     pub dead_letters: usize,
     pub workers: usize,
     pub lost_workers: usize,
     pub seconds: f64,
-    /// Deliveries that this run handled, a second.
+    /// The throughput of this run.
     pub deliveries_per_second: f64,
-    /// Half of the handlers of this run started within this time after their event was stored.
+    /// The median time from storing an event to starting its handler, in this run.
     pub latency_median_ms: Option<f64>,
-    /// 99 of 100 did.
+    /// The 99th percentile of the time from storing an event to starting its handler.
     pub latency_p99_ms: Option<f64>,
-    /// What does not hold; nothing when all is well.
+    /// The problems that the final check found.
     pub problems: Vec<String>,
 }
 
 impl Report {
-    /// The report of a run that found `before` in the tables and left `after`.
+    /// Builds the report from the rows that the tables held before and after the run.
     pub fn new(
         store: &str,
         before: &Rows,
@@ -112,7 +112,7 @@ impl Report {
         dead: &[DeliveryRecord],
         took: Duration,
     ) -> Self {
-        // The highest attempt of each delivery: one that a crash repeated is logged twice.
+        // Keep the highest attempt number of each delivery, because a delivery may be logged twice after a crash.
         let mut attempts: BTreeMap<(&str, &str), i64> = BTreeMap::new();
         for row in &after.log {
             let attempt = attempts.entry((&row.handler, &row.event_id)).or_default();
@@ -153,8 +153,7 @@ impl Report {
         }
     }
 
-    /// Prints it, as a table or as one line of JSON. What nobody can read is no result: that it
-    /// cannot be written is an error.
+    /// Prints the report as a table or as one line of JSON. Fails if standard output cannot be written.
     pub fn print(&self, json: bool) -> Result<(), BoxError> {
         let text = if json {
             serde_json::to_string(self)?
@@ -191,7 +190,7 @@ fn instructions(url: &str, tables: &Tables) -> String {
         Tables::Sqlite => format!("{RUN} --store {}", shell_word(url)),
         #[cfg(feature = "postgres")]
         Tables::Postgres => format!("set RELAYBUS_STORE to the store's URL and {RUN}"),
-        // The URL need not name the database.
+        // Pass the database with `--schema`, because the URL may not include it.
         #[cfg(feature = "mongodb")]
         Tables::Mongodb(collections) => format!(
             "set RELAYBUS_STORE to the store's URL and {RUN} --schema {}",
@@ -200,7 +199,7 @@ fn instructions(url: &str, tables: &Tables) -> String {
     }
 }
 
-/// The value that `percent` of the sorted microseconds do not pass, in milliseconds.
+/// Returns a percentile of `sorted`, converted from microseconds to milliseconds.
 fn percentile(sorted: &[i64], percent: usize) -> Option<f64> {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted

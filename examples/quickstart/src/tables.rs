@@ -1,8 +1,8 @@
-//! The example's own tables, in the database beside those of the store (here in SQLite; `postgres`
-//! and `mongodb` are much the same), or in memory.
+//! The example's own tables, which are in the same database as the store. This file implements them for SQLite and in
+//! memory, and delegates to `postgres` and `mongodb` for those databases.
 //!
-//! Everything is written through the transaction of the caller, so that it commits with the event
-//! that is published, or with the delivery that is completed, or not at all.
+//! Every write uses the caller's transaction, so it commits atomically with the published event or the completed
+//! delivery.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,7 +25,7 @@ use crate::postgres;
 
 pub type Result<T = (), E = BoxError> = std::result::Result<T, E>;
 
-/// Where the tables are.
+/// The database that holds the example's tables.
 #[derive(Clone, Debug)]
 pub enum Tables {
     Sqlite,
@@ -36,14 +36,14 @@ pub enum Tables {
     Memory(Arc<Mutex<Rows>>),
 }
 
-/// What is in the tables.
+/// The contents of the three tables.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
-    /// One row a line that was imported, in the order of their commits.
+    /// One row per imported line, in commit order.
     pub webhooks: Vec<WebhookRow>,
-    /// The projection: how many events a repository has of a type.
+    /// The number of events per repository and webhook type.
     pub activity: BTreeMap<(String, String), i64>,
-    /// The order log: one row each time a handler did its work, in the order of their commits.
+    /// One row for each time that a handler processed an event, in commit order.
     pub log: Vec<LogRow>,
 }
 
@@ -51,7 +51,7 @@ pub struct Rows {
 pub struct WebhookRow {
     pub event_id: String,
     pub line: i64,
-    /// Empty without a repository.
+    /// Empty if the webhook names no repository.
     pub repository: String,
     pub kind: String,
 }
@@ -61,7 +61,7 @@ pub struct LogRow {
     pub handler: String,
     pub event_id: String,
     pub attempt: i64,
-    /// From the storing of the event to the start of the handler, in microseconds.
+    /// The time from storing the event to starting the handler, in microseconds.
     pub latency: i64,
     pub note: String,
 }
@@ -85,7 +85,7 @@ pub const READ_LOG: &str =
     "SELECT handler, event_id, attempt, latency, note FROM order_log ORDER BY n";
 
 impl Tables {
-    /// Creates them, unless they are there.
+    /// Creates the tables if they do not exist.
     pub async fn create(&self, bus: &RelayBus) -> Result {
         bus.transaction(async |tx| -> Result {
             match self {
@@ -105,7 +105,6 @@ impl Tables {
         .await
     }
 
-    /// Adds the row of a line.
     pub async fn add_webhook(&self, tx: &mut AnyTransaction, row: WebhookRow) -> Result {
         match self {
             Self::Sqlite => {
@@ -169,7 +168,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Everything in them, as of one moment.
+    /// Reads a consistent snapshot of all three tables.
     pub async fn read(&self, bus: &RelayBus) -> Result<Rows> {
         match self {
             Self::Sqlite => bus.transaction(async |tx| read(sqlite(tx)?).await).await,
@@ -231,7 +230,7 @@ fn sqlite(tx: &mut AnyTransaction) -> Result<&mut SqliteTransaction> {
         .ok_or_else(|| "expected a transaction of the SQLite store".into())
 }
 
-/// The in-memory store has no tables: it changes our rows as part of its commit.
+/// Applies `change` when the transaction commits. This replaces SQL on the in-memory store, which has no tables.
 fn on_commit(
     tx: &mut AnyTransaction,
     rows: &Arc<Mutex<Rows>>,
@@ -245,8 +244,7 @@ fn on_commit(
     Ok(())
 }
 
-/// What a handler writes to the tables. It is a handler's argument of our own: anything that
-/// implements `FromDelivery` is.
+/// A custom handler parameter that writes to the tables. A handler can take any type that implements `FromDelivery`.
 #[derive(Debug)]
 pub struct Ledger {
     tables: State<Tables>,
@@ -255,7 +253,7 @@ pub struct Ledger {
 }
 
 impl<'p, E> FromDelivery<'p, E> for Ledger {
-    /// Without the tables, the bus does not start.
+    /// Makes the bus fail to start unless `Tables` was passed to `provide`.
     const NEEDS: Needs = Needs::State(TypeRef::of::<Tables>());
 
     fn from_delivery(parts: &mut Parts<'p>) -> relaybus::Result<Self> {
@@ -277,7 +275,7 @@ impl<'p, E> FromDelivery<'p, E> for Ledger {
 }
 
 impl Ledger {
-    /// Counts the event in the projection, and logs `note`.
+    /// Increments the event's counter in `activity`, and writes `note` to `order_log`.
     pub async fn count(
         self,
         tx: &mut AnyTransaction,
@@ -289,7 +287,7 @@ impl Ledger {
         self.log(tx, note).await
     }
 
-    /// Logs `note`: the handler did its work on this event.
+    /// Records in `order_log` that the handler has processed this event.
     pub async fn log(self, tx: &mut AnyTransaction, note: String) -> relaybus::Result {
         let logged = self.tables.log(tx, LogRow { note, ..self.row }).await;
         logged.map_err(|source| Error::Handler { source })

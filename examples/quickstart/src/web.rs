@@ -1,4 +1,4 @@
-//! `--web`: the dashboard over this program's own store, while webhooks keep coming.
+//! `--web`: serves the dashboard for the quickstart's store, and keeps importing webhooks.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::tables::{Rows, Tables};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Until Ctrl-C. Nothing is checked at the end: the visitor may pause and discard what they like.
+/// Serves the dashboard until Ctrl-C. There is no final check, because the user may pause handlers or discard dead
+/// letters.
 pub async fn show(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -> Result {
     let dashboard = Dashboard::new(bus.admin()).probes(bus).hide(["email"]);
     let server = dashboard
@@ -32,12 +33,12 @@ pub async fn show(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -
     }
 }
 
-/// The whole file at once, and then again and again, slowly.
+/// Imports the file once at full speed, and then repeatedly with a pause after each webhook.
 async fn keep_importing(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -> Result {
-    let there: HashSet<_> = before.webhooks.iter().map(|row| &row.event_id).collect();
+    let existing: HashSet<_> = before.webhooks.iter().map(|row| &row.event_id).collect();
     for (round, line) in (1..).flat_map(|round| file.lines.iter().map(move |line| (round, line))) {
         let id = file.event_id(round, line);
-        if there.contains(&id) {
+        if existing.contains(&id) {
             continue;
         }
         import_line(id, line, bus, tables).await?;

@@ -1,4 +1,4 @@
-//! Worker processes: this program once more, with the handlers only, on the same store.
+//! `--workers`: starts copies of this program that only run the handlers, on the same store.
 
 use std::any::Any;
 use std::fs::{File, TryLockError};
@@ -13,8 +13,7 @@ use crate::without_password;
 
 type Result<T = (), E = BoxError> = std::result::Result<T, E>;
 
-/// The workers of a run. They end by themselves when this process ends, however it
-/// ends: see [`work`].
+/// The worker processes. They exit when this process exits, even if it is killed: see [`work`].
 #[derive(Debug, Default)]
 pub struct Workers {
     running: Vec<Child>,
@@ -41,9 +40,9 @@ impl Workers {
         Ok(workers)
     }
 
-    /// Notices workers that ended too early. Nobody has to do anything about their work: the other
-    /// workers take it over.
-    pub fn notice_losses(&mut self) -> Result {
+    /// Counts and reports the workers that have exited unexpectedly. The other workers take over their deliveries
+    /// automatically.
+    pub fn reap_exited(&mut self) -> Result {
         let mut running = Vec::new();
         for mut worker in self.running.drain(..) {
             match worker.try_wait()? {
@@ -61,8 +60,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Whether no worker is left.
-    pub fn are_gone(&self) -> bool {
+    pub fn have_all_exited(&self) -> bool {
         self.running.is_empty()
     }
 
@@ -70,13 +68,13 @@ impl Workers {
     pub async fn stop(self) -> Result {
         for mut worker in self.running {
             drop(worker.stdin.take());
-            for _ in 0..STOP_LOOKS {
+            for _ in 0..MAX_STOP_POLLS {
                 if worker.try_wait()?.is_some() {
                     break;
                 }
-                tokio::time::sleep(STOP_LOOK).await;
+                tokio::time::sleep(STOP_POLL_INTERVAL).await;
             }
-            // One that does not answer has nothing left to do.
+            // Kill the worker in case it did not stop in time.
             worker.kill()?;
             worker.wait()?;
         }
@@ -84,26 +82,24 @@ impl Workers {
     }
 }
 
-/// How often a stopping worker is looked at.
-const STOP_LOOKS: u32 = 500;
-/// How long to wait between two looks.
-const STOP_LOOK: Duration = Duration::from_millis(10);
+/// How many times `stop` checks whether a worker has exited before killing it.
+const MAX_STOP_POLLS: u32 = 500;
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A lock for as long as it is kept.
+/// A guard that releases the import lock on drop.
 pub type Lock = Box<dyn Any + Send>;
 
-/// Makes this the only import into a store: two would import each line at once, and each would
-/// find events of the other in its result. The answer is a lock, which ends with this process,
-/// however it ends.
-pub async fn be_the_only_one(store: &str) -> Result<Option<Lock>> {
+/// Takes a lock that prevents concurrent imports into one store, which would conflict and distort each other's reports.
+/// The lock is released when this process exits, even if it is killed.
+pub async fn lock_import(store: &str) -> Result<Option<Lock>> {
     #[cfg(feature = "postgres")]
-    if crate::postgres::is_named_by(store) {
+    if crate::postgres::is_url(store) {
         let connection = crate::postgres::lock(store)
             .await?
-            .ok_or_else(|| another(store))?;
+            .ok_or_else(|| store_in_use(store))?;
         return Ok(Some(Box::new(connection)));
     }
-    let Some(path) = place_of_lock(store) else {
+    let Some(path) = lock_file_prefix(store) else {
         return Ok(None);
     };
     let path = format!("{path}.quickstart-lock");
@@ -117,15 +113,15 @@ pub async fn be_the_only_one(store: &str) -> Result<Option<Lock>> {
     })?;
     match file.try_lock() {
         Ok(()) => Ok(Some(Box::new(file))),
-        Err(TryLockError::WouldBlock) => Err(another(store)),
+        Err(TryLockError::WouldBlock) => Err(store_in_use(store)),
         Err(TryLockError::Error(error)) => {
             Err(format!("`{path}` cannot be locked: {error}").into())
         }
     }
 }
 
-fn place_of_lock(store: &str) -> Option<String> {
-    // MongoDB has no lock that ends with a process: this one holds for the current folder.
+fn lock_file_prefix(store: &str) -> Option<String> {
+    // MongoDB has no lock that is released when a process dies, so use a lock file in the current directory.
     if store.starts_with("mongodb:") {
         return Some("mongodb".to_owned());
     }
@@ -135,7 +131,7 @@ fn place_of_lock(store: &str) -> Option<String> {
     path.map(str::to_owned)
 }
 
-fn another(store: &str) -> BoxError {
+fn store_in_use(store: &str) -> BoxError {
     let store = without_password(store);
     format!(
         "another quickstart is using `{store}`: wait for it to finish, or pass a different `--store`"
@@ -143,8 +139,7 @@ fn another(store: &str) -> BoxError {
     .into()
 }
 
-/// What a worker does: it lets its bus run the handlers until its parent closes its standard
-/// input, or is gone.
+/// The main function of a worker. Runs the handlers until the parent closes the worker's standard input or exits.
 pub async fn work(bus: &RelayBus) -> Result {
     bus.start().await?;
     tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0])).await??;

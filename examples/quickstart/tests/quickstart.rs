@@ -1,6 +1,5 @@
-//! The quickstart as people run it, and as they kill it. It checks its own result: what these
-//! tests add is that the check is asked for, that it sees faults, and that the figures are
-//! those of the file.
+//! Runs and kills the quickstart as a real process. The quickstart checks its own result, so these tests verify that
+//! its check runs and detects corrupted data, and that the reported counts match the imported file.
 #![allow(
     clippy::disallowed_methods,
     reason = "the tests are about real processes and real time"
@@ -35,13 +34,13 @@ mod postgres;
 #[path = "quickstart/web.rs"]
 mod web;
 
-/// Events, pushes, other webhooks and large ones among them, in the default file.
+/// The default file's counts of all events, pushes, `Other` webhooks, and webhooks too large to archive.
 const EVENTS: u64 = 91;
 const PUSHES: u64 = 7;
 const OTHERS: u64 = 72;
 const LARGE: u64 = 7;
 
-/// A folder of the test's own, empty at its start.
+/// A temporary working directory for one test.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -59,14 +58,14 @@ impl Folder {
         command
     }
 
-    /// Runs it to its end; the report must be there, whatever it says.
+    /// Runs the quickstart, and returns whether it succeeded and its JSON report.
     fn report(&self, arguments: &[&str]) -> (bool, Value) {
         let output = self.quickstart(arguments).arg("--json").output().unwrap();
         (output.status.success(), report_of(&output))
     }
 
-    /// Runs it to its end, which must be a good one.
-    fn good(&self, arguments: &[&str]) -> Value {
+    /// Runs the quickstart, asserts that it succeeded, and returns its JSON report.
+    fn run_ok(&self, arguments: &[&str]) -> Value {
         let (succeeded, report) = self.report(arguments);
         assert!(succeeded, "{report}");
         report
@@ -111,14 +110,14 @@ fn report_of(output: &Output) -> Value {
         .unwrap_or_else(|error| panic!("{error} in `{last}`; errors: {errors}"))
 }
 
-/// The figures of `times` imports of the default file.
-fn assert_figures(report: &Value, times: u64) {
+/// Asserts that the report's counts match `times` imports of the default file.
+fn assert_counts(report: &Value, times: u64) {
     let deliveries = json!({ "activity": EVENTS * times, "announce": PUSHES * times, "archive": OTHERS * times });
     assert_eq!(report["problems"], json!([]), "{report}");
     assert_eq!(report["events"], EVENTS * times, "{report}");
     assert_eq!(report["deliveries"], deliveries, "{report}");
     assert_eq!(report["dead_letters"], LARGE * times, "{report}");
-    // Every second push is tried twice; a killed worker adds attempts.
+    // About half of the pushes are retried once, and a killed worker adds more retries.
     assert!(
         report["retries"].as_u64().unwrap() >= PUSHES * times / 2 - times,
         "{report}"
@@ -126,10 +125,10 @@ fn assert_figures(report: &Value, times: u64) {
 }
 
 #[test]
-fn the_default_run_and_another_one_after_it() {
+fn a_later_run_imports_only_new_webhooks() {
     let folder = Folder::new("default");
-    let first = folder.good(&[]);
-    assert_figures(&first, 1);
+    let first = folder.run_ok(&[]);
+    assert_counts(&first, 1);
     assert_eq!(first["imported"], EVENTS);
     assert!(
         first["latency_median_ms"].as_f64() <= first["latency_p99_ms"].as_f64(),
@@ -141,18 +140,18 @@ fn the_default_run_and_another_one_after_it() {
     );
     assert!(folder.0.join("quickstart.db").is_file());
 
-    // What is there is not imported again.
-    let second = folder.good(&[]);
-    assert_figures(&second, 1);
+    // A second run skips the webhooks that are already imported.
+    let second = folder.run_ok(&[]);
+    assert_counts(&second, 1);
     assert_eq!(second["imported"], 0);
 
-    let third = folder.good(&["--times", "3"]);
-    assert_figures(&third, 3);
+    let third = folder.run_ok(&["--times", "3"]);
+    assert_counts(&third, 3);
     assert_eq!(third["imported"], 2 * EVENTS);
 }
 
 #[test]
-fn the_table_and_plain_lines_for_people() {
+fn piped_output_shows_the_progress_and_report_without_escape_sequences() {
     let folder = Folder::new("table");
     let text = folder.text(&["--store", "memory:"]);
     for part in [
@@ -180,7 +179,7 @@ fn a_run_explains_its_dead_letters_and_prints_the_command_that_lists_them() {
         format!("cargo run -p relaybus-cli -- dead --store {quote}sqlite://my events.db{quote}\n");
     assert!(text.ends_with(&command), "{text}");
 
-    // The dead letters outlive the run. Without them the check fails, which is not deliberate.
+    // Deleting the dead letters makes the next run's check fail. That run must not call the failure deliberate.
     change(&folder.0.join("my events.db"), "DELETE FROM relaybus_dead");
     let mut again = folder.quickstart(&["--store", "sqlite://my events.db"]);
     let text = String::from_utf8(again.output().unwrap().stdout).unwrap();
@@ -189,7 +188,7 @@ fn a_run_explains_its_dead_letters_and_prints_the_command_that_lists_them() {
 }
 
 #[test]
-fn two_at_once_on_one_store_do_not_disturb_each_other() {
+fn a_second_concurrent_run_on_the_same_store_is_rejected() {
     let folder = Folder::new("two-at-once");
     let mut first = folder
         .quickstart(&["--times", "10", "--workers", "1", "--json"])
@@ -206,7 +205,7 @@ fn two_at_once_on_one_store_do_not_disturb_each_other() {
     );
     let last = lines.last().unwrap().unwrap();
     assert!(first.wait().unwrap().success(), "{last}");
-    assert_figures(&serde_json::from_str(&last).unwrap(), 10);
+    assert_counts(&serde_json::from_str(&last).unwrap(), 10);
 }
 
 #[test]
@@ -230,7 +229,7 @@ fn a_report_that_cannot_be_written_is_an_error() {
 }
 
 #[test]
-fn what_cannot_be_a_store_or_a_file_of_webhooks_is_named() {
+fn an_unusable_store_or_file_path_gets_a_specific_error() {
     let folder = Folder::new("no-store");
     let cases: [(&[&str], &str); _] = [
         #[cfg(unix)]
@@ -253,13 +252,13 @@ fn what_cannot_be_a_store_or_a_file_of_webhooks_is_named() {
 }
 
 #[test]
-fn the_in_memory_store_does_the_same() {
+fn the_import_succeeds_on_the_in_memory_store() {
     let folder = Folder::new("memory");
-    assert_figures(&folder.good(&["--store", "memory:", "--times", "3"]), 3);
+    assert_counts(&folder.run_ok(&["--store", "memory:", "--times", "3"]), 3);
 }
 
 #[test]
-fn a_file_of_ones_own() {
+fn a_custom_file_with_unusual_payloads_is_imported() {
     let folder = Folder::new("own-file");
     let lines = [
         r#"{"type": "anything", "payload": {"repository": {"full_name": "a/b"}, "text": "ä \u0000 \ud83d\ude00"}}"#,
@@ -269,7 +268,7 @@ fn a_file_of_ones_own() {
         r#"{"type": "github.push.v1", "payload": {"ref": "main", "commits": [{"id": "1"}], "pusher": {"name": "p"}, "repository": {"full_name": "a/b"}}}"#,
     ];
     std::fs::write(folder.0.join("own.jsonl"), lines.join("\n")).unwrap();
-    let report = folder.good(&["--file", "own.jsonl", "--times", "2"]);
+    let report = folder.run_ok(&["--file", "own.jsonl", "--times", "2"]);
     assert_eq!(report["events"], 8, "{report}");
     assert_eq!(
         report["deliveries"],
@@ -277,8 +276,8 @@ fn a_file_of_ones_own() {
         "{report}"
     );
 
-    // Another file goes into the same store, beside the first.
-    let report = folder.good(&[]);
+    // A second file can be imported into the same store.
+    let report = folder.run_ok(&[]);
     assert_eq!(report["events"], 8 + EVENTS, "{report}");
 }
 
@@ -340,19 +339,19 @@ fn what_cannot_run_says_why() {
     }
     assert!(
         !folder.0.join("quickstart.db").exists(),
-        "a file that is refused leaves no store behind"
+        "a rejected file must not create a store"
     );
 }
 
 #[test]
-fn the_check_sees_what_is_wrong() {
+fn the_final_check_detects_corrupted_tables() {
     for (statement, expected) in [
         (
             "UPDATE activity SET events = events + 1 WHERE type = 'github.push.v1'",
             "expected 7",
         ),
-        // A row that is gone is imported again, and its event is known: the order of the rows is no
-        // longer that of the log.
+        // The deleted row is imported again, but its event is deduplicated. The order of the rows then differs from the
+        // order in the log.
         ("DELETE FROM webhooks WHERE line = 5", "out of order"),
         (
             "UPDATE webhooks SET type = 'x' WHERE line = 5",
@@ -370,7 +369,7 @@ fn the_check_sees_what_is_wrong() {
         ("DELETE FROM relaybus_dead", "archive never handled"),
     ] {
         let folder = Folder::new("check");
-        folder.good(&[]);
+        folder.run_ok(&[]);
         change(&folder.0.join("quickstart.db"), statement);
         let (succeeded, report) = folder.report(&[]);
         assert!(!succeeded, "{statement}: {report}");
@@ -403,13 +402,13 @@ fn change(database: &Path, statement: &'static str) {
 
 #[cfg(unix)]
 #[test]
-fn workers_on_one_store_three_of_them_killed() {
+fn the_run_finishes_after_all_three_workers_are_killed() {
     let folder = Folder::new("workers");
     three_workers_killed(&folder, 12, &[], |table| folder.rows(table));
 }
 
 #[cfg(unix)]
-/// `times` must keep the workers busy until the last kill.
+/// Starts three workers and kills them one by one. `times` must be large enough to keep them busy until the last kill.
 fn three_workers_killed(folder: &Folder, times: u64, store: &[&str], rows: impl Fn(&str) -> u64) {
     let mut command =
         folder.quickstart(&["--times", &times.to_string(), "--workers", "3", "--json"]);
@@ -434,7 +433,7 @@ fn three_workers_killed(folder: &Folder, times: u64, store: &[&str], rows: impl 
     let last = lines.map(Result::unwrap).last().unwrap();
     let report: Value = serde_json::from_str(&last).unwrap();
     assert!(parent.wait().unwrap().success(), "{report}");
-    assert_figures(&report, times);
+    assert_counts(&report, times);
     assert_eq!(
         (&report["workers"], &report["lost_workers"]),
         (&json!(3), &json!(3))
@@ -451,10 +450,10 @@ fn worker_of(line: &str) -> String {
 }
 
 #[test]
-fn workers_that_live_stop_with_their_parent() {
+fn healthy_workers_stop_with_their_parent() {
     let folder = Folder::new("workers-live");
-    let report = folder.good(&["--times", "2", "--workers", "2"]);
-    assert_figures(&report, 2);
+    let report = folder.run_ok(&["--times", "2", "--workers", "2"]);
+    assert_counts(&report, 2);
     assert_eq!(
         (&report["workers"], &report["lost_workers"]),
         (&json!(2), &json!(0))
@@ -462,7 +461,7 @@ fn workers_that_live_stop_with_their_parent() {
 }
 
 #[test]
-fn killed_again_and_again_it_goes_on_where_it_was() {
+fn the_import_resumes_after_repeated_kills() {
     let folder = Folder::new("killed");
     // The last killed run has no workers, which would close the file while the test counts its rows.
     killed_again_and_again(&folder, &["0", "2", "1", "0"], &[], |table| {
@@ -493,8 +492,8 @@ fn killed_again_and_again(
         run.wait().unwrap();
     }
     let times = rows("webhooks") / EVENTS + 2;
-    let report = folder.good(&[&["--times", &times.to_string()], store].concat());
-    assert_figures(&report, times);
+    let report = folder.run_ok(&[&["--times", &times.to_string()], store].concat());
+    assert_counts(&report, times);
     let imported = report["imported"].as_u64().unwrap();
     assert!((1..times * EVENTS).contains(&imported), "{report}");
 }

@@ -1,4 +1,4 @@
-//! What the shop tells of its orders. Events are stored: change them as you would change an API.
+//! The events that the shop publishes. Stored events outlive a deployment, so keep changes backward compatible.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub struct OrderCancelled {
     pub total: i64,
 }
 
-/// All of them, for handlers that must miss none.
+/// All order events. A handler that matches on this enum fails to compile if it misses one.
 #[catalog]
 pub enum OrderEvents {
     Placed(OrderPlaced),
@@ -39,14 +39,14 @@ pub enum OrderEvents {
     Cancelled(OrderCancelled),
 }
 
-/// A note of the shop to itself, published with a delay: look whether the order was paid.
+/// A delayed event that triggers a payment reminder if the order is still unpaid.
 #[derive(Event, Serialize, Deserialize)]
 #[event("shop.payment_due.v1")]
 pub struct PaymentDue {
     pub order_id: Uuid,
 }
 
-/// The time to pay has run out. It is set as a timer, which a payment or a cancellation cancels.
+/// The payment deadline has passed. A timer publishes this event, unless the order is paid or cancelled first.
 #[derive(Event, Serialize, Deserialize)]
 #[event("shop.payment_overdue.v1")]
 pub struct PaymentOverdue {

@@ -1,5 +1,4 @@
-//! What happens after an order has changed. Each handler has its own deliveries, attempts
-//! and dead letters.
+//! The event handlers. Each handler has its own deliveries, attempts and dead letters.
 
 use relaybus::{BoxError, HandlerContext, RelayBus, State, consumer};
 
@@ -15,8 +14,8 @@ relaybus::module! {
     handlers: [sum, confirm, ship, remind, expire],
 }
 
-/// The projection. Its rows commit together with the completion of the delivery: no event counts
-/// twice, none is missed.
+/// Updates the customer's balance. The update and the completion of the delivery commit in one transaction, so each
+/// event is counted exactly once.
 #[consumer(OrderEvents, id = "customers.sum", transactional)]
 pub async fn sum(event: OrderEvents, tx: &mut Connection) -> Result<(), sqlx::Error> {
     let (email, owed, spent) = match event {
@@ -35,7 +34,7 @@ pub async fn sum(event: OrderEvents, tx: &mut Connection) -> Result<(), sqlx::Er
     Ok(())
 }
 
-/// A failed mail is retried under the bus's policy, unless the provider rejects the address.
+/// Sends the order confirmation. The bus retries a failed email, unless the provider rejects the address.
 #[consumer(OrderPlaced, id = "mail.confirm")]
 pub async fn confirm(
     order: OrderPlaced,
@@ -48,7 +47,7 @@ pub async fn confirm(
         .await
 }
 
-/// The warehouse may hang: each attempt has two seconds.
+/// Requests a shipment. The warehouse may hang, so each attempt times out after two seconds.
 #[consumer(OrderPaid, id = "warehouse.ship", timeout = "2s")]
 pub async fn ship(
     order: OrderPaid,
@@ -60,7 +59,8 @@ pub async fn ship(
         .await
 }
 
-/// Published with the order, due days later. Nobody takes it back when the order is paid: it looks.
+/// Sends a payment reminder. Paying does not cancel this delayed event, so the handler first checks that the order is
+/// unpaid.
 #[consumer(PaymentDue, id = "mail.remind")]
 pub async fn remind(
     due: PaymentDue,
@@ -77,7 +77,7 @@ pub async fn remind(
     let Some(email) = unpaid.await? else {
         return Ok(());
     };
-    let text = format!("Your order {} waits for its payment.", due.order_id);
+    let text = format!("Your order {} is awaiting payment.", due.order_id);
     partners
         .mail(&context.idempotency_key(), &email, &text)
         .await

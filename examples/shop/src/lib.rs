@@ -1,8 +1,6 @@
-//! A shop: orders are placed, paid and cancelled over HTTP, and everything that follows is a
-//! handler of an event.
+//! A shop service. HTTP endpoints place, pay for and cancel orders, and event handlers do the follow-up work.
 //!
-//! Read `orders` (requests), `events`, `handlers` (what follows), `partners` (calls to others),
-//! then `main` and `tests`.
+//! Read `orders` (the endpoints), `events`, `handlers`, `partners` (calls to other services), then `main` and `tests`.
 #![allow(
     missing_docs,
     clippy::disallowed_methods,
@@ -16,7 +14,7 @@ pub mod partners;
 #[cfg(test)]
 mod tests;
 
-/// PostgreSQL; in tests without a server SQLite, which understands this shop's SQL too.
+/// The shop runs on PostgreSQL. Its unit tests run the same SQL on SQLite, so they need no server.
 #[cfg(not(test))]
 pub use {relaybus_stores::PostgresStore as Store, sqlx::PgConnection as Connection};
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Starts the shop, and stops it in order.
+//! Starts the bus and the HTTP server, and shuts them down gracefully.
 
 use std::time::Duration;
 use std::{env, io};
@@ -19,7 +19,7 @@ use tower_http::timeout::TimeoutLayer;
 use tower_http::trace::{DefaultMakeSpan, TraceLayer};
 use tracing::Level;
 
-/// Several processes may start at once: one creates the tables, the others wait.
+/// Creates the shop's tables. The advisory lock makes this safe when several processes start at once.
 const SCHEMA: &str = concat!(
     "SELECT pg_advisory_xact_lock(2026);",
     include_str!("schema.sql")
@@ -28,7 +28,7 @@ const SCHEMA: &str = concat!(
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt::init();
-    let url = env::var("DATABASE_URL").map_err(|_| "DATABASE_URL names no database")?;
+    let url = env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL to a PostgreSQL URL")?;
     let store = Store::builder(url).timers(true).build()?;
     sqlx::raw_sql(SCHEMA).execute(store.pool()).await?;
 
@@ -57,7 +57,7 @@ async fn main() -> Result<(), BoxError> {
     let remind_after = parse_duration(&setting("REMIND_AFTER", "3d"))?;
     let cancel_after = parse_duration(&setting("CANCEL_AFTER", "7d"))?;
     let app = orders::routes()
-        // A client that stalls must not hold up the stop.
+        // The timeout keeps a stalled client from blocking the shutdown.
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, Duration::from_secs(10)))
         .layer(TraceLayer::new_for_http().make_span_with(DefaultMakeSpan::new().level(Level::INFO)))
         .route("/live", get(live))
@@ -66,35 +66,36 @@ async fn main() -> Result<(), BoxError> {
     let listener = TcpListener::bind(setting("ADDRESS", "127.0.0.1:3000")).await?;
     tracing::info!("listening on http://{}", listener.local_addr()?);
 
-    // Requests end first, then the handlers, then the connections that both use.
+    // Stop the HTTP server first, because `bus.stop()` closes the connection pool that the requests use.
     axum::serve(listener, app)
-        .with_graceful_shutdown(told_to_stop()?)
+        .with_graceful_shutdown(shutdown_signal()?)
         .await?;
     bus.stop().await?;
     tracing::info!("stopped");
     Ok(())
 }
 
-/// Fails when only a restart helps: never because the database is away.
+/// The liveness check. It fails only if the process needs a restart, and not during a database outage.
 async fn live(State(shop): State<Shop>) -> StatusCode {
-    answer(shop.bus.is_alive())
+    health_status(shop.bus.is_alive())
 }
 
-/// Fails when requests had better go to another instance.
+/// The readiness check. It fails while requests should go to another instance.
 async fn ready(State(shop): State<Shop>) -> StatusCode {
-    answer(shop.bus.is_ready())
+    health_status(shop.bus.is_ready())
 }
 
-fn answer(is_well: bool) -> StatusCode {
-    if is_well {
+fn health_status(is_healthy: bool) -> StatusCode {
+    if is_healthy {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     }
 }
 
-/// SIGTERM is how Kubernetes, Docker and systemd stop a service. Windows sends a shutdown event instead.
-fn told_to_stop() -> io::Result<impl Future<Output = ()>> {
+/// Returns a future that completes on Ctrl-C or SIGTERM, which Kubernetes, Docker and systemd send to stop a service.
+/// Windows sends a shutdown event instead of SIGTERM.
+fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
     #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;
     #[cfg(windows)]

@@ -1,5 +1,4 @@
-//! The endpoints of orders. Each change is one transaction: the row and the event that tells
-//! of it, or neither.
+//! The HTTP endpoints. Each change to an order updates its row and publishes its event in one transaction.
 
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use uuid::Uuid;
 use crate::events::{OrderCancelled, OrderPaid, OrderPlaced, PaymentDue, PaymentOverdue};
 use crate::{Connection, Store};
 
-/// What the endpoints need.
+/// The state that the endpoints share.
 #[derive(Clone)]
 pub struct Shop {
     pub bus: RelayBus<Store>,
@@ -37,7 +36,7 @@ pub(crate) struct NewOrder {
     pub(crate) total: i64,
 }
 
-/// The client chooses the id, so that it can ask again when it got no answer.
+/// Places an order. The client chooses the id, so it can safely retry a request that got no response.
 pub(crate) async fn place(
     State(shop): State<Shop>,
     Path(id): Path<Uuid>,
@@ -112,8 +111,8 @@ fn overdue_timer(id: Uuid) -> String {
     format!("overdue:{id}")
 }
 
-/// Ends an order that was only placed. `None`: it had ended this way already, and nobody needs
-/// to be told again.
+/// Changes an order's status from `placed` to `status`, and returns its email address and total. Returns `None` if the
+/// order already has that status, so that a repeated request publishes no second event.
 async fn close(
     tx: &mut Connection,
     id: Uuid,
@@ -143,7 +142,7 @@ pub(crate) struct Customer {
     pub(crate) spent: i64,
 }
 
-/// Reads the projection, which is a moment behind the orders.
+/// Returns a customer's balance. A handler updates the balance, so it can lag slightly behind the orders.
 pub(crate) async fn customer(
     State(shop): State<Shop>,
     Path(email): Path<String>,
@@ -163,7 +162,7 @@ pub(crate) async fn customer(
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What an endpoint answers when it cannot do what it was asked.
+/// An error of an endpoint, which becomes an HTTP error response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("not found")]

@@ -1,4 +1,4 @@
-//! The services of others: a mail provider and a warehouse.
+//! The HTTP client for two external services: an email provider and a warehouse.
 
 use relaybus::{BoxError, Error};
 use reqwest::StatusCode;
@@ -22,26 +22,29 @@ impl Partners {
             .await
     }
 
-    /// The key is the same in every attempt of a delivery: who has seen it does the work once.
+    /// Sends a request. The idempotency key is the same in every attempt of a delivery, so the receiving service can
+    /// ignore duplicates.
     async fn post(&self, url: &str, key: &str, body: &Value) -> Result<(), BoxError> {
-        let answer = self
+        let response = self
             .http
             .post(url)
             .header("idempotency-key", key)
             .json(body)
             .send()
             .await?;
-        let status = answer.status();
-        let later = matches!(
+        let status = response.status();
+        let is_retryable = matches!(
             status,
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS
         );
-        if status.is_client_error() && !later {
-            // It would say the same again: a dead letter at once.
-            return Err(Error::non_retryable(format!("{url} refused it: {status}")).into());
+        if status.is_client_error() && !is_retryable {
+            // A retry would be rejected too, so dead-letter the delivery immediately.
+            return Err(
+                Error::non_retryable(format!("{url} rejected the request: {status}")).into(),
+            );
         }
-        answer.error_for_status()?;
-        tracing::info!(url, "done");
+        response.error_for_status()?;
+        tracing::info!(url, "request succeeded");
         Ok(())
     }
 }

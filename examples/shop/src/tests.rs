@@ -1,5 +1,5 @@
-//! Tests without a server: endpoints are functions, handlers run when a test says so, and
-//! days pass at once.
+//! Tests that need no database server. They call the endpoints as functions, run the handlers with `drain`, and advance
+//! a fake clock.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -26,7 +26,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const ANN: &str = "ann@example.com";
 
 #[tokio::test]
-async fn an_order_is_paid_or_cancelled_and_each_is_told_once() {
+async fn a_repeated_payment_or_cancellation_publishes_only_one_event() {
     let test = Test::new(None).await;
     let [paid, cancelled] = [test.place(1).await, test.place(2).await];
     for _ in 0..2 {
@@ -61,19 +61,19 @@ async fn customers_owe_what_they_have_not_paid() {
 }
 
 #[tokio::test]
-async fn a_mail_is_tried_again_but_not_when_it_is_refused() {
-    for (answer, mails, dead) in [
+async fn a_failed_email_is_retried_and_a_rejected_email_is_dead_lettered() {
+    for (first_status, mails, dead) in [
         (StatusCode::SERVICE_UNAVAILABLE, 1, 0),
         (StatusCode::UNPROCESSABLE_ENTITY, 0, 1),
     ] {
-        let test = Test::new(Some(answer)).await;
+        let test = Test::new(Some(first_status)).await;
         test.place(1).await;
         test.shop.bus.drain().await.unwrap();
-        assert!(test.done().is_empty());
-        test.days(1).await;
+        assert!(test.sent().is_empty());
+        test.advance_days(1).await;
         assert_eq!(
             (
-                test.done().len(),
+                test.sent().len(),
                 test.shop.bus.statistics().await.unwrap().dead
             ),
             (mails, dead)
@@ -82,16 +82,16 @@ async fn a_mail_is_tried_again_but_not_when_it_is_refused() {
 }
 
 #[tokio::test]
-async fn only_who_has_not_paid_is_reminded() {
+async fn only_an_unpaid_order_gets_a_reminder() {
     let test = Test::new(None).await;
     let [paid, open] = [test.place(1).await, test.place(2).await];
     pay(test.shop(), Path(paid)).await.unwrap();
-    test.days(2).await;
-    let before = test.done().len();
-    test.days(1).await;
+    test.advance_days(2).await;
+    let before = test.sent().len();
+    test.advance_days(1).await;
     assert_eq!(
-        test.done()[before..],
-        [format!("Your order {open} waits for its payment.")]
+        test.sent()[before..],
+        [format!("Your order {open} is awaiting payment.")]
     );
 }
 
@@ -104,11 +104,11 @@ async fn only_an_unpaid_order_is_cancelled_by_its_timer() {
         test.place(3).await,
     ];
     let bus = &test.shop.bus;
-    test.days(6).await;
+    test.advance_days(6).await;
     pay(test.shop(), Path(paid)).await.unwrap();
     cancel(test.shop(), Path(cancelled)).await.unwrap();
     assert!(published::<PaymentOverdue>(bus).await.is_empty());
-    test.days(1).await;
+    test.advance_days(1).await;
     let fired = published::<PaymentOverdue>(bus).await;
     assert_eq!(
         Vec::from_iter(fired.iter().map(|event| event.payload.order_id)),
@@ -123,7 +123,7 @@ async fn only_an_unpaid_order_is_cancelled_by_its_timer() {
 }
 
 #[tokio::test]
-async fn a_payment_between_the_firing_and_the_handler_keeps_the_order() {
+async fn an_order_paid_just_after_its_timer_fired_is_not_cancelled() {
     let test = Test::new(None).await;
     let (bus, order_id) = (&test.shop.bus, test.place(1).await);
     pay(test.shop(), Path(order_id)).await.unwrap();
@@ -149,9 +149,9 @@ async fn duplicates_delays_and_lost_responses_change_nothing() {
         test.clock.advance(3 * DAY).await;
         run.drain(&test.shop.bus).await?;
         let Json(ann) = customer(test.shop(), Path(ANN.to_owned())).await.unwrap();
-        let mut done: Vec<String> = test.done();
-        done.sort();
-        Ok((ann.owed, ann.spent, done))
+        let mut sent: Vec<String> = test.sent();
+        sent.sort();
+        Ok((ann.owed, ann.spent, sent))
     };
     Simulation::new()
         .random_runs(5)
@@ -160,26 +160,26 @@ async fn duplicates_delays_and_lost_responses_change_nothing() {
         .unwrap();
 }
 
-/// A shop with a database and partners of its own.
+/// A shop with a temporary database and mock partner services.
 struct Test {
     shop: Shop,
     clock: FakeClock,
-    done: Arc<Mutex<Vec<String>>>,
+    sent: Arc<Mutex<Vec<String>>>,
     _folder: TempDir,
 }
 
 impl Test {
-    /// The partners give this answer first; then they do what they are asked for.
-    async fn new(answer: Option<StatusCode>) -> Self {
-        Self::with(answer, None).await
+    /// If `first_status` is set, the mock partners fail the first request with it. All other requests succeed.
+    async fn new(first_status: Option<StatusCode>) -> Self {
+        Self::with(first_status, None).await
     }
 
-    async fn with(answer: Option<StatusCode>, run: Option<&Run>) -> Self {
+    async fn with(first_status: Option<StatusCode>, run: Option<&Run>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::builder(folder.path().join("test.db")).foreign_keys(true);
         let store = store.timers(true).build().await.unwrap();
         store.setup().await.unwrap();
-        let done = Arc::default();
+        let sent = Arc::default();
         let clock = FakeClock::new("2026-01-01T00:00:00Z");
         let bus = RelayBus::builder(store)
             .clock(clock.clone())
@@ -189,7 +189,7 @@ impl Test {
             None => bus,
         };
         let bus = bus
-            .provide(partners(answer, run.cloned(), Arc::clone(&done)).await)
+            .provide(partners(first_status, run.cloned(), Arc::clone(&sent)).await)
             .build()
             .unwrap();
         let mut tx = bus.begin().await.unwrap();
@@ -205,7 +205,7 @@ impl Test {
                 cancel_after: 7 * DAY,
             },
             clock,
-            done,
+            sent,
             _folder: folder,
         }
     }
@@ -227,33 +227,33 @@ impl Test {
         id
     }
 
-    async fn days(&self, days: u32) {
+    async fn advance_days(&self, days: u32) {
         self.clock.advance(days * DAY).await;
         self.shop.bus.drain().await.unwrap();
     }
 
-    fn done(&self) -> Vec<String> {
-        self.done.lock().unwrap().clone()
+    fn sent(&self) -> Vec<String> {
+        self.sent.lock().unwrap().clone()
     }
 }
 
 async fn partners(
-    answer: Option<StatusCode>,
+    first_status: Option<StatusCode>,
     run: Option<Run>,
-    done: Arc<Mutex<Vec<String>>>,
+    sent: Arc<Mutex<Vec<String>>>,
 ) -> Partners {
-    let answer = Arc::new(Mutex::new(answer));
+    let first_status = Arc::new(Mutex::new(first_status));
     let keys = Arc::new(Mutex::new(HashSet::new()));
     let work = async move |headers: HeaderMap, Json(body): Json<Value>| {
-        if let Some(answer) = answer.lock().unwrap().take() {
-            return answer;
+        if let Some(first_status) = first_status.lock().unwrap().take() {
+            return first_status;
         }
         if keys
             .lock()
             .unwrap()
             .insert(headers["idempotency-key"].clone())
         {
-            done.lock()
+            sent.lock()
                 .unwrap()
                 .push(body["text"].as_str().unwrap_or("a parcel").to_owned());
         }

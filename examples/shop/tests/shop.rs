@@ -1,7 +1,7 @@
-//! The shop as it runs: a process with a database and its partners, killed in the middle, started
-//! again, told to stop.
+//! Runs the shop as a real process, kills it during requests, restarts it and shuts it down gracefully.
 //!
-//! The server is that of `RELAYBUS_TEST_POSTGRES_URL`, or else that of `cargo xtask services up`.
+//! The test uses the PostgreSQL server in `RELAYBUS_TEST_POSTGRES_URL`, or the one that `cargo xtask services up`
+//! started.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
@@ -28,7 +28,7 @@ use uuid::Uuid;
 const ANN: &str = "ann@example.com";
 
 #[tokio::test]
-async fn every_order_goes_its_way_through_a_kill_and_a_stop() {
+async fn every_email_and_parcel_is_sent_once_despite_a_crash() {
     let database = Database::create().await;
     let mut partners = Command::new(env!("CARGO_BIN_EXE_partners"));
     let partners = Process::start("partners", partners.arg("127.0.0.1:0")).await;
@@ -39,26 +39,27 @@ async fn every_order_goes_its_way_through_a_kill_and_a_stop() {
     command.env("MAIL_URL", format!("{}/mails", partners.url));
     command.env("WAREHOUSE_URL", format!("{}/parcels", partners.url));
     let shop = Process::start("shop", &mut command).await;
-    assert_eq!(shop.ask(Method::GET, "/live").await, StatusCode::OK);
-    assert_eq!(shop.ask(Method::GET, "/ready").await, StatusCode::OK);
+    assert_eq!(shop.request(Method::GET, "/live").await, StatusCode::OK);
+    assert_eq!(shop.request(Method::GET, "/ready").await, StatusCode::OK);
 
-    let [paid, cancelled, unpaid, refused] = [1, 2, 3, 4].map(Uuid::from_u128);
+    let [paid, cancelled, unpaid, bad_address] = [1, 2, 3, 4].map(Uuid::from_u128);
     pay_and_cancel(&shop, paid, cancelled).await;
     assert_eq!(shop.place(unpaid, ANN).await, StatusCode::CREATED);
-    let hurried: Vec<Uuid> = (10..40).map(Uuid::from_u128).collect();
-    let mut shop = killed_among_requests(shop, &mut command, &database, &hurried).await;
-    let refusal = shop.place(refused, "no address").await;
-    assert_eq!(refusal, StatusCode::CREATED);
+    let concurrent: Vec<Uuid> = (10..40).map(Uuid::from_u128).collect();
+    let mut shop =
+        kill_during_requests_and_restart(shop, &mut command, &database, &concurrent).await;
+    let status = shop.place(bad_address, "no address").await;
+    assert_eq!(status, StatusCode::CREATED);
 
     let mut expected = vec![paid.to_string()];
     expected.extend([paid, cancelled].map(|id| format!("Thank you for your order {id}.")));
-    for id in hurried.iter().chain([&unpaid]) {
+    for id in concurrent.iter().chain([&unpaid]) {
         expected.push(format!("Thank you for your order {id}."));
-        expected.push(format!("Your order {id} waits for its payment."));
+        expected.push(format!("Your order {id} is awaiting payment."));
     }
     expected.sort();
-    until("each mail and each parcel is out, once", async || {
-        (done(&partners).await == expected).then_some(())
+    wait_until("each email and parcel is sent once", async || {
+        (sent(&partners).await == expected).then_some(())
     })
     .await;
     let account = reqwest::get(format!("{}/customers/{ANN}", shop.url)).await;
@@ -67,15 +68,15 @@ async fn every_order_goes_its_way_through_a_kill_and_a_stop() {
 
     shop.stop().await;
     let dead = shop.log().matches("delivery dead").count();
-    assert_eq!(dead, 2, "its two mails: {}", shop.log());
+    assert_eq!(dead, 2, "emails to the bad address: {}", shop.log());
     database.drop().await;
 }
 
-/// What is paid cannot be cancelled; what is cancelled may be so again.
+/// Checks that a paid order cannot be cancelled, and that cancelling an order twice succeeds.
 async fn pay_and_cancel(shop: &Process, paid: Uuid, cancelled: Uuid) {
     let change = async |id: Uuid, what: &str| {
         let path = format!("/orders/{id}/{what}");
-        shop.ask(Method::POST, &path).await
+        shop.request(Method::POST, &path).await
     };
     assert_eq!(shop.place(paid, ANN).await, StatusCode::CREATED);
     assert_eq!(change(paid, "pay").await, StatusCode::OK);
@@ -85,9 +86,9 @@ async fn pay_and_cancel(shop: &Process, paid: Uuid, cancelled: Uuid) {
     assert_eq!(change(cancelled, "cancel").await, StatusCode::OK);
 }
 
-/// The shop dies in the middle of requests and of handlers. Who got no answer asks again.
+/// Kills the shop while requests are in flight, restarts it, and retries the requests.
 #[relaybus::allow_external_call(reason = "the open transaction is meant to block a request")]
-async fn killed_among_requests(
+async fn kill_during_requests_and_restart(
     mut shop: Process,
     command: &mut Command,
     database: &Database,
@@ -105,7 +106,7 @@ async fn killed_among_requests(
     let mut requests: JoinSet<_> = requests.collect();
     requests.join_next().await.unwrap().unwrap().unwrap();
     let is_blocked = "SELECT true FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
-    until("a request is blocked", async || -> Option<bool> {
+    wait_until("a request is blocked", async || -> Option<bool> {
         let query = sqlx::query_scalar(is_blocked);
         query.fetch_optional(&mut *rival).await.unwrap()
     })
@@ -121,24 +122,24 @@ async fn killed_among_requests(
     shop
 }
 
-/// What the partners did, in the order of its words.
-async fn done(partners: &Process) -> Vec<String> {
-    let done: BTreeMap<String, Value> = reqwest::get(&partners.url)
+/// Returns the texts of the sent emails and the ids of the shipped orders, sorted.
+async fn sent(partners: &Process) -> Vec<String> {
+    let sent: BTreeMap<String, Value> = reqwest::get(&partners.url)
         .await
         .unwrap()
         .json()
         .await
         .unwrap();
-    let words = |done: &Value| {
-        done["text"]
+    let summary = |sent: &Value| {
+        sent["text"]
             .as_str()
-            .or(done["order_id"].as_str())
+            .or(sent["order_id"].as_str())
             .unwrap()
             .to_owned()
     };
-    let mut done: Vec<String> = done.values().map(words).collect();
-    done.sort();
-    done
+    let mut sent: Vec<String> = sent.values().map(summary).collect();
+    sent.sort();
+    sent
 }
 
 async fn place(shop: &str, id: Uuid, email: &str) -> reqwest::Result<StatusCode> {
@@ -151,7 +152,7 @@ async fn place(shop: &str, id: Uuid, email: &str) -> reqwest::Result<StatusCode>
         .status())
 }
 
-/// A program of this package, which says where it listens.
+/// A running `shop` or `partners` process, and the URL that it listens on.
 struct Process {
     child: Child,
     log: PathBuf,
@@ -172,7 +173,7 @@ impl Process {
             log,
             url: String::new(),
         };
-        process.url = until("it listens", async || {
+        process.url = wait_until("the process listens", async || {
             let log = process.log();
             let (url, _) = log.split_once("listening on ")?.1.split_once('\n')?;
             Some(url.to_owned())
@@ -189,17 +190,17 @@ impl Process {
         place(&self.url, id, email).await.unwrap()
     }
 
-    /// Ends it as an orchestrator does.
+    /// Sends SIGTERM, and checks that the process shuts down gracefully.
     async fn stop(&mut self) {
         let mut kill = Command::new("kill");
-        let told = kill.args(["-TERM", &self.child.id().to_string()]).status();
-        assert!(told.unwrap().success());
-        let ended = until("it has stopped", async || self.child.try_wait().unwrap()).await;
+        let signalled = kill.args(["-TERM", &self.child.id().to_string()]).status();
+        assert!(signalled.unwrap().success());
+        let ended = wait_until("the process exits", async || self.child.try_wait().unwrap()).await;
         let log = self.log();
         assert!(ended.success() && log.contains("stopped"), "{ended}: {log}");
     }
 
-    async fn ask(&self, method: Method, path: &str) -> StatusCode {
+    async fn request(&self, method: Method, path: &str) -> StatusCode {
         Client::new()
             .request(method, format!("{}{path}", self.url))
             .send()
@@ -217,7 +218,7 @@ impl Drop for Process {
     }
 }
 
-/// A database of the test's own; it stays for a look when the test fails.
+/// A temporary database. It is kept for debugging if the test fails.
 struct Database {
     server: String,
     name: String,
@@ -252,18 +253,18 @@ impl Database {
     }
 }
 
-/// Asks until there is an answer.
-async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+/// Calls `poll` until it returns a value.
+async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
-        if let Some(answer) = ask().await {
-            return answer;
+        if let Some(value) = poll().await {
+            return value;
         }
         assert!(
             began.elapsed() < Duration::from_secs(120),
-            "waited two minutes in vain until {what}"
+            "timed out after two minutes of waiting until {what}"
         );
-        // sleep: other processes tell nobody when they are done.
+        // sleep: the test can observe the other processes only by polling.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

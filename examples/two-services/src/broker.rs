@@ -1,11 +1,11 @@
-//! A real broker in the place of the wire. The services stay as they are: they get another transport.
+//! Creates the Kafka or RabbitMQ transport for `--broker`. The services' code is the same with every transport.
 
 use std::sync::Arc;
 
 use relaybus::BoxError;
 use relaybus::transport::Transport;
 
-/// The transport of this service to the broker at `url`, under the name that its routes use.
+/// Returns a service's transport for the broker at `url`. It is named `wire`, which is the name that the routes use.
 pub(crate) async fn transport(url: &str, service: &str) -> Result<Arc<dyn Transport>, BoxError> {
     let feature = match url.split_once("://") {
         Some(("kafka", _)) => "kafka",
@@ -51,7 +51,7 @@ async fn kafka(brokers: &str, service: &str) -> Result<Arc<dyn Transport>, BoxEr
     ))
 }
 
-/// The transport creates none: that is for whoever runs the cluster.
+/// Creates the example's topics, because the Kafka transport never creates topics itself.
 #[cfg(feature = "kafka")]
 async fn create_topics(brokers: &str) -> Result<(), BoxError> {
     use relaybus_transports::kafka::rdkafka::admin::{
@@ -67,11 +67,11 @@ async fn create_topics(brokers: &str) -> Result<(), BoxError> {
     let topics = names
         .each_ref()
         .map(|name| NewTopic::new(name, 3, TopicReplication::Fixed(1)));
-    let answers = admin.create_topics(&topics, &AdminOptions::new()).await;
-    for answer in
-        answers.map_err(|error| format!("no answer from Kafka at `{brokers}`: {error}"))?
+    let results = admin.create_topics(&topics, &AdminOptions::new()).await;
+    for result in
+        results.map_err(|error| format!("no response from Kafka at `{brokers}`: {error}"))?
     {
-        match answer {
+        match result {
             Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
             Err((topic, error)) => return Err(format!("cannot create `{topic}`: {error}").into()),
         }

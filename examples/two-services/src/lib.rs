@@ -1,5 +1,5 @@
-//! A day of the two services: orders are placed, every fourth is cancelled, and each service waits until it
-//! knows what became of all of them.
+//! The example's workload. It places orders, cancels every fourth one, and waits until both services have recorded
+//! every order as shipped or cancelled.
 
 mod wire;
 
@@ -13,22 +13,20 @@ type Result<T> = std::result::Result<T, BoxError>;
 
 /// The orders of one run.
 #[derive(Clone, Debug)]
-pub struct Day {
-    /// What their ids begin with. A broker may still have events of an earlier run.
+pub struct Workload {
+    /// The prefix of this run's order ids. It distinguishes them from those of earlier runs, whose events may still be
+    /// on the broker.
     pub prefix: String,
-    /// How many there are.
+    /// The number of orders to place.
     pub orders: i64,
 }
 
-impl Day {
-    /// Places and cancels the orders, waits for the answers, and tells what the service knows.
+impl Workload {
+    /// Places and cancels the orders, waits until the remaining orders are shipped, and returns a summary line.
     ///
     /// # Errors
-    /// The service's, or that nothing has happened for a minute.
-    ///
-    /// # Cancel safety
-    /// What was placed stays placed.
-    pub async fn of_orders(&self, service: &orders::Service) -> Result<String> {
+    /// Fails on a database error, or after a minute without progress.
+    pub async fn run_orders(&self, service: &orders::Service) -> Result<String> {
         for number in 0..self.orders {
             let order_id = format!("{}{number}", self.prefix);
             service.place(&order_id, "a kettle").await?;
@@ -37,50 +35,47 @@ impl Day {
             }
         }
         let (shipped, cancelled) = self
-            .end(|status| service.count(&self.prefix, status))
+            .wait_for_final_counts(|status| service.count(&self.prefix, status))
             .await?;
         Ok(format!(
             "orders:   {shipped} shipped, {cancelled} cancelled"
         ))
     }
 
-    /// Waits until the service has heard of every order, and tells what it knows.
+    /// Waits until the shipping service has handled every order, and returns a summary line.
     ///
     /// # Errors
-    /// The service's, or that nothing has happened for a minute.
-    ///
-    /// # Cancel safety
-    /// Reads only.
-    pub async fn of_shipping(&self, service: &shipping::Service) -> Result<String> {
-        let (sent, kept) = self
-            .end(|status| service.count(&self.prefix, status))
+    /// Fails on a database error, or after a minute without progress.
+    pub async fn wait_for_shipping(&self, service: &shipping::Service) -> Result<String> {
+        let (sent, cancelled) = self
+            .wait_for_final_counts(|status| service.count(&self.prefix, status))
             .await?;
         Ok(format!(
-            "shipping: {sent} parcels sent, {kept} called back or kept"
+            "shipping: {sent} parcels sent, {cancelled} cancelled"
         ))
     }
 
     #[allow(clippy::disallowed_methods, reason = "a program runs in real time")]
-    async fn end<F: Future<Output = Result<i64>>>(
+    async fn wait_for_final_counts<F: Future<Output = Result<i64>>>(
         &self,
         count: impl Fn(&'static str) -> F,
     ) -> Result<(i64, i64)> {
-        const PAUSE: Duration = Duration::from_millis(20);
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
         let expected = (self.orders - self.orders / 4, self.orders / 4);
-        let (mut last, mut quiet) = ((0, 0), Duration::ZERO);
-        while quiet < Duration::from_secs(60) {
+        let (mut last, mut idle) = ((0, 0), Duration::ZERO);
+        while idle < Duration::from_secs(60) {
             let counted = (count("shipped").await?, count("cancelled").await?);
             if counted == expected {
                 return Ok(counted);
             }
-            quiet = if counted == last {
-                quiet + PAUSE
+            idle = if counted == last {
+                idle + POLL_INTERVAL
             } else {
                 Duration::ZERO
             };
             last = counted;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err("nothing has come from the other service for a minute".into())
+        Err("no event has arrived from the other service for a minute".into())
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the two services: in one process with a wire between them, or as two with a broker.
+//! Runs the two services, either in one process with an in-process transport, or in two processes with a broker.
 
 mod broker;
 
@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use relaybus::clock::{Clock, SystemClock};
 use tokio::process::Command;
-use two_services::{Day, Wire};
+use two_services::{Wire, Workload};
 
 type Result<T = ()> = std::result::Result<T, relaybus::BoxError>;
 
 const USAGE: &str = "usage: two-services [--broker kafka://..|amqp://..] [orders] [directory]";
-/// Makes this program the process of the shipping service, for the orders that begin so.
+/// The internal option that runs only the shipping service. Its value is the prefix of the order ids.
 const SHIPPING_FOR: &str = "--shipping-for";
 
 #[tokio::main]
@@ -38,21 +38,21 @@ async fn run() -> Result {
     let orders = arguments
         .first()
         .map_or(Ok(20), |count| count.parse().or(Err(USAGE)))?;
-    let own = std::env::temp_dir().join(format!("two-services-{}", std::process::id()));
-    let directory = arguments.get(1).map_or(own.clone(), PathBuf::from);
+    let temporary = std::env::temp_dir().join(format!("two-services-{}", std::process::id()));
+    let directory = arguments.get(1).map_or(temporary.clone(), PathBuf::from);
     std::fs::create_dir_all(&directory)?;
     let prefix = format!("order-{}-", SystemClock::default().now().as_millis());
-    let told = match (broker, shipping_for) {
-        (None, _) => in_one_process(&Day { prefix, orders }, &directory).await,
-        (Some(url), None) => orders_process(&Day { prefix, orders }, &directory, &url).await,
+    let summary = match (broker, shipping_for) {
+        (None, _) => in_one_process(&Workload { prefix, orders }, &directory).await,
+        (Some(url), None) => orders_process(&Workload { prefix, orders }, &directory, &url).await,
         (Some(url), Some(prefix)) => {
-            shipping_process(&Day { prefix, orders }, &directory, &url).await
+            shipping_process(&Workload { prefix, orders }, &directory, &url).await
         }
     };
-    if directory == own {
-        std::fs::remove_dir_all(own)?;
+    if directory == temporary {
+        std::fs::remove_dir_all(temporary)?;
     }
-    Ok(writeln!(std::io::stdout(), "{}", told?.trim_end())?)
+    Ok(writeln!(std::io::stdout(), "{}", summary?.trim_end())?)
 }
 
 fn take_option(arguments: &mut Vec<String>, name: &str) -> Result<Option<String>> {
@@ -62,51 +62,55 @@ fn take_option(arguments: &mut Vec<String>, name: &str) -> Result<Option<String>
     }
 }
 
-async fn in_one_process(day: &Day, directory: &Path) -> Result<String> {
+async fn in_one_process(workload: &Workload, directory: &Path) -> Result<String> {
     let wire = Wire::default();
-    let orders = orders::Service::start(directory, Arc::new(wire.end())).await?;
-    let shipping = shipping::Service::start(directory, Arc::new(wire.end())).await?;
-    let told = [
-        day.of_orders(&orders).await?,
-        day.of_shipping(&shipping).await?,
+    let orders = orders::Service::start(directory, Arc::new(wire.endpoint())).await?;
+    let shipping = shipping::Service::start(directory, Arc::new(wire.endpoint())).await?;
+    let summary = [
+        workload.run_orders(&orders).await?,
+        workload.wait_for_shipping(&shipping).await?,
     ];
     orders.stop().await?;
     shipping.stop().await?;
-    Ok(told.join("\n"))
+    Ok(summary.join("\n"))
 }
 
-/// It does not wait for the other process to be ready: events wait in the outbox or at the broker.
-async fn orders_process(day: &Day, directory: &Path, url: &str) -> Result<String> {
+/// Runs the orders service, and starts the shipping service as a child process. Events wait in the outbox or at the
+/// broker until the child is ready.
+async fn orders_process(workload: &Workload, directory: &Path, url: &str) -> Result<String> {
     let orders = orders::Service::start(directory, broker::transport(url, "orders").await?).await?;
     let shipping = Command::new(std::env::current_exe()?)
         .args([
             "--broker",
             url,
             SHIPPING_FOR,
-            &day.prefix,
-            &day.orders.to_string(),
+            &workload.prefix,
+            &workload.orders.to_string(),
         ])
         .arg(directory)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
-    let told = day.of_orders(&orders).await?;
-    // This closes its input, which tells it that all its answers have arrived.
+    let summary = workload.run_orders(&orders).await?;
+    // All shipment events have arrived. This call closes the child's standard input, which signals it to stop.
     let shipping = shipping.wait_with_output().await?;
     orders.stop().await?;
     if !shipping.status.success() {
         return Err(format!("the shipping service ended with {}", shipping.status).into());
     }
-    Ok(format!("{told}\n{}", String::from_utf8(shipping.stdout)?))
+    Ok(format!(
+        "{summary}\n{}",
+        String::from_utf8(shipping.stdout)?
+    ))
 }
 
-async fn shipping_process(day: &Day, directory: &Path, url: &str) -> Result<String> {
+async fn shipping_process(workload: &Workload, directory: &Path, url: &str) -> Result<String> {
     let shipping =
         shipping::Service::start(directory, broker::transport(url, "shipping").await?).await?;
-    let told = day.of_shipping(&shipping).await?;
-    // It blocks the main thread only: the bus goes on sending on the runtime's workers.
+    let summary = workload.wait_for_shipping(&shipping).await?;
+    // Wait until the parent closes standard input. Only the main thread blocks, so the bus keeps sending events.
     std::io::read_to_string(std::io::stdin())?;
     shipping.stop().await?;
-    Ok(told)
+    Ok(summary)
 }

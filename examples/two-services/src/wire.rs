@@ -1,5 +1,4 @@
-//! A wire between services of one process, in place of a broker: a message is confirmed when every
-//! subscriber stored it.
+//! An in-process transport that replaces a broker. It confirms a message once every subscriber has stored it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,38 +8,38 @@ use relaybus::{
     transport::{Inbox, Received, SendRequest, Transport},
 };
 
-/// The wire. Each service holds an end of it.
+/// An in-process connection between services. Each service uses its own endpoint as its transport.
 #[derive(Clone, Debug, Default)]
 pub struct Wire(Arc<Mutex<Subscriptions>>);
 
 #[derive(Debug, Default)]
 struct Subscriptions {
-    ends: usize,
+    endpoints: usize,
     all: Vec<Subscription>,
 }
 
 #[derive(Clone, Debug)]
 struct Subscription {
-    end: usize,
+    endpoint: usize,
     destinations: Vec<String>,
     inbox: Inbox,
 }
 
-/// One service's end of the wire.
+/// One service's transport, which is connected to the other endpoints of the same [`Wire`].
 #[derive(Debug)]
-pub struct End {
+pub struct Endpoint {
     number: usize,
     wire: Wire,
 }
 
 impl Wire {
-    /// Another end.
+    /// Creates an endpoint for one service.
     #[must_use]
-    pub fn end(&self) -> End {
+    pub fn endpoint(&self) -> Endpoint {
         let mut subscriptions = self.lock();
-        subscriptions.ends += 1;
-        End {
-            number: subscriptions.ends,
+        subscriptions.endpoints += 1;
+        Endpoint {
+            number: subscriptions.endpoints,
             wire: self.clone(),
         }
     }
@@ -51,20 +50,21 @@ impl Wire {
 
     fn inboxes(&self, destination: &str) -> Vec<Inbox> {
         let subscriptions = self.lock();
-        let here = subscriptions
+        let matching = subscriptions
             .all
             .iter()
             .filter(|one| one.destinations.iter().any(|name| name == destination));
-        here.map(|subscription| subscription.inbox.clone())
+        matching
+            .map(|subscription| subscription.inbox.clone())
             .collect()
     }
 
     async fn send(&self, destination: &str, event: &Envelope) -> Result {
         let inboxes = self.inboxes(destination);
         if inboxes.is_empty() {
-            // The bus tries again, until the other service is there.
+            // The error is retryable, because the other service may not have subscribed yet.
             return Err(Error::Transport {
-                message: format!("nobody listens on `{destination}`"),
+                message: format!("no service subscribes to `{destination}`"),
                 code: "RELAYBUS_ERROR",
                 retryable: true,
                 source: None,
@@ -79,7 +79,7 @@ impl Wire {
     }
 }
 
-impl Transport for End {
+impl Transport for Endpoint {
     fn name(&self) -> &str {
         "wire"
     }
@@ -96,7 +96,7 @@ impl Transport for End {
 
     fn subscribe<'a>(&'a self, destinations: &'a [String], inbox: Inbox) -> BoxFuture<'a, Result> {
         let subscription = Subscription {
-            end: self.number,
+            endpoint: self.number,
             destinations: destinations.to_vec(),
             inbox,
         };
@@ -117,6 +117,6 @@ impl Transport for End {
         self.wire
             .lock()
             .all
-            .retain(|subscription| subscription.end != self.number);
+            .retain(|subscription| subscription.endpoint != self.number);
     }
 }

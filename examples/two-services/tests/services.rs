@@ -1,6 +1,6 @@
-//! The services work together, and one without its route does not start.
+//! Tests that the two services exchange their events, and that a service without its route fails to start.
 
-#![allow(clippy::unwrap_used, reason = "a test fails where something is wrong")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use relaybus_stores::SqliteStore;
 use two_services::Wire;
 
-/// A directory of this test's own, deleted at its end.
+/// A temporary directory that is deleted on drop.
 struct Directory(PathBuf);
 
 impl Directory {
@@ -27,9 +27,9 @@ impl Drop for Directory {
 }
 
 const TWELVE_ORDERS: &str =
-    "orders:   9 shipped, 3 cancelled\nshipping: 9 parcels sent, 3 called back or kept\n";
+    "orders:   9 shipped, 3 cancelled\nshipping: 9 parcels sent, 3 cancelled\n";
 
-/// What the program prints, or why it fails.
+/// Runs the example. Returns its standard output on success, and its standard error on failure.
 fn run(arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_two-services"))
         .args(arguments)
@@ -44,7 +44,7 @@ fn run(arguments: &[&str]) -> Result<String, String> {
 }
 
 #[test]
-fn every_order_reaches_the_other_service_and_the_answer_comes_back() {
+fn both_services_record_every_order_as_shipped_or_cancelled() {
     let directory = Directory::new("all");
     for _ in 0..2 {
         assert_eq!(
@@ -69,15 +69,15 @@ fn two_processes_talk_through_kafka() {
 fn two_processes_talk_through_rabbitmq() {
     let url = relaybus_servers::rabbitmq::SERVICE.shared().unwrap();
     assert_eq!(run(&["12", "--broker", &url]).unwrap(), TWELVE_ORDERS);
-    let said = run(&["--broker", "amqp://127.0.0.1:1"]).unwrap_err();
+    let stderr = run(&["--broker", "amqp://127.0.0.1:1"]).unwrap_err();
     assert!(
-        said.contains("cannot connect to RabbitMQ at `127.0.0.1:1`"),
-        "{said}"
+        stderr.contains("cannot connect to RabbitMQ at `127.0.0.1:1`"),
+        "{stderr}"
     );
 }
 
 #[test]
-fn wrong_arguments_are_answered_with_the_right_ones() {
+fn invalid_arguments_print_the_expected_usage() {
     for arguments in [
         &["--broker"][..],
         &["--broker", "nats://host"],
@@ -94,7 +94,7 @@ async fn a_service_without_its_route_does_not_start() {
     let store = SqliteStore::open(directory.0.join("orders.db"))
         .await
         .unwrap();
-    let bus = orders::builder(store, Arc::new(Wire::default().end()))
+    let bus = orders::builder(store, Arc::new(Wire::default().endpoint()))
         .build()
         .unwrap();
     let error = bus.start().await.unwrap_err();

@@ -34,7 +34,7 @@ async fn append(rig: &Rig, entries: &[Entry], commits: bool) {
 }
 
 #[test]
-fn an_entry_is_written_once_in_the_given_transaction() {
+fn an_audit_entry_is_written_once_in_the_given_transaction() {
     on_both_stores(async |rig| {
         append(rig, &[entry(1, 1, Kind::Sending)], false).await;
         assert!(rig.entries("order-7").await.is_empty());
@@ -86,7 +86,7 @@ fn entries_are_listed_by_time_attempt_and_kind() {
 }
 
 #[test]
-fn a_job_that_crashed_is_failed_without_a_final_entry() {
+fn a_crashed_job_is_shown_as_failed_without_a_final_audit_entry() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Accept);
         server.reply_to("crashed", Reply::Hang);

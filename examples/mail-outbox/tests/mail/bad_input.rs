@@ -1,4 +1,5 @@
-//! Mistakes in addresses, templates and settings get a clear error, and users' text stays text.
+//! Tests that invalid addresses, templates and settings get clear errors, and that user input cannot inject mail
+//! headers.
 
 use std::fs;
 use std::path::PathBuf;
@@ -216,7 +217,7 @@ fn no_error_or_help_text_repeats_a_password_or_key() {
 }
 
 #[test]
-fn output_escapes_the_text_of_a_server() {
+fn cli_output_escapes_smtp_server_replies() {
     on_sqlite(async |rig| {
         let id: String = rig.enqueue(job("ada")).await;
         let text: &str = "\u{9b}2J\u{202e}";

@@ -104,12 +104,12 @@ async fn measure(rig: &Rig, store: impl EventStore, commands: impl Fn() -> u64) 
         "{}: {busy} commands for {JOBS} jobs, {idle} in {polls} idle polls",
         bus.store().name()
     );
-    // The constant allows for the end of the drain and for a lease renewal.
+    // The six extra commands allow for the end of the drain and for a lease renewal.
     assert!(idle <= 2 * polls + 6, "{idle} commands in {polls} polls");
     bus.stop().await.unwrap();
 }
 
-/// Returns the most polls that can have started since `began`. A slow machine only makes fewer.
+/// Returns an upper bound on the number of polls since `began`, which also holds on a slow machine.
 fn polls_since(began: Instant) -> u64 {
     u64::try_from(began.elapsed().as_millis() / POLL.as_millis()).unwrap() + 1
 }

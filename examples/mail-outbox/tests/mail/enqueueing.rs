@@ -91,7 +91,7 @@ fn the_id_is_a_uuid_of_namespace_tenant_and_key() {
 }
 
 #[test]
-fn a_known_key_is_a_duplicate_and_the_transaction_continues() {
+fn a_repeated_key_is_reported_as_a_duplicate_without_aborting_the_transaction() {
     on_both_stores(async |rig| {
         let id: String = rig.enqueue(job("ada")).await;
         let mut again: NewJob = job("ada");

@@ -65,7 +65,7 @@ fn renewal_margin(rig: &Rig) -> Duration {
 }
 
 #[test]
-fn a_worker_that_lost_its_lease_cannot_settle_the_job() {
+fn a_worker_that_lost_its_lease_cannot_complete_the_job() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;

@@ -38,7 +38,7 @@ async fn assert_unknown_until_forced(rig: &Rig, server: &Scripted, failed: Job) 
 }
 
 #[test]
-fn of_two_workers_with_one_key_one_sends_and_the_other_postpones() {
+fn when_two_workers_have_the_same_key_one_sends_and_the_other_postpones() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;
@@ -122,7 +122,7 @@ fn one_of_many_concurrent_reservations_succeeds() {
 }
 
 #[test]
-fn a_sent_key_completes_the_job_without_sending() {
+fn a_job_whose_key_is_marked_as_sent_completes_without_sending() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let id: String = rig.enqueue(job("ada")).await;
@@ -200,7 +200,7 @@ fn a_worker_killed_mid_send_ends_in_unknown_delivery() {
         killed.kill();
         assert_eq!(rig.key(&id).await.unwrap().receipt, None);
 
-        // The server would accept a second mail, and nobody tells the next worker about the crash.
+        // The server would accept a second mail, and the next worker must detect the crash by itself.
         server.reply(Reply::Accept);
         let mut next: Process =
             rig.worker_process("next", &server.url(), "--poll 100ms --retry-delay 1ms");
@@ -228,7 +228,7 @@ fn a_reply_that_times_out_ends_in_unknown_delivery() {
     on_sqlite(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;
-        // A slow machine may also time out before the message, which is retried.
+        // On a slow machine, an attempt may also time out before it sends the message. Such an attempt is retried.
         let failed: Job = rig
             .work_until(
                 &server.url(),

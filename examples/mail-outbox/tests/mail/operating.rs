@@ -183,7 +183,7 @@ fn stats_counts_the_jobs_and_shows_the_wait_and_the_pauses() {
 }
 
 #[test]
-fn failed_lists_pages_and_retry_restores_all_attempts() {
+fn failed_jobs_are_listed_in_pages_and_retry_resets_their_attempts() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         mailpit.reject_with(Some(550)).await;

@@ -21,7 +21,7 @@ async fn has_data(rig: &Rig, id: &str) -> bool {
 }
 
 #[test]
-fn a_completed_jobs_key_is_a_duplicate_for_a_day() {
+fn a_completed_job_is_deduplicated_for_a_day() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let id: String = rig.enqueue(job("ada")).await;

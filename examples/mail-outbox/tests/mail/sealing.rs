@@ -26,7 +26,7 @@ async fn open(rig: &Rig, keys: &str, mailpit: &Mailpit) -> Outbox {
 }
 
 #[test]
-fn a_sealed_reset_link_is_nowhere_in_the_database() {
+fn an_encrypted_reset_link_is_never_stored_in_plain_text() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let (old, new): (String, String) = (key("old", 1), key("new", 2));
@@ -52,7 +52,7 @@ fn a_sealed_reset_link_is_nowhere_in_the_database() {
             "{reason}"
         );
 
-        // A worker with both keys opens jobs from before and after the rotation.
+        // A worker with both keys decrypts jobs from before and after the rotation.
         enqueue(&before, job("older")).await;
         rotated.retry(&newer, false).await.unwrap();
         rotated.bus().drain().await.unwrap();
@@ -75,7 +75,7 @@ fn a_sealed_reset_link_is_nowhere_in_the_database() {
 }
 
 #[test]
-fn the_seal_authenticates_the_events_id_and_type() {
+fn the_encryption_authenticates_the_event_id_and_type() {
     let event = |id: &str, event_type: &str| -> Envelope {
         let (id, event_type) = (
             EventId::new(id).unwrap(),

@@ -82,7 +82,7 @@ fn a_non_ascii_address_needs_a_server_with_smtputf8() {
 }
 
 #[test]
-fn a_quoted_address_is_not_stored_and_is_no_rate_limit() {
+fn an_address_in_a_server_reply_is_redacted_and_not_mistaken_for_a_rate_limit() {
     on_sqlite(async |rig| {
         let server = Scripted::start(Reply::Reject(
             "450 <throttle@example.com>: mailbox busy \u{1b}[2J",
@@ -123,7 +123,7 @@ fn a_limit_on_one_recipient_does_not_pause_other_mail() {
 }
 
 #[test]
-fn a_reply_about_the_account_does_not_fail_the_mail() {
+fn a_sender_authentication_or_quota_error_does_not_fail_the_job() {
     for (reply, attempts, pauses, has_failed) in [
         ("530 5.7.0 Authentication required", 1, 0, false),
         ("550 5.4.5 Daily user sending quota exceeded", 0, 1, false),

@@ -1,4 +1,4 @@
-//! Working: several workers, priorities, tenants, retries, rate limits and wake-ups.
+//! Tests the workers: sharing the queue, priorities, tenants, retries, rate limits and wake-ups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,7 +93,7 @@ fn jobs_start_by_priority_then_by_due_time() {
             (1, Priority::Normal),
             (0, Priority::High),
         ] {
-            // The job that is enqueued first is normally due last.
+            // Enqueue the delayed job first, so that the due order normally differs from the enqueue order.
             for (suffix, delay) in [
                 ("delayed", Some(Duration::from_millis(400))),
                 ("prompt", None),

@@ -127,7 +127,7 @@ END $$;
 CREATE EVENT TRIGGER lose_invoice ON ddl_command_end WHEN TAG IN ('CREATE TABLE') EXECUTE FUNCTION lose_invoice();";
 
 #[tokio::test]
-async fn a_number_that_differs_makes_the_lab_fail() {
+async fn an_unexpected_result_makes_the_lab_fail() {
     let run: Run = run_in_new_database(LOSE_ONE_INVOICE).await;
     assert_eq!(run.code, Some(1), "{run:?}");
     let differences: Vec<&str> = run

@@ -21,8 +21,8 @@ const SHIPPED: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../relaybus-otel/dashboards"
 );
-/// The quickstart has no broker and its store does not fail: a second service fills these panels.
-const OF_A_BAD_DAY: [&str; 5] = [
+/// The panels that need data from a second service, because the quickstart has no broker and its store never fails.
+const SECOND_SERVICE_PANELS: [&str; 5] = [
     "Failures by stage",
     "Lost leases",
     "Sends by destination",
@@ -41,7 +41,7 @@ fn prometheus_answers_every_query_of_the_dashboard() {
     let mut prometheus = Prometheus::start(&[&address, &second], &rules).unwrap();
     let mut has_data = |query: &str| prometheus.wait_for(query).unwrap();
 
-    // A rate needs work between two scrapes.
+    // `rate()` needs a counter to increase between two scrapes.
     has_data("relaybus_lease_lost_total");
     bad_day::live_through(&telemetry);
     let quickstart = folder.quickstart(&["--metrics", &address, "--times", "200"]);
@@ -50,7 +50,7 @@ fn prometheus_answers_every_query_of_the_dashboard() {
     let queries = queries();
     assert_eq!(queries.len(), 28);
     for query in queries {
-        // Neither holds for NaN. A backlog may well be empty.
+        // Both comparisons are false for NaN. The `max` queries may return 0, because a backlog can be empty.
         let test = if query.starts_with("max") { ">=" } else { ">" };
         has_data(&format!("({query}) {test} 0"));
     }
@@ -58,7 +58,7 @@ fn prometheus_answers_every_query_of_the_dashboard() {
         r#"ALERTS{alertname="RelayBusDeadLetters", service_name="quickstart", messaging_consumer_group_name="archive", error_type="RELAYBUS_NON_RETRYABLE"}"#,
     );
     has_data(r#"ALERTS{alertname="RelayBusLeaseLost", service_name="second"}"#);
-    // The tests of the rules make their series up: these are the real names.
+    // The alert rules' own tests use synthetic series, so check here that the metrics in the rules really exist.
     let rules = std::fs::read_to_string(rules).unwrap();
     has_data(r#"relaybus_failures_total{relaybus_failure_stage!=""}"#);
     let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
@@ -68,7 +68,7 @@ fn prometheus_answers_every_query_of_the_dashboard() {
         .for_each(has_data);
 }
 
-/// Those of panels and marks, with the variables filled in as Grafana does.
+/// Returns the queries of the dashboard's panels and annotation, with Grafana's variables substituted.
 fn queries() -> Vec<String> {
     let text = std::fs::read(Path::new(SHIPPED).join("relaybus.json")).unwrap();
     let dashboard: Value = serde_json::from_slice(&text).unwrap();
@@ -80,7 +80,7 @@ fn queries() -> Vec<String> {
     };
     let mut queries = vec![filled(&dashboard["annotations"]["list"][0], "quickstart")];
     for panel in dashboard["panels"].as_array().unwrap() {
-        let is_second = OF_A_BAD_DAY.contains(&panel["title"].as_str().unwrap());
+        let is_second = SECOND_SERVICE_PANELS.contains(&panel["title"].as_str().unwrap());
         let service = if is_second { "second" } else { "quickstart" };
         let targets = panel["targets"].as_array().into_iter().flatten();
         queries.extend(targets.map(|target| filled(target, service)));
@@ -108,7 +108,7 @@ async fn second_service() -> (SdkMeterProvider, String) {
 }
 
 #[test]
-fn what_is_no_address_is_refused() {
+fn an_invalid_metrics_address_is_rejected() {
     let folder = Folder::new("no-address");
     let output = folder.quickstart(&["--metrics", "9464"]).output().unwrap();
     assert!(!output.status.success());

@@ -1,20 +1,20 @@
-//! The same on MongoDB, on servers of the tests' own.
+//! Runs the quickstart on MongoDB. Each test starts its own server.
 
 use ::mongodb::bson::{Document, doc};
 use relaybus_servers::mongodb::Mongodb;
 
 use super::*;
 
-/// By default the server keeps the transaction of a killed process open for a minute.
+/// Starts a server that aborts a killed process's transaction after five seconds, instead of the default minute.
 fn server() -> Mongodb {
     Mongodb::replica_set_with(1, &["--setParameter=transactionLifetimeLimitSeconds=5"]).unwrap()
 }
 
 #[tokio::test]
-async fn the_default_run_and_a_check_that_reads_these_collections() {
+async fn the_final_check_passes_and_then_detects_a_shuffled_log() {
     let (folder, server) = (Folder::new("mongodb-default"), server());
     let url = server.url().replace("/?", "/named?");
-    assert_figures(&folder.good(&["--store", &url]), 1);
+    assert_counts(&folder.run_ok(&["--store", &url]), 1);
     let text = folder.text(&["--store", &url]);
     assert!(text.ends_with("-- dead --schema named\n"), "{text}");
     assert!(!text.contains("://"), "a URL can have a password: {text}");
@@ -30,7 +30,7 @@ async fn the_default_run_and_a_check_that_reads_these_collections() {
 }
 
 #[test]
-fn workers_on_one_database_three_of_them_killed() {
+fn workers_on_one_database_can_all_be_killed_without_losing_events() {
     let (folder, server) = (Folder::new("mongodb-workers"), server());
     three_workers_killed(
         &folder,
@@ -41,7 +41,7 @@ fn workers_on_one_database_three_of_them_killed() {
 }
 
 #[test]
-fn killed_three_times_in_its_work_it_goes_on_where_it_was() {
+fn the_import_resumes_after_repeated_kills() {
     let (folder, server) = (Folder::new("mongodb-killed"), server());
     let store = ["--store", &server.url()];
     killed_again_and_again(&folder, &["0"; 3], &store, row_counter(&server));

@@ -1,5 +1,4 @@
-//! The same on the shared PostgreSQL server, in databases
-//! of the tests' own.
+//! Runs the quickstart on the shared PostgreSQL server. Each test creates its own database.
 
 use super::*;
 
@@ -56,13 +55,13 @@ fn run(url: &str, statement: String) -> u64 {
 }
 
 #[test]
-fn the_default_run_and_another_one_after_it() {
+fn a_later_run_imports_only_new_webhooks() {
     let (folder, database) = (Folder::new("pg-default"), Database::new("default"));
-    let first = folder.good(&["--store", &database.url]);
-    assert_figures(&first, 1);
+    let first = folder.run_ok(&["--store", &database.url]);
+    assert_counts(&first, 1);
     assert_eq!(first["imported"], EVENTS);
-    let second = folder.good(&["--store", &database.url, "--times", "2"]);
-    assert_figures(&second, 2);
+    let second = folder.run_ok(&["--store", &database.url, "--times", "2"]);
+    assert_counts(&second, 2);
     assert_eq!(second["imported"], EVENTS);
     assert!(
         std::fs::read_dir(&folder.0).unwrap().next().is_none(),
@@ -73,7 +72,7 @@ fn the_default_run_and_another_one_after_it() {
     assert!(text.ends_with("relaybus-cli -- dead\n"), "{text}");
     assert!(!text.contains("://"), "a URL can have a password: {text}");
 
-    // The check reads these tables, and not others.
+    // Reorder the log, to prove that the final check reads the PostgreSQL tables.
     assert!(
         run(
             &database.url,
@@ -89,11 +88,11 @@ fn the_default_run_and_another_one_after_it() {
 }
 
 #[test]
-fn text_that_postgresql_cannot_keep_is_kept_another_way() {
+fn a_payload_with_nul_and_a_lone_surrogate_is_delivered() {
     let (folder, database) = (Folder::new("pg-text"), Database::new("text"));
     let line = r#"{"type": "any", "payload": {"repository": {"full_name": "a/b"}, "text": "ä \u0000 \ud800 \ud83d\ude00"}}"#;
     std::fs::write(folder.0.join("own.jsonl"), line).unwrap();
-    let report = folder.good(&["--store", &database.url, "--file", "own.jsonl"]);
+    let report = folder.run_ok(&["--store", &database.url, "--file", "own.jsonl"]);
     assert_eq!(
         report["deliveries"],
         json!({ "activity": 1, "archive": 1 }),
@@ -102,7 +101,7 @@ fn text_that_postgresql_cannot_keep_is_kept_another_way() {
 }
 
 #[test]
-fn two_at_once_on_one_database_do_not_disturb_each_other() {
+fn a_second_concurrent_run_on_the_same_database_is_rejected() {
     let (folder, database) = (Folder::new("pg-two"), Database::new("two"));
     let mut first = folder.quickstart(&[
         "--store",
@@ -116,7 +115,7 @@ fn two_at_once_on_one_database_do_not_disturb_each_other() {
     let mut first = first.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
     lines.next().unwrap().unwrap();
-    // The test server asks for no password: any will do.
+    // Add a password if the URL has none. A server that requires no password ignores it.
     let secret = database.url.replacen(
         '@',
         if database.url.matches(':').count() > 2 {
@@ -135,11 +134,11 @@ fn two_at_once_on_one_database_do_not_disturb_each_other() {
     assert!(!errors.contains("a-secret"), "{errors}");
     let last = lines.last().unwrap().unwrap();
     assert!(first.wait().unwrap().success(), "{last}");
-    assert_figures(&serde_json::from_str(&last).unwrap(), 10);
+    assert_counts(&serde_json::from_str(&last).unwrap(), 10);
 }
 
 #[test]
-fn workers_on_one_database_three_of_them_killed() {
+fn the_run_finishes_after_all_three_workers_are_killed() {
     let (folder, database) = (Folder::new("pg-workers"), Database::new("workers"));
     three_workers_killed(&folder, 12, &["--store", &database.url], |table| {
         database.rows(table)
@@ -147,10 +146,10 @@ fn workers_on_one_database_three_of_them_killed() {
 }
 
 #[test]
-fn workers_that_live_stop_with_their_parent() {
+fn healthy_workers_stop_with_their_parent() {
     let (folder, database) = (Folder::new("pg-live"), Database::new("live"));
-    let report = folder.good(&["--store", &database.url, "--times", "2", "--workers", "2"]);
-    assert_figures(&report, 2);
+    let report = folder.run_ok(&["--store", &database.url, "--times", "2", "--workers", "2"]);
+    assert_counts(&report, 2);
     assert_eq!(
         (&report["workers"], &report["lost_workers"]),
         (&json!(2), &json!(0))
@@ -158,7 +157,7 @@ fn workers_that_live_stop_with_their_parent() {
 }
 
 #[test]
-fn killed_again_and_again_it_goes_on_where_it_was() {
+fn the_import_resumes_after_repeated_kills() {
     let (folder, database) = (Folder::new("pg-killed"), Database::new("killed"));
     let store = ["--store", &database.url];
     killed_again_and_again(&folder, &["0", "2", "0", "1"], &store, |table| {

@@ -6,7 +6,7 @@ use reqwest::{Client, Url, redirect::Policy};
 use super::Folder;
 
 #[test]
-fn the_link_shows_what_the_archive_has_refused() {
+fn the_printed_link_opens_a_dashboard_with_the_dead_letters() {
     let (folder, runtime) = (Folder::new("web"), tokio::runtime::Runtime::new().unwrap());
     let mut running = Process::start(folder.quickstart(&["--web"]), &folder.0).unwrap();
     let link: Url = running.wait_for_link().unwrap().parse().unwrap();

@@ -1,6 +1,5 @@
-//! Plays the mail provider and the warehouse, as unreliable as real ones: to try the shop out,
-//! and for its tests.
-#![allow(clippy::unwrap_used, reason = "a prop may end by panicking")]
+//! Simulates an unreliable email provider and warehouse, for trying out and testing the shop.
+#![allow(clippy::unwrap_used, reason = "a simulator may panic")]
 
 use std::collections::{BTreeMap, HashSet};
 use std::future::pending;
@@ -13,21 +12,23 @@ use axum::{Json, Router};
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-/// The keys that were seen, and what was done for each: once, however often it is asked for.
+/// The requests that were received and those that were completed, by idempotency key.
 #[derive(Default)]
-struct Book {
+struct Requests {
     seen: HashSet<String>,
     done: BTreeMap<String, Value>,
 }
 
-type SharedBook = State<Arc<Mutex<Book>>>;
+type SharedRequests = State<Arc<Mutex<Requests>>>;
 
 #[tokio::main]
 async fn main() -> std::io::Result<()> {
     let app = Router::new()
         .route(
             "/",
-            get(async |State(book): SharedBook| Json(book.lock().unwrap().done.clone())),
+            get(async |State(requests): SharedRequests| {
+                Json(requests.lock().unwrap().done.clone())
+            }),
         )
         .route("/mails", post(mail))
         .route("/parcels", post(parcel))
@@ -40,26 +41,30 @@ async fn main() -> std::io::Result<()> {
     axum::serve(listener, app).await
 }
 
-/// The mail provider has no time at first.
-async fn mail(State(book): SharedBook, headers: HeaderMap, Json(mail): Json<Value>) -> StatusCode {
+/// Simulates the email provider, which responds to the first request for each key with 503.
+async fn mail(
+    State(requests): SharedRequests,
+    headers: HeaderMap,
+    Json(mail): Json<Value>,
+) -> StatusCode {
     if !mail["to"].as_str().unwrap().contains('@') {
         return StatusCode::UNPROCESSABLE_ENTITY;
     }
-    let mut book = book.lock().unwrap();
-    if book.seen.insert(key(&headers)) {
+    let mut requests = requests.lock().unwrap();
+    if requests.seen.insert(key(&headers)) {
         return StatusCode::SERVICE_UNAVAILABLE;
     }
-    book.done.insert(key(&headers), mail);
+    requests.done.insert(key(&headers), mail);
     StatusCode::OK
 }
 
-/// The warehouse sends the parcel at once, but forgets to say so.
+/// Simulates the warehouse, which ships the parcel but never responds to the first request for each key.
 async fn parcel(
-    State(book): SharedBook,
+    State(requests): SharedRequests,
     headers: HeaderMap,
     Json(parcel): Json<Value>,
 ) -> StatusCode {
-    let is_new = book
+    let is_new = requests
         .lock()
         .unwrap()
         .done

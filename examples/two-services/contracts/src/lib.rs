@@ -1,5 +1,4 @@
-//! What the services tell each other: the events of orders, as one catalog. One of them publishes
-//! an event, another one handles it; both depend on this crate.
+//! The order events that the two services exchange. Both services depend on this crate.
 
 use relaybus::{Event, catalog};
 use schemars::JsonSchema;
@@ -9,38 +8,38 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Event, Serialize, Deserialize, JsonSchema)]
 #[event("order.placed.v1", key = order_id)]
 pub struct OrderPlaced {
-    /// The order.
+    /// The id of the order.
     pub order_id: String,
-    /// What it is about.
+    /// The product that was ordered.
     pub product: String,
 }
 
-/// A customer changed their mind.
+/// A customer cancelled an order.
 #[derive(Clone, Debug, PartialEq, Eq, Event, Serialize, Deserialize, JsonSchema)]
 #[event("order.cancelled.v1", key = order_id)]
 pub struct OrderCancelled {
-    /// The order.
+    /// The id of the order.
     pub order_id: String,
 }
 
-/// The parcel is on its way.
+/// An order was shipped.
 #[derive(Clone, Debug, PartialEq, Eq, Event, Serialize, Deserialize, JsonSchema)]
 #[event("order.shipped.v1", key = order_id)]
 pub struct OrderShipped {
-    /// The order.
+    /// The id of the order.
     pub order_id: String,
-    /// Who carries it.
+    /// The company that delivers the parcel.
     pub carrier: String,
 }
 
-/// The events of orders. What they promise is in `schemas/orders.json`; the tests compare.
+/// All order events. A test compares their schemas with the snapshot in `schemas/orders.json`.
 #[catalog(schema)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderEvents {
     /// A customer placed an order.
     OrderPlaced(OrderPlaced),
-    /// A customer changed their mind.
+    /// A customer cancelled an order.
     OrderCancelled(OrderCancelled),
-    /// The parcel is on its way.
+    /// An order was shipped.
     OrderShipped(OrderShipped),
 }

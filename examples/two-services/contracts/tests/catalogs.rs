@@ -1,4 +1,4 @@
-//! The catalog keeps what it promised: `cargo relaybus catalog update` writes the file anew.
+//! Checks the event schemas against their committed snapshot. `cargo relaybus catalog update` rewrites the snapshot.
 
 relaybus_testing::catalog_snapshots! {
     strict,

@@ -21,7 +21,7 @@ relaybus::module! {
     handlers: [mark_shipped],
 }
 
-/// An order that is on its way. One that was cancelled meanwhile stays cancelled.
+/// Marks an order as shipped, unless it was cancelled in the meantime.
 #[consumer(OrderShipped, id = "orders.mark_shipped", transactional)]
 async fn mark_shipped(event: OrderShipped, tx: &mut SqliteTransaction) -> Result {
     let update = "UPDATE orders SET status = 'shipped' WHERE id = ? AND status = 'placed'";
@@ -32,7 +32,7 @@ async fn mark_shipped(event: OrderShipped, tx: &mut SqliteTransaction) -> Result
     Ok(())
 }
 
-/// Where the events go. Without this route the service does not start.
+/// Returns the route that sends this service's events to the broker. The service fails to start without it.
 pub fn route() -> CatalogRoute<OrderEvents> {
     Route::catalog(
         produce::<OrderEvents>().only::<(OrderPlaced, OrderCancelled)>(),
@@ -41,39 +41,36 @@ pub fn route() -> CatalogRoute<OrderEvents> {
     .destination("two-services.orders")
 }
 
-/// The bus of the service, but for its route.
-pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
+/// Configures the service's bus, except for its route, so that a test can leave the route out.
+pub fn builder(store: SqliteStore, transport: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
     RelayBus::builder(store)
         .source("orders")
         .durable_subscriptions(true)
         .module::<orders>()
-        .transport(wire)
+        .transport(transport)
         .receive_from("wire", ["two-services.shipments"])
         .keys_from_payloads(true)
         .dispatcher(DispatcherOptions::default().poll_interval("100ms"))
 }
 
-/// The service.
+/// The running orders service.
 #[derive(Clone, Debug)]
 pub struct Service {
     bus: RelayBus<SqliteStore>,
 }
 
 impl Service {
-    /// Starts it, with its data in `directory`.
+    /// Starts the service, with its database file in `directory`.
     ///
     /// # Errors
-    /// The store's, or what the boot check finds.
-    ///
-    /// # Cancel safety
-    /// Dropping the future stops what was started.
-    pub async fn start(directory: &Path, wire: Arc<dyn Transport>) -> Result<Self> {
+    /// Fails if the database cannot be opened, or if an event that the service produces has no route.
+    pub async fn start(directory: &Path, transport: Arc<dyn Transport>) -> Result<Self> {
         let store = SqliteStore::builder(directory.join("orders.db"))
             .foreign_keys(true)
             .build()
             .await?;
-        let bus = builder(store, wire).route(route()).build()?;
-        // The service's own table, in the store's file and before a handler needs it.
+        let bus = builder(store, transport).route(route()).build()?;
+        // Create the service's table in the store's database before any handler runs.
         bus.store().setup().await?;
         let create =
             "CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, status TEXT NOT NULL) STRICT";
@@ -86,15 +83,9 @@ impl Service {
         Ok(Self { bus })
     }
 
-    /// Places an order: its row and its event commit together.
-    ///
-    /// # Errors
-    /// The database's.
-    ///
-    /// # Cancel safety
-    /// Dropping the future places nothing, unless the commit was on its way.
+    /// Places an order. Its row and its event commit in one transaction.
     pub async fn place(&self, order_id: &str, product: &str) -> Result {
-        // Publishes these two events and no others.
+        // This view of the bus can publish only these two events. Any other event is a compile error.
         let events = self
             .bus
             .for_catalog::<OrderEvents>()
@@ -116,13 +107,7 @@ impl Service {
             .await
     }
 
-    /// Cancels an order, shipped or not.
-    ///
-    /// # Errors
-    /// The database's.
-    ///
-    /// # Cancel safety
-    /// Dropping the future cancels nothing, unless the commit was on its way.
+    /// Cancels an order, even if it has already been shipped.
     pub async fn cancel(&self, order_id: &str) -> Result {
         let events = self.bus.for_catalog::<OrderEvents>();
         self.bus
@@ -145,13 +130,7 @@ impl Service {
             .await
     }
 
-    /// How many orders whose ids begin so have this status.
-    ///
-    /// # Errors
-    /// The database's.
-    ///
-    /// # Cancel safety
-    /// Reads only.
+    /// Counts the orders that have this status and an id that starts with `prefix`.
     pub async fn count(&self, prefix: &str, status: &str) -> Result<i64> {
         let query = "SELECT COUNT(*) FROM orders WHERE status = ? AND instr(id, ?) = 1";
         Ok(sqlx::query_scalar(query)
@@ -161,13 +140,7 @@ impl Service {
             .await?)
     }
 
-    /// Stops it.
-    ///
-    /// # Errors
-    /// As those of [`RelayBus::stop`].
-    ///
-    /// # Cancel safety
-    /// The stop goes on when the future is dropped.
+    /// Shuts the service down gracefully. See [`RelayBus::stop`].
     pub async fn stop(&self) -> Result {
         self.bus.stop().await?;
         Ok(())

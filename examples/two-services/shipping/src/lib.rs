@@ -21,15 +21,15 @@ relaybus::module! {
     handlers: [ship, call_back],
 }
 
-/// Ships an order, unless it was cancelled before. Parcel, event and completed delivery
-/// commit together.
+/// Ships an order, unless it was already cancelled. The parcel's row, the `OrderShipped` event and the completion of
+/// the delivery commit in one transaction.
 #[consumer(OrderPlaced, id = "shipping.ship", transactional)]
 async fn ship(
     event: OrderPlaced,
     tx: &mut SqliteTransaction,
     bus: State<RelayBus<SqliteStore>>,
 ) -> Result {
-    // The two handlers run independently of each other, so either may come first.
+    // Handlers run independently of each other, so `call_back` may already have inserted this row.
     let insert =
         "INSERT INTO parcels (order_id, status) VALUES (?, 'shipped') ON CONFLICT DO NOTHING";
     let inserted = sqlx::query(insert)
@@ -51,7 +51,7 @@ async fn ship(
     Ok(())
 }
 
-/// Calls a parcel back, or sees to it that it will not leave.
+/// Marks an order's parcel as cancelled. If `ship` has not run yet, the row keeps it from shipping the order.
 #[consumer(OrderCancelled, id = "shipping.call_back", transactional)]
 async fn call_back(event: OrderCancelled, tx: &mut SqliteTransaction) -> Result {
     let upsert = "INSERT INTO parcels (order_id, status) VALUES (?, 'cancelled')
@@ -63,13 +63,13 @@ async fn call_back(event: OrderCancelled, tx: &mut SqliteTransaction) -> Result 
     Ok(())
 }
 
-/// The bus of the service.
-pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
+/// Configures the service's bus.
+pub fn builder(store: SqliteStore, transport: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
     RelayBus::builder(store)
         .source("shipping")
         .durable_subscriptions(true)
         .module::<shipping>()
-        .transport(wire)
+        .transport(transport)
         .receive_from("wire", ["two-services.orders"])
         .keys_from_payloads(true)
         .route(
@@ -79,27 +79,24 @@ pub fn builder(store: SqliteStore, wire: Arc<dyn Transport>) -> RelayBusBuilder<
         .dispatcher(DispatcherOptions::default().poll_interval("100ms"))
 }
 
-/// The service.
+/// The running shipping service.
 #[derive(Clone, Debug)]
 pub struct Service {
     bus: RelayBus<SqliteStore>,
 }
 
 impl Service {
-    /// Starts it, with its data in `directory`.
+    /// Starts the service, with its database file in `directory`.
     ///
     /// # Errors
-    /// The store's, or what the boot check finds.
-    ///
-    /// # Cancel safety
-    /// Dropping the future stops what was started.
-    pub async fn start(directory: &Path, wire: Arc<dyn Transport>) -> Result<Self> {
+    /// Fails if the database cannot be opened, or if an event that the service produces has no route.
+    pub async fn start(directory: &Path, transport: Arc<dyn Transport>) -> Result<Self> {
         let store = SqliteStore::builder(directory.join("shipping.db"))
             .foreign_keys(true)
             .build()
             .await?;
-        let bus = builder(store, wire).build()?;
-        // The service's own table, in the store's file and before a handler needs it.
+        let bus = builder(store, transport).build()?;
+        // Create the service's table in the store's database before any handler runs.
         bus.store().setup().await?;
         let create = "CREATE TABLE IF NOT EXISTS parcels (order_id TEXT PRIMARY KEY, status TEXT NOT NULL) STRICT";
         bus.transaction(async |tx| -> Result {
@@ -111,13 +108,7 @@ impl Service {
         Ok(Self { bus })
     }
 
-    /// How many parcels of orders whose ids begin so have this status.
-    ///
-    /// # Errors
-    /// The database's.
-    ///
-    /// # Cancel safety
-    /// Reads only.
+    /// Counts the parcels that have this status and an order id that starts with `prefix`.
     pub async fn count(&self, prefix: &str, status: &str) -> Result<i64> {
         let query = "SELECT COUNT(*) FROM parcels WHERE status = ? AND instr(order_id, ?) = 1";
         Ok(sqlx::query_scalar(query)
@@ -127,13 +118,7 @@ impl Service {
             .await?)
     }
 
-    /// Stops it.
-    ///
-    /// # Errors
-    /// As those of [`RelayBus::stop`].
-    ///
-    /// # Cancel safety
-    /// The stop goes on when the future is dropped.
+    /// Shuts the service down gracefully. See [`RelayBus::stop`].
     pub async fn stop(&self) -> Result {
         self.bus.stop().await?;
         Ok(())

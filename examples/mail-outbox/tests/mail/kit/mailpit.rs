@@ -78,7 +78,7 @@ impl Mailpit {
         )
     }
 
-    /// Rejects every recipient with this reply code, or none.
+    /// Makes the server reject every recipient with this reply code. `None` makes it accept them again.
     pub(crate) async fn reject_with(&self, code: Option<u16>) {
         let probability: u8 = if code.is_some() { 100 } else { 0 };
         let chaos: Value = json!({ "Recipient": { "ErrorCode": code.unwrap_or(451), "Probability": probability } });

@@ -1,4 +1,4 @@
-//! What the tests share: a database for each test, SMTP servers, a clock and a way to wait.
+//! Shared test fixtures: a database for each test, SMTP servers, a clock and a polling helper.
 
 mod clock;
 mod mailpit;

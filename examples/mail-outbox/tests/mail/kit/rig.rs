@@ -23,7 +23,7 @@ use super::{DAY, ShiftedClock, eventually, job};
 
 const TEMPLATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/templates");
 
-/// Flags that keep a test from waiting. A test's own flags override them.
+/// Default flags that keep the tests fast. A test's own flags override them.
 const FAST: &str = "--poll 100ms --retry-delay 1ms --smtp-timeout 5m";
 
 pub(crate) struct Rig {

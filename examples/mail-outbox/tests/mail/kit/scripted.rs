@@ -23,7 +23,7 @@ pub(crate) enum Reply {
 
 #[derive(Default)]
 struct State {
-    /// Behaviours by the start of the recipient's address. The latest match applies.
+    /// The behaviour for each prefix of a recipient's address. The most recently added match applies.
     rules: Vec<(&'static str, Reply)>,
     /// The names of the recipients of the messages that the server has taken.
     taken: Vec<String>,
