@@ -19,11 +19,11 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use outcome::{Failure, Outcome};
 
-/// Nothing is wrong.
+/// The exit code for success.
 const CLEAN: u8 = 0;
-/// A check found something.
+/// The exit code when a check found a problem, or an action changed nothing.
 const FOUND: u8 = 1;
-/// The command could not run.
+/// The exit code when the command could not run.
 const CANNOT_RUN: u8 = 2;
 
 /// Inspect and operate a relaybus store, and check the source code that uses it. All times are UTC.
@@ -62,7 +62,7 @@ enum Check {
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<_> = arguments.into_iter().collect();
     let name = arguments.get(1).and_then(|name| name.to_str());
-    // Read by themselves, the checks have none of the options about stores.
+    // Parse `lint` and `catalog` separately, so that they do not inherit the global store options.
     let ran = if name.is_some_and(Check::has_subcommand) {
         Check::try_parse_from(&arguments).map(check)
     } else {

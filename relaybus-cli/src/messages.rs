@@ -6,7 +6,8 @@ use clap::error::{ContextKind, ContextValue};
 use relaybus::admin::HIDDEN;
 use relaybus::admin::words::without_passwords;
 
-/// Names that people try, and the commands that they mean. clap suggests only similar names of the same level.
+/// Subcommand names that users may guess, and the command to suggest for each. clap itself suggests only similarly
+/// spelled names at the same level.
 const OTHER_NAMES: [(&[&str], &str); 6] = [
     (&["requeue", "replay", "redrive"], "dead requeue"),
     (&["discard", "delete"], "dead discard"),
@@ -34,7 +35,7 @@ pub(crate) fn print_usage(mut usage: clap::Error, arguments: &[OsString]) {
     }
 }
 
-/// Hides the passwords in `text`. Those of the arguments are found even if they contain characters that end a URL.
+/// Masks the passwords in `text`. A password from `arguments` is masked even if it contains characters that end a URL.
 pub(crate) fn masked(text: &str, arguments: &[OsString]) -> String {
     let mut text: String = text.to_owned();
     for argument in arguments.iter().filter_map(|argument| argument.to_str()) {

@@ -1,6 +1,6 @@
-//! How a command ends.
+//! The result types of a command, which determine the exit code.
 
-/// How a command ended.
+/// The result of a command that ran. `Clean` exits with 0, and `Found` with 1.
 pub(crate) enum Outcome {
     Clean,
     Found,

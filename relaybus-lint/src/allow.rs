@@ -59,7 +59,7 @@ impl Allowed {
         }
     }
 
-    /// The allowance at `at` of the tokens of a body: `#` and a group.
+    /// Parses the `#[allow_external_call]` attribute that starts at token `at`, if there is one.
     pub(crate) fn at(trees: &[TokenTree], at: usize) -> Option<Self> {
         if !is_punct(trees, at, '#') {
             return None;
@@ -111,7 +111,8 @@ pub fn without_allows(tokens: TokenStream) -> TokenStream {
     stripped(&tokens).unwrap_or(tokens)
 }
 
-/// The tokens without allowances, if there are any: what has none keeps its groups as they are.
+/// Removes the `#[allow_external_call]` attributes. Returns `None` if there are none, so that the caller can keep the
+/// original tokens.
 fn stripped(tokens: &TokenStream) -> Option<TokenStream> {
     let trees: Vec<TokenTree> = tokens.clone().into_iter().collect();
     let (mut kept, mut changed) = (Vec::with_capacity(trees.len()), false);
@@ -134,7 +135,7 @@ fn stripped(tokens: &TokenStream) -> Option<TokenStream> {
     changed.then(|| kept.into_iter().collect())
 }
 
-/// The group with other content.
+/// Returns a copy of `group` with its contents replaced.
 fn regrouped(group: &Group, content: TokenStream) -> Group {
     let mut new = Group::new(group.delimiter(), content);
     if group.delimiter() != Delimiter::None {
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_is_needed() {
+    fn the_allow_attribute_requires_a_non_empty_reason() {
         assert_eq!(
             reason(quote!(reason = "a lookup in a local daemon")).as_deref(),
             Some("a lookup in a local daemon")
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn allowances_are_taken_out_in_depth() {
+    fn allow_attributes_are_removed_from_nested_blocks() {
         let body = quote! { { #[allow_external_call(reason = "x")] a(); #[cfg(b)] c(); } };
         assert_eq!(
             without_allows(body).to_string(),

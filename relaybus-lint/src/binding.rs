@@ -1,5 +1,4 @@
-//! What is known about a local name: a client of a service, a value of a type of the same
-//! crate, or nothing.
+//! Classifies local variables, for example as a client of an external service or as a transaction.
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
@@ -8,23 +7,23 @@ use crate::names::type_paths;
 use crate::services::{Service, client_of, service_of};
 use crate::tokens::{group, is_dot, is_keyword, is_path_separator, is_punct, path, word};
 
-/// What a name stands for.
+/// The kind of value that a variable holds.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Binding {
-    /// Nothing is known.
+    /// A value of unknown type.
     Plain,
-    /// A client: its methods call the service.
+    /// A client whose methods call an external service.
     Client(&'static Service),
-    /// A client whose making was reported already.
+    /// A client whose constructor call was already reported, so its method calls are not reported again.
     Reported,
-    /// A transaction that was opened by hand.
+    /// A transaction that was opened with `begin` or `begin_with`.
     Transaction,
     /// A value whose type mentions these types.
     Typed(Vec<Path>),
 }
 
 impl Binding {
-    /// The binding of a value whose type has these full paths.
+    /// Classifies a value by the full paths that occur in its type.
     pub(crate) fn of_paths(paths: Vec<Path>) -> Self {
         match paths.iter().find_map(|path| client_of(path)) {
             Some(service) => Self::Client(service),
@@ -32,7 +31,7 @@ impl Binding {
         }
     }
 
-    /// The binding of a value of the type that these tokens are.
+    /// Classifies a value by the tokens of its type.
     pub(crate) fn of_type(tokens: TokenStream, resolve: &dyn Fn(&[String]) -> Path) -> Self {
         Self::of_paths(
             type_paths(tokens)
@@ -43,10 +42,10 @@ impl Binding {
     }
 }
 
-/// Methods of a client, or of what holds clients, that call nobody. `is_bare` says that there
-/// are no arguments.
+/// Whether a method of a client, or of a container of clients, is known to do no I/O. `is_bare` means that the call has
+/// no arguments.
 pub(crate) fn is_harmless(method: &str, is_bare: bool) -> bool {
-    // Reading a lock, and not a socket.
+    // Without arguments, these methods acquire a lock. A socket's `read` and `write` take a buffer.
     let of_locks = ["lock", "read", "write"];
     let others = [
         "clone",
@@ -72,7 +71,7 @@ pub(crate) fn is_harmless(method: &str, is_bare: bool) -> bool {
     (is_bare && of_locks.contains(&method)) || others.contains(&method)
 }
 
-/// A `let`: the names it makes, the tokens of its type, and those of its value.
+/// A `let` statement: the names that it binds, its type annotation and its initializer.
 pub(crate) struct Let<'t> {
     pub(crate) names: Vec<String>,
     pub(crate) ty: &'t [TokenTree],
@@ -80,7 +79,7 @@ pub(crate) struct Let<'t> {
 }
 
 impl<'t> Let<'t> {
-    /// Reads what follows the word `let`.
+    /// Parses the tokens after the `let` keyword.
     pub(crate) fn read(trees: &'t [TokenTree]) -> Self {
         let is_end =
             |at: &usize| is_punct(trees, *at, ';') || word(trees, *at).as_deref() == Some("else");
@@ -100,7 +99,7 @@ impl<'t> Let<'t> {
         }
     }
 
-    /// Whether the value is what a method called `begin..` returns.
+    /// Whether the initializer calls `.begin(..)` or `.begin_with(..)`.
     pub(crate) fn begins_transaction(&self) -> bool {
         (1..self.value.len()).any(|at| {
             is_dot(self.value, at - 1)
@@ -109,7 +108,7 @@ impl<'t> Let<'t> {
         })
     }
 
-    /// The path of the type that the value is made of: `A` of `A::new(..)` and `A { .. }`.
+    /// Returns the type that the initializer constructs, such as `A` for `A::new(..)` or `A { .. }`.
     pub(crate) fn made_of(&self) -> Option<Path> {
         let start = usize::from(is_punct(self.value, 0, '&'));
         word(self.value, start).filter(|word| !is_keyword(word))?;
@@ -173,7 +172,7 @@ pub(crate) fn pattern_names(trees: &[TokenTree]) -> Vec<String> {
     names
 }
 
-/// What the maker of a client talks to: `reqwest::Client::new`.
+/// Returns the external service if `full` is an associated function of a client, such as `reqwest::Client::new`.
 pub(crate) fn made_client(full: &[String]) -> Option<&'static Service> {
     let owner = full.len().checked_sub(1).map(|end| &full[..end])?;
     service_of(full).filter(|_| client_of(owner).is_some())
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn lets_are_taken_apart() {
+    fn a_let_statement_is_split_into_names_type_and_initializer() {
         read("mut client: reqwest::Client = make() ;", |found| {
             assert_eq!(found.names, ["client"]);
             assert_eq!((found.ty.len(), found.value.len()), (4, 2));

@@ -20,19 +20,18 @@ use crate::tokens::{is_punct, word};
 #[derive(Debug, Default)]
 pub struct Index {
     pub(crate) modules: HashMap<Path, Module>,
-    /// The fields of each struct, by its full path: a name and the paths in its type.
+    /// Maps each struct's full path to its fields, and each field to the paths in its type.
     pub(crate) fields: HashMap<Path, HashMap<String, Vec<Path>>>,
-    /// The statics and constants, by their full paths: the paths in their types.
+    /// Maps the full path of each static and constant to the paths in its type.
     pub(crate) values: HashMap<Path, Vec<Path>>,
-    /// The outermost path in what each function returns, by the function's full path, and the
-    /// module it is in.
+    /// Maps each function's full path to its module and the outermost path of its return type.
     pub(crate) returns: HashMap<Path, (Path, Path)>,
-    /// Crates that go by another name, by that name.
+    /// Maps the local name of each renamed dependency to its package name.
     pub(crate) renamed: HashMap<String, String>,
     outlines: Vec<Outline>,
 }
 
-/// The names of one module.
+/// The names that one module imports or defines.
 #[derive(Debug, Default)]
 pub(crate) struct Module {
     pub(crate) imports: HashMap<String, Path>,
@@ -152,7 +151,7 @@ impl Index {
                 }
             }
             Item::Type(item) => {
-                // An alias stands for the first path of its type.
+                // Treat a type alias as an import of the outermost path in its type.
                 if let Some(target) = type_paths(item.ty.to_token_stream()).into_iter().next() {
                     self.names(module)
                         .imports
@@ -304,12 +303,12 @@ impl Index {
     }
 }
 
-/// The path of something in a module.
+/// Returns the path `module::name`.
 pub(crate) fn child(module: &[String], name: &str) -> Path {
     module.iter().cloned().chain([name.to_owned()]).collect()
 }
 
-/// The names that a `use` brings.
+/// Collects the names and globs that a `use` declaration imports.
 pub(crate) fn uses(
     tree: &UseTree,
     before: &Path,

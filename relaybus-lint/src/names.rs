@@ -1,4 +1,4 @@
-//! Full paths: what a name means in a module.
+//! Resolves the names in a module to full paths.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ const MAX_DEPTH: Depth = Depth {
     globs: 2,
 };
 
-/// How much further a name is followed.
+/// The remaining recursion depth for resolving a name.
 #[derive(Clone, Copy)]
 struct Depth {
     imports: usize,
@@ -86,8 +86,7 @@ impl<'i> Names<'i> {
         )
     }
 
-    /// The full path of the type that the function at `full` returns, where a type of its
-    /// own is outermost.
+    /// Returns the full path of the outermost type in the return type of the function `full`.
     pub(crate) fn returned(&self, full: &[String]) -> Option<Path> {
         let (module, path) = self.index.returns.get(full)?;
         Some(self.index.resolve(module, path))
@@ -167,7 +166,7 @@ impl Index {
             .unwrap_or_else(|| path.to_vec())
     }
 
-    /// What a glob import makes of a name.
+    /// Resolves `path` through the module's glob imports.
     fn by_glob(&self, module: &[String], path: &[String], left: Depth) -> Option<Path> {
         let first = path.first()?;
         let globs: usize = left.globs.checked_sub(1)?;
@@ -186,14 +185,14 @@ impl Index {
                     has.then(|| self.follow(&target, path, left.next()))
                 }
                 Some(_) => None,
-                // Of a foreign crate only the names of clients are known.
+                // Other crates are not indexed, so only their known client types can be resolved.
                 None => client_of(&child(&target, first))
                     .map(|_| target.iter().chain(path).cloned().collect()),
             }
         })
     }
 
-    /// A path from `crate` where one of its modules only passes on what follows.
+    /// Follows any re-export in a path that starts with `crate`.
     fn reexported(&self, full: Path, left: Depth) -> Path {
         for at in 1..full.len() {
             let (module, rest) = full.split_at(at);
@@ -292,13 +291,13 @@ mod tests {
     }
 
     #[test]
-    fn circles_end() {
+    fn resolving_cyclic_imports_terminates() {
         let index = index("use a::b; mod a { pub use super::c as b; } use a::b as c;");
         assert!(!resolve(&index, "crate", "b::d").is_empty());
     }
 
     #[test]
-    fn paths_of_types() {
+    fn the_paths_in_a_type_are_listed_outermost_first() {
         let paths = type_paths(quote::quote!(&'a mut Arc<Mutex<(reqwest::Client, u8)>>));
         let shown: Vec<String> = paths.iter().map(|path| path.join("::")).collect();
         assert_eq!(shown, ["Arc", "Mutex", "reqwest::Client", "u8"]);

@@ -1,11 +1,10 @@
-//! Bodies and what is found in them.
+//! Tests which calls the scan finds in function bodies.
 
 use quote::ToTokens;
 
 use crate::{Index, Names, Scan, What, without_allows};
 
-/// The calls to other services that `function`, the last one of the file, makes
-/// inside transactions.
+/// Returns the external calls that the last function in `text` makes inside transactions.
 fn found(text: &str, whole: bool) -> Vec<String> {
     let mut index = Index::default();
     let root = vec!["crate".to_owned()];
@@ -38,7 +37,7 @@ fn inside(body: &str) -> Vec<String> {
 }
 
 #[test]
-fn calls_are_found_wherever_they_stand() {
+fn external_calls_are_found_in_any_expression() {
     for (body, expected) in [
         ("reqwest::get(url).await?;", "reqwest::get"),
         ("::reqwest::get(url).await?;", "reqwest::get"),
@@ -93,7 +92,7 @@ fn calls_are_found_wherever_they_stand() {
 }
 
 #[test]
-fn what_calls_nobody_is_left_alone() {
+fn code_without_external_calls_is_not_reported() {
     for body in [
         "let x: Result<reqwest::Response, reqwest::Error> = y;",
         "let url = reqwest::Url::parse(a)?;",
@@ -112,7 +111,7 @@ fn what_calls_nobody_is_left_alone() {
 }
 
 #[test]
-fn fields_of_self_and_of_types_are_followed() {
+fn clients_in_nested_struct_fields_are_recognized() {
     let file = "
         use reqwest::Client as Http;
         struct Clients { http: std::sync::Arc<Http>, db: Db }
@@ -179,7 +178,7 @@ fn clients_are_followed_through_patterns_and_values() {
 }
 
 #[test]
-fn clients_that_functions_hand_out_are_followed() {
+fn clients_returned_by_functions_are_recognized() {
     let file = "
         mod clients { use reqwest::Client; pub fn http() -> &'static Client { todo() } }
         fn result() -> Result<reqwest::Client, E> { todo() }
@@ -199,7 +198,7 @@ fn clients_that_functions_hand_out_are_followed() {
 }
 
 #[test]
-fn only_transactions_count_outside_of_one() {
+fn only_calls_inside_a_transaction_are_reported() {
     let file = "
         async fn place(bus: &Bus, pool: &Pool, client: reqwest::Client) {
             client.get(1);
@@ -221,8 +220,8 @@ fn only_transactions_count_outside_of_one() {
 }
 
 #[test]
-fn an_allowance_covers_one_statement_and_is_taken_out() {
-    // As text: in tokens, the lint would find what is here on purpose.
+fn an_allow_attribute_covers_one_statement_and_is_removed_from_the_output() {
+    // The body is a string, so that linting this repository does not report these deliberate calls.
     let body = r#"
         #[allow_external_call(reason = "a local daemon")]
         let answer = client.get(url).send().await?;
@@ -260,7 +259,7 @@ fn an_allowance_covers_one_statement_and_is_taken_out() {
 }
 
 #[test]
-fn calls_of_the_same_crate_and_detached_publishes_are_noted() {
+fn calls_within_the_crate_and_detached_publishes_are_recorded() {
     let mut index = Index::default();
     let file = "
         mod repo { pub struct Repo; impl Repo { pub fn save(&self) {} } }

@@ -9,9 +9,9 @@ pub struct Service {
     pub path: &'static str,
     /// A phrase for diagnostics that describes what a call does, such as `sends an HTTP request`.
     pub does: &'static str,
-    /// Names under `path` that call nobody.
+    /// The items under `path` that do no I/O.
     harmless: &'static [&'static str],
-    /// Types under `path` whose methods call.
+    /// The types under `path` whose methods contact the service.
     clients: &'static [&'static str],
 }
 
@@ -120,7 +120,7 @@ pub fn service_of<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     let is_harmless = rest
         .iter()
         .any(|segment| service.harmless.contains(&segment.as_ref()));
-    // What begins with a capital at the end is a variant, a tuple struct or a constant.
+    // A capitalized last segment names a variant, a tuple struct or a constant, not a function.
     let is_function = path
         .last()
         .is_some_and(|name| !name.as_ref().starts_with(char::is_uppercase));
@@ -154,7 +154,7 @@ fn under<S: AsRef<str>>(path: &[S]) -> Option<&'static Service> {
     })
 }
 
-/// Where the client is in `.. greeter_client :: GreeterClient ..`.
+/// Returns the index of the segment that names a tonic-generated client, as in `greeter_client::GreeterClient`.
 fn generated_client<S: AsRef<str>>(path: &[S]) -> Option<usize> {
     let of_module = |at: &usize| {
         let (module, client) = (path[*at - 1].as_ref(), path[*at].as_ref());
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_that_call() {
+    fn functions_that_contact_a_service_are_recognized() {
         for (path, does) in [
             ("reqwest::get", HTTP),
             ("reqwest::Client::new", HTTP),
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_that_do_not() {
+    fn functions_that_contact_no_service_are_ignored() {
         for path in [
             "reqwest::Url::parse",
             "reqwest::header::HeaderValue::from_static",
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn types_whose_methods_call() {
+    fn only_client_types_are_recognized_as_clients() {
         for path in [
             "reqwest::Client",
             "reqwest::blocking::Client",

@@ -1,4 +1,4 @@
-//! Reading slices of tokens: paths, generics and the ends of statements.
+//! Helpers that find paths, generic arguments and statement ends in a slice of tokens.
 
 use proc_macro2::{Delimiter, Group, Spacing, TokenTree};
 use syn::ext::IdentExt;
@@ -14,7 +14,7 @@ pub(crate) fn is_keyword(word: &str) -> bool {
     KEYWORDS.contains(&word)
 }
 
-/// The word at `at`, without `r#`.
+/// Returns the identifier or keyword at index `at`, without `r#`.
 pub(crate) fn word(trees: &[TokenTree], at: usize) -> Option<String> {
     match trees.get(at)? {
         TokenTree::Ident(ident) => Some(ident.unraw().to_string()),
@@ -51,7 +51,7 @@ pub(crate) fn group(trees: &[TokenTree], at: usize, delimiter: Delimiter) -> Opt
     }
 }
 
-/// The end of `<..>` that begins at `at`, or `at`.
+/// Returns the index after the `<..>` that starts at `at`, or `at` if none starts there.
 pub(crate) fn after_generics(trees: &[TokenTree], at: usize) -> usize {
     if !is_punct(trees, at, '<') {
         return at;
@@ -70,7 +70,7 @@ pub(crate) fn after_generics(trees: &[TokenTree], at: usize) -> usize {
     at
 }
 
-/// The end of a turbofish at `at`, or `at`.
+/// Returns the index after the turbofish that starts at `at`, or `at` if none starts there.
 pub(crate) fn after_turbofish(trees: &[TokenTree], at: usize) -> usize {
     if is_path_separator(trees, at) && is_punct(trees, at + 2, '<') {
         after_generics(trees, at + 2)
@@ -79,7 +79,7 @@ pub(crate) fn after_turbofish(trees: &[TokenTree], at: usize) -> usize {
     }
 }
 
-/// The path that begins with the word at `at`: its segments without generics, and its end.
+/// Parses the path that starts at `at`. Returns its segments without generics, and the index after it.
 pub(crate) fn path(trees: &[TokenTree], at: usize) -> (Vec<String>, usize) {
     let mut segments: Vec<String> = word(trees, at).into_iter().collect();
     let mut end = at + 1;
@@ -95,10 +95,10 @@ pub(crate) fn path(trees: &[TokenTree], at: usize) -> (Vec<String>, usize) {
     }
 }
 
-/// The end of the statement that begins at `at`.
+/// Returns the index after the statement that starts at `at`.
 pub(crate) fn statement_end(trees: &[TokenTree], at: usize) -> usize {
     let mut start = at;
-    // Other attributes of the same statement.
+    // Skip the statement's other attributes.
     while is_punct(trees, start, '#') {
         start += 2;
     }
@@ -120,7 +120,7 @@ pub(crate) fn statement_end(trees: &[TokenTree], at: usize) -> usize {
     trees.len()
 }
 
-/// Whether arguments follow, of a function or of a macro.
+/// Whether the arguments of a function call or macro invocation start at `at`.
 pub(crate) fn calls(trees: &[TokenTree], at: usize) -> bool {
     let is_macro =
         is_punct(trees, at, '!') && matches!(trees.get(at + 1), Some(TokenTree::Group(_)));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_end() {
+    fn the_end_of_each_kind_of_statement_is_found() {
         for (statement, rest) in [
             ("let x = match a { _ => 1 };", "f();"),
             ("if a { b } else if c { d } else { e }", "f();"),

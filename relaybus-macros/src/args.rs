@@ -1,7 +1,7 @@
-//! The arguments of all macros, each declared once: its name, its kind and where it is allowed.
+//! Parses the macros' arguments against one table, which gives each argument's name, kind and allowed attributes.
 //!
-//! Reading a list of arguments reports from this table what is unknown, repeated, in the wrong
-//! place, without a value or with one it does not take. `value` reads the values by their kind.
+//! The parser reports unknown, repeated and misplaced arguments, and missing or unexpected values. The `value` module
+//! then converts the values.
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::ToTokens;
@@ -12,7 +12,7 @@ use syn::{Expr, Token, Type, token};
 use crate::diag::Diagnostics;
 use crate::grammar::nearest;
 
-/// Where a list of arguments is written.
+/// The attribute or nested list that contains the arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     /// `#[event(..)]`.
@@ -47,7 +47,7 @@ impl Place {
         }
     }
 
-    /// Whether something without a name may stand in this list: the event, or the catalog.
+    /// Whether this list accepts a positional argument, which is the event or the catalog.
     fn has_positional(self) -> bool {
         matches!(
             self,
@@ -59,11 +59,11 @@ impl Place {
 /// What kind of value an argument takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// None.
+    /// No value, as in `transactional`.
     Flag,
-    /// Settings of its own, in parentheses.
+    /// Nested arguments in parentheses, as in `retry(..)`.
     List(Place),
-    /// One, after `=`; the text says which.
+    /// A value after `=`. The string describes the expected value in error messages.
     Value(&'static str),
 }
 
@@ -140,7 +140,7 @@ const TABLE: &[Argument] = &[
         "isolation", r#"`"read committed"`, `"repeatable read"` or `"serializable"`"#,
         r#"isolation = "serializable""#, TRANSACTION,
     ),
-    // Elsewhere these two, as `companion` above, are other arguments of the same names.
+    // `attempts` and `crate` also appear above. These entries apply only to `#[transaction]`.
     value("attempts", "a whole number of at least 1", "attempts = 5", TRANSACTION),
     value("crate", "the path of relaybus", "crate = my_framework::relaybus", TRANSACTION),
 ];
@@ -152,7 +152,7 @@ fn allowed_names(place: Place) -> impl Iterator<Item = &'static str> {
         .map(|argument| argument.name)
 }
 
-/// An argument that was given.
+/// A named argument that the user wrote.
 pub(crate) struct Given {
     pub(crate) argument: &'static Argument,
     pub(crate) content: Content,
@@ -165,25 +165,25 @@ pub(crate) enum Content {
     List(Arguments),
 }
 
-/// The arguments of one list.
+/// A parsed argument list.
 #[derive(Default)]
 pub(crate) struct Arguments {
     pub(crate) given: Vec<Given>,
-    /// What has no name: the event.
+    /// The unnamed arguments, such as the event.
     pub(crate) positional: Vec<TokenStream>,
-    /// Whether something was wrong with them: what is missing may then be due to that.
+    /// Whether parsing reported an error. If so, an argument may only appear to be missing.
     pub(crate) faulty: bool,
 }
 
 impl Arguments {
-    /// Reads the arguments in `tokens`, reporting whatever the table refuses.
+    /// Parses the arguments in `tokens`, and reports those that `TABLE` does not allow.
     pub(crate) fn read(tokens: TokenStream, place: Place, diag: &mut Diagnostics) -> Self {
         let mut arguments = Self::default();
         arguments.read_more(tokens, place, diag);
         arguments
     }
 
-    /// Reads another list of the same place, as if it continued this one.
+    /// Parses `tokens` and adds the arguments to this list. This merges repeated attributes.
     pub(crate) fn read_more(&mut self, tokens: TokenStream, place: Place, diag: &mut Diagnostics) {
         let before = diag.count();
         let parsed = (|input: ParseStream<'_>| {
@@ -195,7 +195,6 @@ impl Arguments {
         self.faulty |= diag.count() > before;
     }
 
-    /// The argument of this name.
     pub(crate) fn find(&self, name: &str) -> Option<&Given> {
         self.given.iter().find(|given| given.argument.name == name)
     }
@@ -244,8 +243,8 @@ impl Arguments {
         Ok(())
     }
 
-    /// Whether the next argument has a name. A word that stands alone is one when the table knows
-    /// it, or when nothing without a name may stand there and it does not look like a type.
+    /// Whether the next argument is named rather than positional. A bare identifier counts as named if it is in
+    /// `TABLE`, or if it follows a positional argument and does not look like a type.
     fn starts_named(&self, input: ParseStream<'_>, place: Place) -> bool {
         if !input.peek(syn::Ident::peek_any) || input.peek2(Token![::]) {
             return false;
@@ -267,14 +266,14 @@ impl Arguments {
     }
 }
 
-/// Whether a list has something without a name.
+/// Whether the list has a positional argument.
 pub(crate) fn names_something(tokens: &TokenStream, place: Place) -> bool {
     !Arguments::read(tokens.clone(), place, &mut Diagnostics::default())
         .positional
         .is_empty()
 }
 
-/// The table's entry of `name`, or a report of what is wrong with it.
+/// Looks `name` up in `TABLE`, and reports an error if the argument is unknown or not allowed in `place`.
 fn lookup(name: &Ident, place: Place, diag: &mut Diagnostics) -> Option<&'static Argument> {
     let word = name.to_string();
     let mut named = TABLE.iter().filter(|argument| argument.name == word);
@@ -285,7 +284,7 @@ fn lookup(name: &Ident, place: Place, diag: &mut Diagnostics) -> Option<&'static
     match known {
         Some(argument) if argument.places.contains(&place) => return Some(argument),
         Some(argument) => {
-            // Moving these arguments would not work.
+            // These arguments need specific advice, because moving them to the attribute in the message would not work.
             let instead = match (argument.name, place) {
                 ("id", Place::CatalogConsumers) => ": use `prefix` instead",
                 ("timeout", Place::Transaction) => ": set the bus's `transaction_timeout` instead",
@@ -315,11 +314,11 @@ fn lookup(name: &Ident, place: Place, diag: &mut Diagnostics) -> Option<&'static
     None
 }
 
-/// The places of an argument, in words; methods go without saying, except among methods, and so do catalogs where a
-/// consumer has the same.
+/// Lists the attributes that accept `argument`, for an error message. For brevity, `#[consumer(..)]` also stands for
+/// its method and catalog forms.
 fn right_places(argument: &Argument, wrong: Place) -> String {
     let has_consumer = argument.places.contains(&Place::Consumer);
-    let goes_without_saying = |place: Place| match place {
+    let is_implied = |place: Place| match place {
         Place::Method => true,
         Place::CatalogConsumers => has_consumer,
         Place::Event
@@ -329,10 +328,7 @@ fn right_places(argument: &Argument, wrong: Place) -> String {
         | Place::Retry
         | Place::Transaction => false,
     };
-    let places = argument
-        .places
-        .iter()
-        .filter(|place| !goes_without_saying(**place));
+    let places = argument.places.iter().filter(|place| !is_implied(**place));
     let mut words: Vec<_> = places.map(|place| place.shown().to_owned()).collect();
     if wrong == Place::Method {
         words
@@ -392,7 +388,7 @@ fn content(
     }
 }
 
-/// Something without a name: a type, or an expression that the macro will refuse in its own words.
+/// Parses a positional argument as a type or an expression. The calling macro validates it.
 fn positional(input: ParseStream<'_>, place: Place) -> syn::Result<TokenStream> {
     if place != Place::Event {
         let fork = input.fork();

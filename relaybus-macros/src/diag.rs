@@ -1,26 +1,25 @@
-//! The collector of errors: an input's errors are reported together, each on its own span.
+//! Collects the errors of a macro invocation, so that they are all reported together, each at its own span.
 //!
-//! A collector exists only inside [`collect`], which turns what it holds into `compile_error!`s, so
-//! no error can be dropped on the way. Parsing and checking go on after an error wherever they can.
+//! [`collect`] turns the errors into `compile_error!`s. Parsing and validation continue after an error where possible.
 
 use std::fmt::Display;
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
 
-/// The errors of one input.
+/// The errors of one macro invocation.
 #[derive(Default)]
 pub(crate) struct Diagnostics {
     errors: Vec<syn::Error>,
 }
 
 impl Diagnostics {
-    /// Reports `message` at one place.
+    /// Reports `message` at `span`.
     pub(crate) fn at(&mut self, span: Span, message: impl Display) {
         self.errors.push(syn::Error::new(span, message));
     }
 
-    /// Reports `message` over all of `tokens`.
+    /// Reports `message` with a span that covers all of `tokens`.
     pub(crate) fn over(&mut self, tokens: impl ToTokens, message: impl Display) {
         self.errors.push(syn::Error::new_spanned(tokens, message));
     }
@@ -30,7 +29,7 @@ impl Diagnostics {
         self.errors.push(error);
     }
 
-    /// The value, or nothing after reporting the error.
+    /// Like `Result::ok`, but reports the error.
     pub(crate) fn ok<T>(&mut self, result: syn::Result<T>) -> Option<T> {
         result.map_err(|error| self.push(error)).ok()
     }
@@ -46,7 +45,7 @@ impl Diagnostics {
     }
 }
 
-/// Runs a macro that writes items: they are followed by the errors that it reported.
+/// Runs a macro that expands to items, and appends a `compile_error!` for each reported error.
 pub(crate) fn collect(expand: impl FnOnce(&mut Diagnostics) -> TokenStream) -> TokenStream {
     let mut diag = Diagnostics::default();
     let mut output = expand(&mut diag);
@@ -54,7 +53,7 @@ pub(crate) fn collect(expand: impl FnOnce(&mut Diagnostics) -> TokenStream) -> T
     output
 }
 
-/// Runs a macro that writes an expression.
+/// Like [`collect`], for a macro that expands to an expression.
 pub(crate) fn collect_in_expression(
     expand: impl FnOnce(&mut Diagnostics) -> TokenStream,
 ) -> TokenStream {

@@ -1,5 +1,4 @@
-//! The grammars of texts in attributes: event types, handler ids and durations. Each
-//! returns what is wrong.
+//! Parses and validates the strings in attributes: event types, handler ids, durations and rates.
 
 /// Longest event type, in characters.
 const MAX_EVENT_TYPE: usize = 255;
@@ -95,8 +94,7 @@ pub(crate) fn rate(text: &str) -> Result<(u32, u64), String> {
     }
 }
 
-/// An event type that goes with the name of a Rust type, to propose in a message: `OrderPlaced` is
-/// `order.placed.v1`.
+/// Suggests an event type for an error message, such as `order.placed.v1` for `OrderPlaced`.
 pub(crate) fn proposed_event_type(rust_name: &str) -> String {
     let mut proposed = String::new();
     for c in rust_name
@@ -112,7 +110,7 @@ pub(crate) fn proposed_event_type(rust_name: &str) -> String {
     proposed + ".v1"
 }
 
-/// The candidate that `wrong` was probably meant to be.
+/// Returns the candidate that is closest to the misspelled `wrong`, if any is close enough.
 pub(crate) fn nearest<'a>(
     wrong: &str,
     candidates: impl IntoIterator<Item = &'a str>,
@@ -126,7 +124,7 @@ pub(crate) fn nearest<'a>(
         .map(|(_, candidate)| candidate)
 }
 
-/// Edits between two words (Levenshtein).
+/// Returns the Levenshtein distance between two words.
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {
@@ -141,7 +139,7 @@ fn distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
-/// At most the first 40 characters, with control characters written as escapes.
+/// Truncates `text` to 40 characters and escapes it, for an error message.
 fn shown(text: &str) -> String {
     let cut: String = text
         .chars()
@@ -168,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn event_types() {
+    fn event_types_are_validated() {
         for good in ["a", "order.placed.v1", "A/b:c_d-e.9", &"x".repeat(255)] {
             assert_eq!(event_type(good), Ok(()), "{good}");
         }
@@ -187,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn handler_ids() {
+    fn handler_ids_are_validated() {
         for good in [
             "a",
             "shipping.ship",
@@ -203,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn durations() {
+    fn a_duration_needs_a_whole_number_and_a_unit() {
         for (text, millis) in [
             ("0ms", 0),
             ("250ms", 250),
@@ -232,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn proposals() {
+    fn event_types_and_spelling_corrections_are_suggested() {
         assert_eq!(proposed_event_type("OrderPlaced"), "order.placed.v1");
         assert_eq!(proposed_event_type("r#type"), "type.v1");
         assert_eq!(
@@ -247,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn long_and_strange_texts_are_shown_short_and_escaped() {
+    fn strings_in_error_messages_are_truncated_and_escaped() {
         assert_eq!(shown("a\nb"), "a\\nb");
         assert_eq!(shown(&"x".repeat(50)).len(), 42);
     }

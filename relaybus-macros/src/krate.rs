@@ -1,4 +1,4 @@
-//! The path of relaybus in generated code.
+//! Determines the path through which generated code refers to the relaybus crate.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
@@ -13,10 +13,10 @@ pub(crate) fn path(arguments: &Arguments, diag: &mut Diagnostics) -> TokenStream
         .map_or_else(|| quote!(::relaybus), ToTokens::into_token_stream)
 }
 
-/// Wraps the items of a declaration in an anonymous constant, where `__relaybus` is the module that
-/// generated code uses. A wrong path of relaybus is then one error, at the path.
+/// Wraps generated items in an anonymous constant that imports `relaybus::__private` as `__relaybus`. A wrong crate
+/// path then causes only one error.
 ///
-/// To declare something deprecated is not to use it.
+/// The constant allows `deprecated`, so that merely declaring a deprecated event or handler causes no warning.
 pub(crate) fn in_const(
     krate: &TokenStream,
     attrs: &[syn::Attribute],
@@ -26,7 +26,8 @@ pub(crate) fn in_const(
     quote!(#(#attrs)* #[allow(deprecated, reason = "it is declared, not used")] #items)
 }
 
-/// As [`in_const`], for items that use what the user names.
+/// Like [`in_const`], but keeps deprecation warnings. It is for macros that use the user's items rather than declare
+/// them.
 pub(crate) fn uses_in_const(krate: &TokenStream, items: &TokenStream) -> TokenStream {
     quote! {
         const _: () = {

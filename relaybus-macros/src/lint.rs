@@ -1,9 +1,7 @@
-//! Calls to other services inside transactions are compile errors: what the macros make of
-//! `relaybus-lint`.
+//! Uses `relaybus-lint` to report external calls inside transactions as compile errors.
 //!
-//! A macro is given one function. The imports, types and fields around it are read from the
-//! file it is in, where the compiler says which that is; without it only what the function
-//! itself names is known.
+//! A macro receives only one item, so this module reads the surrounding imports, types and fields from the source file.
+//! If the compiler does not provide the file's path, the lint sees only the item itself.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -25,11 +23,11 @@ pub(crate) struct Written {
     pub(crate) attrs: Vec<Attribute>,
     pub(crate) visibility: Visibility,
     pub(crate) signature: Signature,
-    /// With its braces.
+    /// The body, including its braces.
     pub(crate) body: TokenStream,
 }
 
-/// Whether an attribute allows a call.
+/// Whether the attribute is `#[allow_external_call]`.
 pub(crate) fn is_allowance(attr: &Attribute) -> bool {
     Allowed::among(std::slice::from_ref(attr)).is_some()
 }
@@ -50,8 +48,7 @@ pub(crate) fn transaction(
     );
 }
 
-/// As [`transaction`], for a function that is not parsed yet. One that does not parse is
-/// another's to report.
+/// Like [`transaction`], for an unparsed function. Syntax errors are ignored, because they are reported elsewhere.
 pub(crate) fn transactional_item(item: &TokenStream, diag: &mut Diagnostics) {
     if let Ok(item) = syn::parse2::<syn::ItemFn>(item.clone()) {
         transaction(&item.attrs, &item.sig, item.block.into_token_stream(), diag);
@@ -73,8 +70,8 @@ pub(crate) fn transactional_block(item: &TokenStream, diag: &mut Diagnostics) {
     }
 }
 
-/// Reports the calls inside transactions, all of the body where `whole` is given, and allowances
-/// without a reason.
+/// Reports external calls inside transactions, and `#[allow_external_call]` attributes without a reason. If `whole` is
+/// set, the entire body counts as a transaction.
 fn check(
     attrs: &[Attribute],
     signature: &Signature,
@@ -111,14 +108,14 @@ fn report(event: &Event, service: &Service, diag: &mut Diagnostics) {
     diag.over(&event.tokens, message);
 }
 
-/// The index of each file, as it was when the file last changed.
+/// A cache of each file's index, with the modification time of the file when it was read.
 type Files = HashMap<PathBuf, (Option<SystemTime>, Rc<Index>)>;
 
 thread_local! {
     static FILES: RefCell<Files> = RefCell::default();
 }
 
-/// The names in the file that is being compiled.
+/// Returns the index of the source file that contains the macro invocation.
 fn index_of_file() -> Rc<Index> {
     let Some(path) = proc_macro::is_available()
         .then(|| Span::call_site().unwrap().local_file())
@@ -151,7 +148,7 @@ fn read(path: &std::path::Path) -> Index {
     index
 }
 
-/// `#[lint_transactions]`: the closures of `.transaction(..)` in an item.
+/// Expands `#[lint_transactions]`, which checks the transactions that a function or impl block opens.
 pub(crate) fn expand_lint(arguments: TokenStream, item: TokenStream) -> TokenStream {
     crate::diag::collect(|diag| {
         if let Some(first) = arguments.into_iter().next() {
@@ -189,15 +186,15 @@ pub(crate) fn expand_lint(arguments: TokenStream, item: TokenStream) -> TokenStr
     })
 }
 
-/// `#[allow_external_call]` where it is an attribute of its own: on a function.
+/// Expands `#[allow_external_call]` on a function.
 pub(crate) fn expand_allow(arguments: TokenStream, item: TokenStream) -> TokenStream {
     crate::diag::collect(|diag| {
         let allowed = Allowed::of_arguments(arguments.clone());
         if let Some(fault) = allowed.fault() {
             diag.at(Span::call_site(), fault);
         }
-        // Above the attribute of a transaction it comes first: it goes below, where that
-        // attribute reads it.
+        // Attributes expand from the top down. Move this one below `#[transaction]` or a similar attribute, so that the
+        // other macro can still see it.
         match before_signature(&item) {
             Some((attrs, rest)) => {
                 let name = Ident::new(relaybus_lint::ALLOW, Span::call_site());
@@ -208,8 +205,7 @@ pub(crate) fn expand_allow(arguments: TokenStream, item: TokenStream) -> TokenSt
     })
 }
 
-/// The attributes of a function that another attribute of ours makes a transaction,
-/// and the rest of it.
+/// Splits a function into its attributes and the rest. Returns `None` unless one of the attributes runs the lint.
 fn before_signature(item: &TokenStream) -> Option<(TokenStream, TokenStream)> {
     let trees: Vec<TokenTree> = item.clone().into_iter().collect();
     let mut end = 0;

@@ -1,14 +1,12 @@
-//! Rewrites the tokens of a user's type for a place where its lifetimes and its
-//! `Self` mean nothing.
+//! Rewrites a user's type for generated code in which its lifetimes and `Self` are not in scope.
 //!
-//! On tokens rather than on a syntax tree: it keeps every span and needs no visitor of syn, which
-//! is slow to compile.
+//! Working on tokens keeps every span and avoids syn's visitor, which is slow to compile.
 
 use proc_macro2::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::Type;
 
-/// The type with each lifetime that `replace` names a new name for; names have no apostrophe.
+/// Renames each lifetime for which `replace` returns a new name. The names exclude the apostrophe.
 pub(crate) fn lifetimes(
     tokens: impl ToTokens,
     replace: &dyn Fn(&str) -> Option<&'static str>,
@@ -29,7 +27,7 @@ pub(crate) fn lifetimes(
     })
 }
 
-/// The type with `Self` replaced, at the place of `Self`.
+/// Replaces each `Self` in a type, and keeps its source location.
 pub(crate) fn self_type(tokens: impl ToTokens, replacement: &TokenStream) -> TokenStream {
     map(tokens.into_token_stream(), &mut |tree| match &tree {
         TokenTree::Ident(ident) if ident == "Self" => map(replacement.clone(), &mut |mut tree| {
@@ -40,7 +38,7 @@ pub(crate) fn self_type(tokens: impl ToTokens, replacement: &TokenStream) -> Tok
     })
 }
 
-/// Where `impl Trait` is written in the type.
+/// Returns the span of the first `impl` keyword in a type.
 pub(crate) fn find_impl(tokens: impl ToTokens) -> Option<Span> {
     let mut found = None;
     map(tokens.into_token_stream(), &mut |tree| {
@@ -54,7 +52,7 @@ pub(crate) fn find_impl(tokens: impl ToTokens) -> Option<Span> {
     found
 }
 
-/// Whether the type borrows without a named lifetime.
+/// Whether the type contains a `&`.
 pub(crate) fn has_reference(tokens: impl ToTokens) -> bool {
     let mut found = false;
     map(tokens.into_token_stream(), &mut |tree| {
@@ -64,7 +62,7 @@ pub(crate) fn has_reference(tokens: impl ToTokens) -> bool {
     found
 }
 
-/// A type out of parentheses and of the invisible groups that macros by example put around it.
+/// Strips parentheses, and the invisible groups that `macro_rules!` adds, from a type.
 pub(crate) fn ungrouped(ty: &Type) -> &Type {
     match ty {
         Type::Group(group) => ungrouped(&group.elem),
@@ -104,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn self_is_replaced_in_depth() {
+    fn self_is_replaced_in_nested_types() {
         let shipping = quote!(Shipping<u8>);
         let replaced = self_type(quote!(State<(Self, [Self; 2])>), &shipping);
         assert_eq!(

@@ -1,5 +1,4 @@
-//! Reads the values of arguments by their kind; a value of another kind is reported with
-//! what was expected.
+//! Converts the values of macro arguments, and reports the expected kind of value on a mismatch.
 
 use proc_macro2::{Ident, Span};
 use quote::ToTokens;
@@ -10,7 +9,7 @@ use crate::args::{Argument, Arguments, Content, Given, Kind};
 use crate::diag::Diagnostics;
 use crate::grammar;
 
-/// A value and where it was written.
+/// A value and its span.
 #[derive(Clone, Copy)]
 pub(crate) struct At<T> {
     pub(crate) value: T,
@@ -31,13 +30,12 @@ impl Arguments {
         }
     }
 
-    /// The value of `name` as it was written, without the invisible groups that
-    /// macros by example add.
+    /// Returns the value of the argument `name`, without the invisible groups that `macro_rules!` adds.
     pub(crate) fn expr(&self, name: &str) -> Option<&Expr> {
         self.value(name).map(|(_, expr)| expr)
     }
 
-    /// A text.
+    /// Reads the argument as a string literal.
     pub(crate) fn text(&self, name: &str, diag: &mut Diagnostics) -> Option<LitStr> {
         let (given, expr) = self.value(name)?;
         let text = text_of(expr);
@@ -47,7 +45,7 @@ impl Arguments {
         text.cloned()
     }
 
-    /// A text, or several in brackets.
+    /// Reads the argument as one string literal, or as a list of them in brackets.
     pub(crate) fn texts(&self, name: &str, diag: &mut Diagnostics) -> Vec<LitStr> {
         let Some((given, expr)) = self.value(name) else {
             return Vec::new();
@@ -64,7 +62,7 @@ impl Arguments {
         texts.unwrap_or_default()
     }
 
-    /// A name.
+    /// Reads the argument as an identifier.
     pub(crate) fn name(&self, name: &str, diag: &mut Diagnostics) -> Option<Ident> {
         let (given, expr) = self.value(name)?;
         let found = path_of(expr).and_then(|path| path.get_ident().cloned());
@@ -74,7 +72,7 @@ impl Arguments {
         found
     }
 
-    /// A path.
+    /// Reads the argument as a Rust path.
     pub(crate) fn path(&self, name: &str, diag: &mut Diagnostics) -> Option<Path> {
         let (given, expr) = self.value(name)?;
         let path = path_of(expr);
@@ -93,7 +91,7 @@ impl Arguments {
         path.cloned()
     }
 
-    /// A whole number of at least 1.
+    /// Reads the argument as an integer of at least 1.
     pub(crate) fn count<N>(&self, name: &str, diag: &mut Diagnostics) -> Option<N>
     where
         N: std::str::FromStr<Err: std::fmt::Display> + PartialEq + Default,
@@ -112,7 +110,7 @@ impl Arguments {
         count
     }
 
-    /// A finite number of at least 1.
+    /// Reads the argument as a finite number of at least 1.
     pub(crate) fn factor(&self, name: &str, diag: &mut Diagnostics) -> Option<f64> {
         let (given, expr) = self.value(name)?;
         let number = match literal(expr) {
@@ -127,7 +125,7 @@ impl Arguments {
         number
     }
 
-    /// A duration of more than nothing, in milliseconds.
+    /// Reads the argument as a non-zero duration, in milliseconds.
     pub(crate) fn duration(&self, name: &str, diag: &mut Diagnostics) -> Option<At<u64>> {
         let (given, expr) = self.value(name)?;
         let Some(text) = text_of(expr) else {
@@ -165,7 +163,7 @@ impl Arguments {
     }
 }
 
-/// Reports a value that is not what the argument takes.
+/// Reports that an argument has the wrong kind of value, with an example of the right kind.
 pub(crate) fn wrong_kind(argument: &Argument, value: impl ToTokens, diag: &mut Diagnostics) {
     let what = match argument.kind {
         Kind::Value(what) => what,
@@ -181,7 +179,7 @@ pub(crate) fn wrong_kind(argument: &Argument, value: impl ToTokens, diag: &mut D
     );
 }
 
-/// An expression out of the invisible groups that macros by example put around it.
+/// Strips the invisible groups that `macro_rules!` adds around an expression.
 pub(crate) fn ungrouped(expr: &Expr) -> &Expr {
     match expr {
         Expr::Group(group) => ungrouped(&group.expr),
@@ -189,7 +187,6 @@ pub(crate) fn ungrouped(expr: &Expr) -> &Expr {
     }
 }
 
-/// The literal that `expr` is.
 pub(crate) fn literal(expr: &Expr) -> Option<&Lit> {
     match ungrouped(expr) {
         Expr::Lit(ExprLit { attrs, lit, .. }) if attrs.is_empty() => Some(lit),
@@ -197,7 +194,7 @@ pub(crate) fn literal(expr: &Expr) -> Option<&Lit> {
     }
 }
 
-/// The text that `expr` is.
+/// Returns `expr` as a string literal, if it is one.
 pub(crate) fn text_of(expr: &Expr) -> Option<&LitStr> {
     match literal(expr)? {
         Lit::Str(text) => Some(text),

@@ -1,4 +1,4 @@
-//! The commands, one module each, and what they know of packages.
+//! The commands that check source code: `catalog` and `lint`.
 
 pub(crate) mod catalog;
 pub(crate) mod lint;

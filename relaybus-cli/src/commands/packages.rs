@@ -1,4 +1,4 @@
-//! Packages and their targets, as Cargo tells them.
+//! Reads a workspace's packages and targets from `cargo metadata`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,37 +7,31 @@ use serde_json::Value;
 
 use crate::outcome::Failure;
 
-/// A workspace.
 pub(crate) struct Workspace {
     pub(crate) root: PathBuf,
-    /// Where Cargo builds.
+    /// Cargo's target directory.
     pub(crate) target: PathBuf,
     pub(crate) packages: Vec<Package>,
 }
 
-/// A package.
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) targets: Vec<Target>,
-    /// Dependencies under another name: the name, and the package.
+    /// The renamed dependencies, as pairs of local name and package name.
     pub(crate) renamed: Vec<(String, String)>,
-    /// Whether it depends on the test kit, with which it may have snapshots of catalogs.
+    /// Whether the package depends on `relaybus-testing`, and may therefore have catalog snapshot tests.
     pub(crate) has_test_kit: bool,
 }
 
-/// A target of a package.
 pub(crate) struct Target {
-    /// The file of its root module.
+    /// The source file of the target's root module.
     pub(crate) root: PathBuf,
-    /// Whether it is a test or a benchmark.
+    /// Whether the target is a test or a benchmark.
     pub(crate) is_test: bool,
 }
 
 impl Workspace {
-    /// The packages of these names, or all.
-    ///
-    /// # Errors
-    /// When the workspace does not have one.
+    /// Returns the packages with these names, or all packages if `names` is empty. Fails on an unknown name.
     pub(crate) fn named(&self, names: &[String]) -> Result<Vec<&Package>, Failure> {
         let all = &self.packages;
         if let Some(unknown) = names
@@ -53,12 +47,12 @@ impl Workspace {
     }
 }
 
-/// Cargo, the one that runs this program where one does.
+/// Returns a command for the Cargo executable that started the CLI, or else for the one in `PATH`.
 pub(crate) fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
-/// Asks Cargo about the workspace of a manifest.
+/// Runs `cargo metadata` for the workspace that contains `manifest`.
 pub(crate) fn read(manifest: Option<&Path>) -> Result<Workspace, Failure> {
     let mut command = cargo();
     command.args(["metadata", "--no-deps", "--format-version", "1"]);

@@ -18,7 +18,7 @@ use super::views;
 use crate::outcome::{Failure, Outcome};
 
 /// How many times the result of a trial requeue is polled, at four polls per second.
-const LOOKS: usize = 20;
+const MAX_TRIAL_POLLS: usize = 20;
 
 pub(super) async fn run(
     admin: &Admin,
@@ -246,7 +246,7 @@ fn confirm(
 }
 
 async fn follow(admin: &Admin, record: &ActionRecord, out: &Output) -> Result<Outcome, Failure> {
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_TRIAL_POLLS {
         if admin.trial(record).await?.waiting == 0 {
             break;
         }

@@ -446,10 +446,10 @@ pub(crate) struct Web {
     pub(super) read_only: bool,
 }
 
-/// No handler id contains a line end or a byte order mark, which an id from a file may carry.
+/// Parses a handler id. Trims white space and a byte order mark, which an id read from a file may carry.
 pub(super) fn handler(text: &str) -> Result<HandlerId> {
     let text: &str = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
-    // The error would quote a truncated URL, in which its password can no longer be found.
+    // Reject URLs here. The usual error would quote a truncated URL, whose password could no longer be masked.
     if text.contains("://") && text.contains('@') {
         return Err(relaybus::Error::configuration(
             "this is a URL, not a handler id: pass it with `--store`",
@@ -462,7 +462,7 @@ fn key(text: &str) -> Result<OrderingKey> {
     OrderingKey::new(text)
 }
 
-/// An unset variable in a script must not select everything.
+/// Rejects an empty `--message`, so that an unset variable in a script does not select every delivery.
 fn message(text: &str) -> Result<String, &'static str> {
     match text.trim() {
         "" => Err("give a part of the error message"),

@@ -41,7 +41,7 @@ pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failur
         .enable_all()
         .build()?;
     let outcome = runtime.block_on(carry_out(command, options));
-    // A name that is still being looked up must not keep the program.
+    // Do not wait for blocking tasks, because a pending DNS lookup would delay the exit.
     runtime.shutdown_background();
     outcome.map_err(|failure| store::describe(&failure).into())
 }

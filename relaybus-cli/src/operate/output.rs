@@ -1,4 +1,4 @@
-//! Standard output: text or JSON, colour only on a terminal, and a reader that may leave.
+//! Writes text or JSON to standard output. Uses colour only on a terminal, and tolerates a closed pipe.
 
 use std::cell::Cell;
 use std::io::{ErrorKind, IsTerminal, Write, stdout};
@@ -14,7 +14,7 @@ use crate::outcome::Failure;
 pub(super) struct Output {
     pub(super) is_json: bool,
     pub(super) width: usize,
-    /// The reader has seen enough, as `head` does. That is no error, and changes no exit code.
+    /// Whether the reader has closed the pipe, as `head` does. This is not an error, and does not change the exit code.
     pub(super) is_closed: Cell<bool>,
 }
 

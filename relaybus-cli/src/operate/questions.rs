@@ -1,4 +1,4 @@
-//! The commands that only read.
+//! The commands that query the store without changing it.
 
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ pub(super) async fn ask(
         }
         Question::Workers { ended: false } => {
             let workers = admin.workers().await?;
-            // The lease of a dead process is said to have ended just now.
+            // Read the time again, because the store reports a dead worker's lease as expiring at the time of the
+            // query.
             let tables = self::tables(admin, out).await?;
             let mut text = tables.workers(&workers);
             text.line("").append(tables.sessions(&workers));

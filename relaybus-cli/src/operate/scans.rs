@@ -1,4 +1,4 @@
-//! The lists and searches that may have to read far. They report their progress on standard error.
+//! The lists and searches that may scan much of the store. They report their progress on standard error.
 
 use std::io::{Write, stderr};
 use std::time::Duration;

@@ -17,7 +17,7 @@ enum Subject {
     Handler(HandlerId),
 }
 
-/// A text without `#` is a handler id if such a handler is known, and otherwise may be an event id.
+/// Resolves an argument to a delivery or a handler. Without a `#`, it is tried as a handler id and then as an event id.
 async fn subject(admin: &Admin, text: &str) -> Result<Subject> {
     if text.contains('#') {
         return admin.resolve_known(text).await.map(Subject::Delivery);
@@ -69,7 +69,7 @@ pub(super) async fn dead_letters(
     Ok(all)
 }
 
-/// `is_limited` tells whether the command has other options that apply only to many retries.
+/// Resolves the selection of `run-now` or `give-up`. `is_limited` means that `--first` or `--spread` was given.
 pub(super) async fn pending(
     admin: &Admin,
     Selection { of, filter }: Selection,

@@ -28,7 +28,7 @@ enum Place {
     MongoDb(Box<relaybus_stores::mongodb::MongoOptions>, String),
 }
 
-/// A store that has its tables. Nothing is created.
+/// Opens an existing store, and fails if its tables are missing.
 pub(super) async fn admin(options: &Options) -> Result<Admin> {
     verified(open_with_detection(options).await?, options).await
 }
@@ -102,7 +102,8 @@ impl EventStore for LazyTimers {
         }
     }
 
-    /// Every page reads the time first. The detection also verifies `store`, which thereby learns its optional tables.
+    /// Triggers the detection, because every dashboard page reads the time first. The detection also calls `verify`,
+    /// through which `store` discovers its optional tables.
     async fn server_time(&self) -> Result<Option<Timestamp>> {
         let time = self.store.server_time().await?;
         drop(self.detected().await);
@@ -350,7 +351,7 @@ fn place(options: &Options) -> Result<Place> {
             return Ok(Place::MongoDb(Box::new(builder), address));
         }
         _ if address.starts_with("sqlite:") => SqliteStore::from_url(&address)?,
-        // Errors quote a path, and this may be a mistyped address with a password.
+        // Errors quote file paths, so reject a path that may be a mistyped URL with a password.
         None if !address.contains(['@', '=']) => SqliteStore::builder(address),
         _ => {
             return Err(Error::configuration(
@@ -366,7 +367,8 @@ fn place(options: &Options) -> Result<Place> {
     }
     Ok(Place::Sqlite(
         builder
-            // Commands write only to the store's tables, so the warning about the application's does not apply.
+            // The CLI writes only to the store's tables, so the warning about the application's foreign keys does not
+            // apply.
             .foreign_keys(false)
             .table_prefix(prefix)
             .completion_history(history)
@@ -375,13 +377,13 @@ fn place(options: &Options) -> Result<Place> {
     ))
 }
 
-/// An error with its causes and its code.
+/// Formats an error with its causes, its code and any advice that is specific to the CLI.
 pub(super) fn describe(failure: &Failure) -> String {
     let text = match failure.downcast_ref::<Error>() {
         Some(error) => format!("{} ({})", ErrorInfo::of(error).message, error.code()),
         None => failure.to_string(),
     };
-    // The library's advice is for applications, which choose the features of the drivers themselves.
+    // The library's errors name features of the database drivers. CLI users need the matching feature of the CLI.
     let features: [(&str, &str); 2] = [
         ("`dns-resolver`", "mongodb-srv"),
         ("a TLS feature", "postgres-tls"),

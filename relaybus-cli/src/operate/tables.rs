@@ -10,7 +10,7 @@ use relaybus::clock::Timestamp;
 use super::text::Column::{Name, Number, Prose};
 use super::text::{Text, table};
 
-/// What all tables of one view go by.
+/// Formats tables, using the same current time and terminal width for all of them.
 #[derive(Clone, Copy)]
 pub(super) struct Tables {
     pub(super) now: Timestamp,
@@ -231,7 +231,7 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// A bar for each `together` values. Only nothing has the lowest.
+/// Draws one bar for the sum of every `together` values. Only a sum of zero gets the lowest bar.
 pub(super) fn sparkline(values: &[u64], together: usize) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let sums = values

@@ -1,15 +1,15 @@
-//! Lines and tables for a terminal. Whatever goes in is made printable, so no event can move the cursor.
+//! Formats lines and tables for a terminal. All text is made printable, so event data cannot inject escape sequences.
 
 use relaybus::admin::words::printable;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// The width of a column of prose, where there is no room for more.
+/// The width to which a free-text column can shrink on a narrow terminal.
 const NARROWEST: usize = 12;
-/// The same where there is room for everything.
+/// The maximum width of a free-text column.
 const WIDEST: usize = 100;
 const GAP: &str = "  ";
 
-/// How a line stands out. The words say the same without it.
+/// The style of a line. The text must also be understandable without its style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tone {
     Plain,
@@ -55,14 +55,14 @@ impl Text {
 /// A column with its title.
 #[derive(Clone, Copy)]
 pub(super) enum Column {
-    /// What is copied into a command, and so never cut.
+    /// An identifier that users may copy into a command, so it is never truncated.
     Name(&'static str),
     Number(&'static str),
     Prose(&'static str),
 }
 
-/// A line of titles and one for each row; or `empty`. Where they are too wide, prose is cut, and then the last
-/// columns are left out.
+/// Formats a table with a header, or returns `empty` if there are no rows. To fit `width`, it first truncates the
+/// free-text columns and then drops columns from the right.
 pub(super) fn table<const N: usize>(
     columns: [Column; N],
     rows: impl Iterator<Item = [String; N]>,

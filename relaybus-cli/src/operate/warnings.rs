@@ -6,7 +6,8 @@ use relaybus::admin::words::{printable, without_passwords};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
-/// Its advice is about a store option that the CLI does not have, and the store adapts by itself.
+/// The log target of the connection pooler warning. The CLI hides it, because it recommends an option that the CLI
+/// lacks, and the store adapts automatically.
 const POOLER: &str = "relaybus_stores::postgres::connection::pooler";
 
 /// Sends the warnings to standard error, unless the program that embeds the CLI has a subscriber of its own.

@@ -1,5 +1,4 @@
-//! What values stand for: those of `let`s, of patterns, of statics, and those that
-//! functions hand out.
+//! Tracks clients through `let` statements, patterns, statics and return values.
 
 use proc_macro2::{Delimiter, TokenTree};
 
@@ -10,19 +9,19 @@ use crate::services::client_of;
 use crate::tokens::{group, is_dot, is_keyword, is_punct, member, path, word};
 
 impl Walker<'_> {
-    /// The client that a function of the same crate hands out.
+    /// Returns a client binding if `function`, which is in the same crate, returns a known client.
     pub(super) fn returned_client(&self, function: &[String]) -> Option<Binding> {
         let returned = self.names.returned(function)?;
         client_of(&returned).map(Binding::Client)
     }
 
-    /// What is known about a static or a constant.
+    /// Classifies the static or constant at `path` by its type.
     pub(super) fn global(&self, path: &[String]) -> Option<Binding> {
         self.names.value(&self.resolve(path)).map(Binding::of_paths)
     }
 
-    /// Walks `match value { .. }` or `for pattern in value { .. }`, in which names stand for parts
-    /// of the value; where to go on.
+    /// Scans `match value { .. }` or `for pattern in value { .. }`, and classifies the patterns' variables like
+    /// `value`. Returns the index of the next token to scan.
     pub(super) fn bound_block(&mut self, trees: &[TokenTree], at: usize, keyword: &str) -> usize {
         let Some(end) =
             (at + 1..trees.len()).find(|end| group(trees, *end, Delimiter::Brace).is_some())
@@ -87,7 +86,7 @@ impl Walker<'_> {
         self.binding_of_place(found.value)
     }
 
-    /// The binding of `&name.field.clone()`, whose block may follow.
+    /// Classifies an expression such as `&name.field.clone()`. A block may follow it, as in `if let`.
     fn binding_of_place(&self, value: &[TokenTree]) -> Binding {
         let is_before =
             |at: &usize| is_punct(value, *at, '&') || word(value, *at).as_deref() == Some("mut");

@@ -1,4 +1,4 @@
-//! Walks the tokens of a body and notes its calls.
+//! Walks the tokens of a function body and records its calls.
 
 mod follow;
 
@@ -69,7 +69,7 @@ impl Scan {
     }
 }
 
-/// The names of a block.
+/// The variables and imports of one block.
 #[derive(Default)]
 struct Scope {
     bindings: HashMap<String, Binding>,
@@ -80,7 +80,7 @@ struct Walker<'n> {
     names: &'n Names<'n>,
     scopes: Vec<Scope>,
     region: Option<usize>,
-    /// Depth of statements whose calls are allowed.
+    /// The number of enclosing statements with `#[allow_external_call]`. Calls are recorded only when this is 0.
     silent: usize,
     scan: Scan,
 }
@@ -101,7 +101,7 @@ impl Walker<'_> {
                     Binding::of_type(argument.ty.to_token_stream(), &|path| self.resolve(path));
                 let name = match &*argument.pat {
                     Pat::Ident(pattern) => Some(pattern.ident.to_string()),
-                    // `State(client): State<reqwest::Client>`.
+                    // An extractor pattern, such as `State(client): State<reqwest::Client>`.
                     Pat::TupleStruct(pattern) => match pattern.elems.first() {
                         Some(Pat::Ident(inner)) => Some(inner.ident.to_string()),
                         _ => None,
@@ -217,7 +217,7 @@ impl Walker<'_> {
         self.settle(&mut pending);
     }
 
-    /// The end of an attribute that begins at `at`, or the next token.
+    /// Returns the index after the punctuation at `at`, or after the whole attribute if one starts there.
     fn after_punct(&self, trees: &[TokenTree], at: usize) -> usize {
         let inner = usize::from(is_punct(trees, at + 1, '!'));
         let is_attribute =
@@ -225,7 +225,7 @@ impl Walker<'_> {
         if is_attribute { at + 2 + inner } else { at + 1 }
     }
 
-    /// Handles the word at `at`; where to go on.
+    /// Scans the identifier or keyword at `at`, and returns the index of the next token to scan.
     fn ident(&mut self, trees: &[TokenTree], at: usize, pending: &mut Pending) -> usize {
         let name = word(trees, at).unwrap_or_default();
         if after_dot(trees, at) {
@@ -242,7 +242,7 @@ impl Walker<'_> {
             "use" => (at..trees.len())
                 .find(|end| is_punct(trees, *end, ';'))
                 .unwrap_or(trees.len()),
-            // A function or a macro inside the body is not run by it.
+            // Skip nested function and macro definitions, because defining them runs no code.
             "fn" | "macro_rules"
                 if word(trees, at + 1).is_some() || is_punct(trees, at + 1, '!') =>
             {
@@ -259,7 +259,7 @@ impl Walker<'_> {
     fn path(&mut self, trees: &[TokenTree], at: usize) -> usize {
         let (segments, end) = path(trees, at);
         let absolute = at >= 2 && is_path_separator(trees, at - 2);
-        // The rest of `<T as Trait>::function`.
+        // Skip the last part of `<T as Trait>::function`, which only looks like an absolute path.
         if absolute && at >= 3 && is_punct(trees, at - 3, '>') {
             return end;
         }
@@ -309,7 +309,7 @@ impl Walker<'_> {
         end
     }
 
-    /// Whether a path is a function that is handed over: `.map(reqwest::get)`.
+    /// Whether a path names a function that is used as a value, as in `.map(reqwest::get)`.
     fn is_value(&self, trees: &[TokenTree], at: usize, end: usize, segments: &[String]) -> bool {
         let is_function = segments
             .last()
@@ -320,8 +320,8 @@ impl Walker<'_> {
         segments.len() > 1 && is_function && alone
     }
 
-    /// Follows the fields and methods of a name that ends at `end`, up to the first
-    /// call that matters.
+    /// Follows the chain of fields and method calls on the receiver at `start..end`. Records its calls, up to the first
+    /// one that contacts an external service.
     fn receiver(&mut self, trees: &[TokenTree], start: usize, end: usize, mut current: Binding) {
         let mut at = end;
         while is_dot(trees, at) {
@@ -384,7 +384,7 @@ impl Walker<'_> {
         }
     }
 
-    /// A `let` takes effect at its end.
+    /// Brings the variables of a pending `let` into scope, after its initializer has been scanned.
     fn settle(&mut self, pending: &mut Pending) {
         let Some((names, binding, tokens)) = pending.take() else {
             return;

@@ -1,4 +1,4 @@
-//! The rules of a catalog. What needs types, the event types behind them, is checked in constants.
+//! Validates a `#[catalog]` enum. Checks that need type information run later, in generated constants.
 
 use quote::ToTokens;
 use syn::ext::IdentExt;
@@ -8,7 +8,7 @@ use super::traits::method_of;
 use crate::diag::Diagnostics;
 use crate::grammar;
 
-/// Reports what is wrong and keeps the events that can be generated for; whether any code can.
+/// Reports errors and removes the invalid events from the model. Returns whether code can still be generated.
 pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) -> bool {
     let item = &model.item;
     for parameter in &item.generics.params {
@@ -49,7 +49,7 @@ pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) -> bool {
     model.item.generics.params.is_empty() && model.item.generics.where_clause.is_none()
 }
 
-/// A name that can begin a handler id and be read in a message.
+/// Checks that a catalog's name is valid as a prefix of handler ids.
 fn catalog_name(name: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-');
     if name.is_empty() || name.len() > 128 || !name.chars().all(allowed) {
@@ -61,7 +61,7 @@ fn catalog_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Two variants under different `cfg`s may be alternatives.
+/// Whether two variants are assumed to be compiled together. Variants with different `cfg`s may exclude each other.
 fn may_meet(a: &Event, b: &Event) -> bool {
     let written = |event: &Event| {
         event
@@ -137,7 +137,7 @@ fn wire(earlier: &[Event], event: &Event, diag: &mut Diagnostics) {
     }
 }
 
-/// Names that are texts are checked where they are written.
+/// Checks that the `prefix` argument is valid in a handler id.
 pub(crate) fn prefix(prefix: &syn::LitStr, diag: &mut Diagnostics) {
     if let Err(message) = grammar::handler_id(&prefix.value()) {
         diag.over(prefix, message);

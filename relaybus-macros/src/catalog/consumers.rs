@@ -17,19 +17,19 @@ use crate::diag::Diagnostics;
 use crate::krate;
 use crate::rewrite::ungrouped;
 
-/// What the attribute was given and stands on.
+/// The attribute's parsed arguments and its impl block.
 struct Model {
     catalog: Type,
     block: ItemImpl,
-    /// The type that lists the consumers in place of the block's own.
+    /// The type from `companion = ..`, which implements `Consumers` instead of the block's own type.
     companion: Option<Ident>,
     prefix: Option<LitStr>,
     settings: Settings,
     krate: TokenStream,
 }
 
-/// Whether the arguments name a catalog. A block of the type's own methods with
-/// `#[consumer]` needs none.
+/// Whether this is the catalog form of `#[consumers]`: it names a catalog, and is not on an inherent impl block with
+/// `#[consumer]` methods.
 pub(crate) fn is_meant(arguments: &TokenStream, item: &TokenStream) -> bool {
     let has_consumers = |block: &ItemImpl| {
         block.items.iter().any(
@@ -41,8 +41,7 @@ pub(crate) fn is_meant(arguments: &TokenStream, item: &TokenStream) -> bool {
             .is_ok_and(|block| block.trait_.is_none() && has_consumers(&block))
 }
 
-/// Whether the block is of a transactional handler trait: the one that names the
-/// transaction handle.
+/// Whether the block implements a transactional handler trait, which is recognized by its type argument.
 pub(crate) fn is_transactional(item: &TokenStream) -> bool {
     let block = syn::parse2::<ItemImpl>(item.clone()).ok();
     block
@@ -118,7 +117,7 @@ fn parse(arguments: TokenStream, item: TokenStream, diag: &mut Diagnostics) -> O
     }
 }
 
-/// The type that handles, when something can be generated for it.
+/// Validates the impl block. Returns its `Self` type if code can be generated for it.
 fn check_block(model: &mut Model, diag: &mut Diagnostics) -> Option<Type> {
     let block = &mut model.block;
     for parameter in &block.generics.params {
@@ -164,7 +163,7 @@ fn check_block(model: &mut Model, diag: &mut Diagnostics) -> Option<Type> {
     block.generics.params.is_empty().then_some(this)
 }
 
-/// The transaction handle of the handler trait: the transactional one has it as a parameter.
+/// Returns the transaction handle type `H` from a trait path such as `OrderEventsTxHandlers<H>`.
 fn handle(trait_path: &Path) -> Option<&Type> {
     let PathArguments::AngleBracketed(arguments) = &trait_path.segments.last()?.arguments else {
         return None;
@@ -186,7 +185,8 @@ fn located(tokens: &impl Spanned) -> Span {
 /// inventory::submit! { EntryGroup(ENTRIES) }
 /// ```
 ///
-/// The events are the catalog's affair: it may be of another crate.
+/// The generated code reads the events from the catalog's constants, because this macro cannot see the catalog's
+/// definition.
 fn registration(model: &Model, this: &Type) -> TokenStream {
     let Model {
         catalog,
@@ -236,7 +236,7 @@ fn registration(model: &Model, this: &Type) -> TokenStream {
     quote!(#declared #items)
 }
 
-/// What keeps other code from failing too after an error: a type without handlers.
+/// Generates a stub without handlers after an error, to avoid follow-up errors.
 fn inert(model: &Model) -> TokenStream {
     let (declared, owner) = owner(&model.block, model.companion.as_ref());
     let items = in_const(model, &list(&owner, &[], &[]));

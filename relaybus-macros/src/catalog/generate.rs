@@ -1,4 +1,4 @@
-//! Generates the catalog: its constants, its decoding, and what ties it to its events and handlers.
+//! Generates a catalog's constants, its decoder, and the trait implementations for its events and handlers.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
@@ -10,7 +10,7 @@ use super::traits::{Form, method_ident, method_of, shown, traits};
 use crate::krate;
 
 /// ```text
-/// pub trait OrderEventsHandlers { .. }                       // and its three relatives, see `traits`
+/// pub trait OrderEventsHandlers { .. }                       // and three similar traits, see `traits`
 /// impl Consumable for OrderEvents { .. }                     // decodes by event type
 /// impl Catalog for OrderEvents { const EVENTS: &'static [EventMeta] = &[..]; .. }
 /// impl MemberOf<OrderEvents> for OrderPlaced {}              // for each event, with From<OrderPlaced>
@@ -46,7 +46,7 @@ fn located(tokens: &impl Spanned) -> Span {
     Span::call_site().located_at(tokens.span())
 }
 
-/// What is generated for each event, under its `cfg`s.
+/// Calls `make` for each event, and puts the variant's `cfg` attributes on the result.
 fn each(model: &Model, make: impl Fn(&Event) -> TokenStream) -> TokenStream {
     let one = |event: &Event| {
         let (cfgs, made) = (&event.cfgs, make(event));
@@ -188,7 +188,7 @@ fn handled(model: &Model) -> TokenStream {
     }
 }
 
-/// What makes `of = OrderEvents` a list of events of that catalog.
+/// For `of = OrderEvents`, generates the implementations that mark this catalog as a subset of that one.
 fn part_of(model: &Model) -> TokenStream {
     let Some(whole) = &model.of else {
         return TokenStream::new();
@@ -208,8 +208,7 @@ fn part_of(model: &Model) -> TokenStream {
     }
 }
 
-/// What `schema` asks for: a schema for each event, whose type is where the compiler points
-/// when it has none.
+/// For `schema`, generates a JSON schema per event. A missing `JsonSchema` is reported at the event's type.
 fn described(model: &Model) -> TokenStream {
     if !model.schema {
         return TokenStream::new();
@@ -236,7 +235,7 @@ fn wire_names(model: &Model) -> TokenStream {
     quote!(__relaybus::inventory::submit! { __relaybus::NamedCatalog::of::<#catalog>() })
 }
 
-/// The checks that need the event types, each at what the user wrote.
+/// Generates the compile-time checks that event types and wire names are distinct. Errors point at the variant.
 fn checks(model: &Model) -> TokenStream {
     let catalog = &model.item.ident;
     let checks: TokenStream = model

@@ -1,5 +1,5 @@
-//! `#[catalog]` on an enum: parse, check, generate. `consumers` is `#[consumers(Catalog)]` on an
-//! implementation of the handler trait that it generates.
+//! Implements `#[catalog]`. The `consumers` submodule implements `#[consumers(Catalog)]`, which registers an
+//! implementation of the generated handler trait.
 
 mod check;
 pub(crate) mod consumers;
@@ -12,8 +12,7 @@ use quote::quote;
 
 use crate::diag;
 
-/// Expands the attribute: the enum without the attributes of its wire names, and
-/// what they add to it.
+/// Emits the enum without its `#[wire(..)]` attributes, followed by the generated items.
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
     diag::collect(|diag| {
         let Some(mut model) = parse::model(arguments, item.clone(), diag) else {

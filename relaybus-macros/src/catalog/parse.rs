@@ -1,4 +1,4 @@
-//! Parses the attribute and the enum into a model, and takes the wire names out of the enum.
+//! Parses `#[catalog]` and its enum into a model, and removes the `#[wire(..)]` attributes from the enum.
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use syn::{Attribute, Fields, ItemEnum, LitStr, Meta, Path, Type, Variant};
@@ -8,17 +8,17 @@ use crate::diag::Diagnostics;
 use crate::krate;
 use crate::value::text_of;
 
-/// What the attribute was given and stands on.
+/// The attribute's parsed arguments and its enum.
 pub(crate) struct Model {
     /// The enum as it is emitted.
     pub(crate) item: ItemEnum,
     pub(crate) events: Vec<Event>,
-    /// Variants that could not be read: the enum has them, the catalog does not.
+    /// Whether some variants are invalid, and therefore missing from `events`.
     pub(crate) is_partial: bool,
     pub(crate) name: Option<LitStr>,
-    /// The catalog that it is a part of.
+    /// The parent catalog, from `of = ..`.
     pub(crate) of: Option<Path>,
-    /// The argument that asks for JSON schemas.
+    /// Whether to generate JSON schemas.
     pub(crate) schema: bool,
     pub(crate) krate: TokenStream,
 }
@@ -66,7 +66,7 @@ fn parse_enum(item: TokenStream, diag: &mut Diagnostics) -> Option<ItemEnum> {
     let first = item.clone().into_iter().next();
     let start = first.map_or_else(Span::call_site, |tree| tree.span());
     if item.into_iter().any(|tree| tree.to_string() == "enum") {
-        // An enum that does not parse is reported where it goes wrong.
+        // The item is an enum with a syntax error, so report the parser's own error.
         diag.push(error);
     } else {
         diag.at(
@@ -90,7 +90,7 @@ fn refuse_second_catalog(item: &mut ItemEnum, diag: &mut Diagnostics) {
     });
 }
 
-/// The event of a variant; none when it does not hold one.
+/// Parses a variant. Reports an error and returns `None` unless it holds exactly one event.
 fn event(variant: &mut Variant, diag: &mut Diagnostics) -> Option<Event> {
     let wire = take_wire(&mut variant.attrs, diag);
     if let Some((_, value)) = &variant.discriminant {
@@ -114,7 +114,7 @@ fn event(variant: &mut Variant, diag: &mut Diagnostics) -> Option<Event> {
     })
 }
 
-/// The event of a variant: its one field, which has no name.
+/// Returns the type of a tuple variant's only field.
 fn event_type(fields: &Fields) -> Option<Type> {
     match fields {
         Fields::Unnamed(fields) if fields.unnamed.len() == 1 => {

@@ -1,5 +1,5 @@
-//! Generates the handler traits of a catalog: one method an event, in a transaction or not, each
-//! with its `dyn` twin.
+//! Generates a catalog's handler traits, which have one method per event. There is a plain and a transactional trait,
+//! and each has a dyn-compatible version, called its twin.
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
@@ -16,8 +16,7 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// The name of the trait; its span makes lints treat it as code of a macro,
-    /// wherever it is shown.
+    /// Returns the trait's name. Its span points at the enum, but lints treat it as generated code.
     pub(crate) fn name(self, model: &Model) -> Ident {
         self.named(model, "")
     }
@@ -36,7 +35,7 @@ impl Form {
         format_ident!("{before}{}{after}", name.unraw(), span = located(name))
     }
 
-    /// The trait's own parameters, with and without their bounds.
+    /// Returns the trait's generic parameters, with and without their bounds.
     fn generics(self, p: &TokenStream, handle: &Ident) -> (TokenStream, TokenStream) {
         match self {
             Self::Plain => (TokenStream::new(), TokenStream::new()),
@@ -45,7 +44,7 @@ impl Form {
     }
 }
 
-/// The method that handles the event of a variant: `on_order_placed`.
+/// Returns the name of a variant's handler method, such as `on_order_placed` for `OrderPlaced`.
 pub(crate) fn method_of(variant: &Ident) -> String {
     let mut method = String::from("on");
     let name = variant.unraw().to_string();
@@ -63,7 +62,7 @@ pub(crate) fn method_of(variant: &Ident) -> String {
     method
 }
 
-/// The method's name at the place of its variant, where the compiler points when it is missing.
+/// Returns the method's name with the variant's span, so that a missing-method error points at the variant.
 pub(crate) fn method_ident(event: &Event) -> Ident {
     Ident::new(&method_of(&event.variant), located(&event.variant))
 }
@@ -160,7 +159,7 @@ pub(crate) fn traits(model: &Model, form: Form) -> TokenStream {
     }
 }
 
-/// The parameter for the transaction handle: `H`, unless an event is called that.
+/// Names the type parameter for the transaction handle: `H`, or `__H` if an event's type already uses `H`.
 fn handle_name(model: &Model) -> Ident {
     fn has(tokens: TokenStream, name: &str) -> bool {
         tokens.into_iter().any(|tree| match tree {
@@ -176,12 +175,12 @@ fn handle_name(model: &Model) -> Ident {
     Ident::new(if is_taken { "__H" } else { "H" }, Span::call_site())
 }
 
-/// One method of the traits of one form.
+/// Generates one event's method for a handler trait and for its dyn-compatible version.
 struct Method<'m> {
     event: &'m Event,
     form: Form,
     p: &'m TokenStream,
-    /// The parameter that is the transaction handle.
+    /// The type parameter for the transaction handle.
     handle: &'m Ident,
 }
 
@@ -216,8 +215,7 @@ impl Method<'_> {
         let (p, cfgs, name) = (self.p, &self.event.cfgs, method_ident(self.event));
         let arguments = self.arguments(&TokenStream::new());
         let about = format!("Handles [`{}`].", shown(&self.event.ty));
-        // At the variant, which the compiler then shows beside an implementation
-        // without the method.
+        // Use the variant's span, so that a missing-method error points at the variant.
         let method = quote_spanned! {self.at()=>
             fn #name(#arguments) -> impl #p::Future<Output = #p::HandlerResult> + #p::Send;
         };
@@ -270,7 +268,7 @@ impl Method<'_> {
     }
 }
 
-/// A type as people write it.
+/// Formats a type without the spaces that `TokenStream` prints between tokens.
 pub(crate) fn shown(ty: &Type) -> String {
     let written = ty.to_token_stream().to_string();
     [(" :: ", "::"), (" < ", "<"), (" >", ">"), (" ,", ",")]
@@ -301,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn types_are_shown_without_the_spaces_of_tokens() {
+    fn types_are_formatted_without_extra_spaces() {
         let ty: Type = syn::parse_quote!(events::Changed<u32, Vec<u8>>);
         assert_eq!(shown(&ty), "events::Changed<u32, Vec<u8>>");
     }

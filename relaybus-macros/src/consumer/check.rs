@@ -1,4 +1,4 @@
-//! The rules of a consumer's signature.
+//! Validates the signature of a `#[consumer]` function.
 
 use syn::{FnArg, GenericParam, Signature, Type};
 
@@ -6,8 +6,8 @@ use super::parse::{Function, is_consumer};
 use crate::diag::Diagnostics;
 use crate::rewrite::{find_impl, ungrouped};
 
-/// Checks a free function; whether items may be generated beside it. They may not beside a method,
-/// and a function with the attribute twice would get two of each.
+/// Validates a free function, and returns whether items can be generated next to it. They cannot if it is really a
+/// method, or if a second `#[consumer]` would generate the same items.
 pub(crate) fn function(function: &Function, diag: &mut Diagnostics) -> bool {
     let second = function.attrs.iter().find(|attr| is_consumer(attr));
     if let Some(second) = second {
@@ -28,7 +28,7 @@ pub(crate) fn function(function: &Function, diag: &mut Diagnostics) -> bool {
     receiver.is_none() && second.is_none()
 }
 
-/// Checks what functions and methods have in common.
+/// Checks the rules that apply to both functions and methods.
 pub(crate) fn signature(signature: &Signature, diag: &mut Diagnostics) {
     if signature.asyncness.is_none() {
         diag.over(
@@ -58,7 +58,7 @@ pub(crate) fn signature(signature: &Signature, diag: &mut Diagnostics) {
             argument(&input.ty, diag);
         }
     }
-    // Without `async`, `impl Future` is the same mistake.
+    // A non-async function that returns `impl Future` was already reported above.
     if signature.asyncness.is_some()
         && let syn::ReturnType::Type(_, output) = &signature.output
         && let Some(at) = find_impl(output)

@@ -1,4 +1,4 @@
-//! Generates the companion of a consumer and its implementation of `Consumer`.
+//! Generates a handler's `Consumer` implementation and its companion, the type that represents it in `handlers![..]`.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,12 @@ use super::settings::Settings;
 use crate::krate;
 use crate::rewrite;
 
-/// What stands for one handler in generated code.
+/// The inputs for generating the code of one handler.
 pub(crate) struct HandlerType<'m> {
     pub(crate) function: &'m Function,
     pub(crate) event: &'m Type,
     pub(crate) settings: &'m Settings,
-    /// The type whose method it is.
+    /// The `Self` type, if the handler is a method.
     pub(crate) this: Option<&'m Type>,
 }
 
@@ -30,8 +30,8 @@ pub(crate) struct HandlerType<'m> {
 /// impl Consumers for ship { type Handles = (PgConnection, ()); const ENTRIES: &'static [Entry] = &[..]; }
 /// ```
 ///
-/// `ship`, as visible as the function, implements only what does not name the event, which may
-/// be less visible.
+/// The type `ship` has the function's visibility. `Consumer` is implemented on a separate private type, because it
+/// names the event, which may be less visible.
 pub(crate) fn consumer(model: &Model, event: &Type) -> TokenStream {
     let Model {
         function,
@@ -53,7 +53,7 @@ pub(crate) fn consumer(model: &Model, event: &Type) -> TokenStream {
     quote!(#declaration #items)
 }
 
-/// What keeps other code from failing too after an error: a companion without a handler.
+/// Generates a stub companion type after an error, to avoid follow-up errors.
 pub(crate) fn inert(model: &Model) -> TokenStream {
     let companion = companion(model);
     let declaration = declaration(model, &companion);
@@ -65,13 +65,12 @@ pub(crate) fn inert(model: &Model) -> TokenStream {
     quote!(#declaration #items)
 }
 
-/// The first attribute of a consumer, so that the user's own lint levels override it.
+/// Allows `clippy::unused_async`. This attribute must come first, so that the user's own lint levels override it.
 pub(crate) fn allowance() -> Attribute {
     parse_quote!(#[allow(clippy::unused_async, reason = "a consumer must be async")])
 }
 
-/// The name of the type beside the function. Its span makes lints treat it as code of a macro,
-/// wherever it is shown.
+/// Returns the companion type's name. Its span points at the user's code, but lints treat it as generated code.
 fn companion(model: &Model) -> Ident {
     let mut companion = model
         .companion
@@ -101,13 +100,13 @@ fn hidden(function: &Function) -> Ident {
     )
 }
 
-/// The entry of a function whose implementation is in scope.
+/// Generates the handler's registry entry. The type that implements `Consumer` must be in scope.
 pub(crate) fn entry(function: &Function) -> TokenStream {
     let handler = hidden(function);
     quote!(__relaybus::Entry::of::<#handler>())
 }
 
-/// The implementation of `Consumer`, its check in a constant and its registration.
+/// Generates the `Consumer` implementation, its compile-time check and its registration.
 pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
     let HandlerType {
         function,
@@ -148,7 +147,7 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
     }
 }
 
-/// The id of the attribute, or the path of the function in its crate.
+/// Generates the handler id: the `id` argument, or by default the function's path.
 fn id(handler: &HandlerType<'_>) -> TokenStream {
     if let Some(id) = &handler.settings.id {
         return id.into_token_stream();
@@ -176,7 +175,7 @@ fn needs(handler: &HandlerType<'_>) -> TokenStream {
     quote!(#this #arguments)
 }
 
-/// A constant of `FromDelivery` for each argument, separated by commas.
+/// Generates a comma-separated list of each parameter's `FromDelivery` constant called `name`.
 fn constants(handler: &HandlerType<'_>, name: &TokenStream) -> TokenStream {
     let arguments = handler.function.arguments().map(|(cfgs, ty)| {
         let extractor = extractor(handler, ty);
@@ -185,7 +184,8 @@ fn constants(handler: &HandlerType<'_>, name: &TokenStream) -> TokenStream {
     quote!(#(#arguments),*)
 }
 
-/// Takes the arguments, then calls the function: no state machine of its own beside the function's.
+/// Generates `Consumer::call`, which extracts the arguments and boxes the function's future. It is not async itself,
+/// which avoids a second state machine.
 fn call(handler: &HandlerType<'_>) -> TokenStream {
     let name = &handler.function.signature.ident;
     let at = Span::call_site().located_at(name.span());
@@ -221,7 +221,7 @@ fn call(handler: &HandlerType<'_>) -> TokenStream {
     }
 }
 
-/// What makes an argument of type `ty`: the trait decides, by whatever name the type goes.
+/// Generates `<ty as FromDelivery>`. Using the trait instead of the type's name makes aliases work.
 fn extractor(handler: &HandlerType<'_>, ty: &Type) -> TokenStream {
     let ty = inferred(handler, ty);
     quote_spanned!(Span::call_site().located_at(ty.span())=> <#ty as __relaybus::FromDelivery<'_, Self::Event, _>>)
@@ -234,7 +234,8 @@ fn output(handler: &HandlerType<'_>) -> TokenStream {
     }
 }
 
-/// The type where the function's own lifetimes are not declared.
+/// Rewrites a type for use outside the function: its declared lifetimes become `'_`, and `Self` becomes the concrete
+/// type.
 fn inferred(handler: &HandlerType<'_>, ty: &Type) -> TokenStream {
     let names: Vec<_> = handler
         .function
@@ -252,8 +253,8 @@ fn inferred(handler: &HandlerType<'_>, ty: &Type) -> TokenStream {
     }
 }
 
-/// The types of transaction handles that are spelled out. One inside an alias, behind another reference or under `cfg`
-/// is compared with the store's when the bus starts.
+/// Returns the transaction handle types that are written as `&mut H`, for the compile-time check against the store. A
+/// handle inside an alias, behind another reference or under `cfg` is checked when the bus starts.
 pub(crate) fn handles(handler: &HandlerType<'_>) -> Vec<TokenStream> {
     if !handler.settings.transactional {
         return Vec::new();
@@ -274,13 +275,13 @@ pub(crate) fn handles(handler: &HandlerType<'_>) -> Vec<TokenStream> {
         .collect()
 }
 
-/// What `handlers![..]` finds under a name.
+/// Generates the `Consumers` implementation, through which `handlers![..]` finds the handlers of `owner`.
 pub(crate) fn list(
     owner: &impl ToTokens,
     entries: &[TokenStream],
     handles: &[TokenStream],
 ) -> TokenStream {
-    // Each handle nests the type one level deeper, toward the compiler's recursion limit.
+    // Remove duplicates, because each handle nests the type one level closer to the compiler's recursion limit.
     let mut seen = BTreeSet::new();
     let distinct: Vec<_> = handles
         .iter()

@@ -1,5 +1,4 @@
-//! `#[consumer]` on a function: parse, check, generate. Its settings and generated parts serve
-//! `#[consumers]` too.
+//! Implements `#[consumer]` on a function. `#[consumers]` reuses its settings and its code generation.
 
 pub(crate) mod check;
 pub(crate) mod generate;
@@ -11,7 +10,7 @@ use quote::quote;
 
 use crate::{diag, lint};
 
-/// Expands the attribute: the item as it was written, and what the attribute adds to it.
+/// Emits the original function, followed by the generated items.
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
     diag::collect(|diag| {
         let model = parse::model(arguments, item.clone(), diag);

@@ -9,7 +9,7 @@ use crate::args::{Arguments, Place};
 use crate::diag::Diagnostics;
 use crate::krate;
 
-/// What the attribute was given and stands on.
+/// The attribute's parsed arguments and its function.
 pub(crate) struct Model {
     pub(crate) function: Function,
     pub(crate) event: Option<Type>,
@@ -18,7 +18,7 @@ pub(crate) struct Model {
     pub(crate) krate: TokenStream,
 }
 
-/// A function or method, without its body: the body is the compiler's affair.
+/// A function or method without its body, which is left for the compiler to parse.
 pub(crate) struct Function {
     pub(crate) attrs: Vec<Attribute>,
     pub(crate) visibility: Visibility,
@@ -88,7 +88,7 @@ fn function(input: ParseStream<'_>) -> syn::Result<Function> {
             "`#[consumer]` must be placed on an async function: write `async fn`",
         )
     })?;
-    // The rest is the body.
+    // Skip the function's body.
     input.parse::<TokenStream>()?;
     Ok(Function {
         attrs,
@@ -97,7 +97,7 @@ fn function(input: ParseStream<'_>) -> syn::Result<Function> {
     })
 }
 
-/// Whether an attribute is `#[consumer(..)]`, by any path.
+/// Whether an attribute is `#[consumer(..)]`, with or without a path prefix.
 pub(crate) fn is_consumer(attr: &Attribute) -> bool {
     attr.path()
         .segments

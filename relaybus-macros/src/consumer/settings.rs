@@ -1,4 +1,4 @@
-//! The settings of a consumer: read from its arguments, written as a constant.
+//! Parses a handler's settings from the attribute's arguments, and generates its `ConsumerOptions` constant.
 
 use proc_macro2::{Span, TokenStream};
 use quote::quote;
@@ -9,7 +9,7 @@ use crate::diag::Diagnostics;
 use crate::grammar;
 use crate::value::{At, literal, text_of, wrong_kind};
 
-/// What a consumer sets for itself.
+/// The settings in a `#[consumer(..)]` or `#[consumers(Catalog, ..)]` attribute.
 pub(crate) struct Settings {
     pub(crate) id: Option<LitStr>,
     pub(crate) transactional: bool,
@@ -267,8 +267,8 @@ fn duration(millis: u64) -> TokenStream {
     quote!(__relaybus::Duration::from_millis(#millis))
 }
 
-/// The event that an attribute names; `attr` is the attribute, unless it is the one
-/// that is expanded.
+/// Parses the event's Rust type from the arguments. A missing event is reported at `attr`, or at the macro's call site
+/// if `attr` is `None`.
 pub(crate) fn event(
     arguments: &Arguments,
     attr: Option<&Attribute>,

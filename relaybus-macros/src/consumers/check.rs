@@ -1,4 +1,4 @@
-//! The rules of a block of consumers.
+//! Validates a `#[consumers]` impl block and its methods.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
@@ -43,7 +43,8 @@ pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
     distinct_ids(&model.methods, diag);
 }
 
-/// Methods with different `cfg` attributes may exclude each other, so the bus compares their ids when it is built.
+/// Reports duplicate handler ids. Methods with different `cfg` attributes may exclude each other, so their ids are
+/// compared only when the bus is built.
 fn distinct_ids(methods: &[Method], diag: &mut Diagnostics) {
     let mut owners = BTreeMap::new();
     for method in methods {

@@ -1,5 +1,4 @@
-//! Generates a companion for each consumer of the block, and the list of them on the block's type
-//! or its companion.
+//! Generates a `Consumer` implementation for each handler method, and a `Consumers` implementation that lists them.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
@@ -43,8 +42,8 @@ pub(crate) fn consumers(model: &Model) -> TokenStream {
     quote!(#declared #items)
 }
 
-/// The type that lists the consumers of a block: its own, or the companion, which is
-/// declared beside it.
+/// Returns the companion type's declaration, if any, and the type that implements `Consumers`: the companion, or else
+/// the block's own type.
 pub(crate) fn owner(block: &ItemImpl, companion: Option<&Ident>) -> (TokenStream, TokenStream) {
     let Some(companion) = companion else {
         return (TokenStream::new(), block.self_ty.to_token_stream());
@@ -63,7 +62,7 @@ pub(crate) fn owner(block: &ItemImpl, companion: Option<&Ident>) -> (TokenStream
     (declared, companion.into_token_stream())
 }
 
-/// What keeps other code from failing too after an error: a type without handlers.
+/// Generates a stub without handlers after an error, to avoid follow-up errors.
 pub(crate) fn inert(model: &Model) -> TokenStream {
     if model.is_unlisted || !model.block.generics.params.is_empty() {
         return TokenStream::new();

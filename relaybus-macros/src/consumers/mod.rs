@@ -1,4 +1,4 @@
-//! `#[consumers]` on an impl block: parse, check, generate.
+//! Implements `#[consumers]` on an impl block.
 
 mod check;
 pub(crate) mod generate;
@@ -9,8 +9,7 @@ use quote::{ToTokens, quote};
 
 use crate::{catalog, diag, lint};
 
-/// Expands the attribute: the block without the attributes of its consumers, and
-/// what they add to it.
+/// Emits the impl block without its `#[consumer]` attributes, followed by the generated items.
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
     diag::collect(|diag| {
         if catalog::consumers::is_meant(&arguments, &item) {

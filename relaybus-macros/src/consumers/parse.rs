@@ -12,14 +12,14 @@ use crate::consumer::settings::{self, Settings};
 use crate::diag::Diagnostics;
 use crate::{krate, lint};
 
-/// What the attribute was given and stands on.
+/// The attribute's parsed arguments and its impl block.
 pub(crate) struct Model {
     /// The block as it is emitted.
     pub(crate) block: ItemImpl,
     pub(crate) methods: Vec<Method>,
-    /// The type that lists the consumers in place of the block's own.
+    /// The type from `companion = ..`, which implements `Consumers` instead of the block's own type.
     pub(crate) companion: Option<Ident>,
-    /// Whether another type was meant to list them, and cannot.
+    /// Whether the `companion` argument is invalid, so that there is no type to implement `Consumers` on.
     pub(crate) is_unlisted: bool,
     pub(crate) krate: TokenStream,
 }
@@ -47,7 +47,7 @@ pub(crate) fn model(
     let krate = krate::path(&arguments, diag);
     let block = match syn::parse2::<ItemImpl>(item.clone()) {
         Ok(block) => block,
-        // A block that does not parse is reported where it goes wrong.
+        // The item is an impl block with a syntax error, so report the parser's own error.
         Err(error) if item.into_iter().any(|tree| tree.to_string() == "impl") => {
             diag.push(error);
             return None;

@@ -1,5 +1,4 @@
-//! The rules of a contract that its words alone can break. What needs types is
-//! checked in constants.
+//! Validates the lists in `module!`. Checks that need type information run later, in generated constants.
 
 use quote::ToTokens;
 
@@ -7,7 +6,7 @@ use super::parse::Model;
 use crate::diag::Diagnostics;
 use crate::listed::Listed;
 
-/// Reports what is listed twice, and keeps the first.
+/// Reports and removes duplicate handlers, catalogs and events.
 pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) {
     once(&mut model.handlers, "handler", diag);
     for parts in [&mut model.consumes, &mut model.produces] {

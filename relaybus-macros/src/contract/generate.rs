@@ -1,5 +1,4 @@
-//! Generates the module: a type with the contract as a constant, and the checks that the
-//! compiler evaluates.
+//! Generates the code for `module!`: a type that implements `Module`, and the compile-time checks of its contract.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
@@ -17,7 +16,7 @@ use crate::listed::Listed;
 /// const CONSUMED: TypeTable<{ .. }> = TypeTable::consumed(CONSUMES);
 /// const _: () = consumes("shipping", &CONSUMES[0], &HANDLED);                 // at `OrderEvents`
 /// const _: () = belongs("ship", <ship as Consumers>::ENTRIES, &CONSUMED);     // at `ship`
-/// pub enum Handles {}                                                         // no name of a private handler in public
+/// pub enum Handles {}                                                         // hides private handler types
 /// impl<F: Family> LentBy<F> for Handles where <ship as Consumers>::Handles: LentBy<F> {}
 /// impl Module for shipping { type Handles = Handles; const CONTRACT: Contract = Contract::new(..); }
 /// inventory::submit! { <shipping as Module>::CONTRACT }
@@ -68,7 +67,7 @@ pub(crate) fn module(model: &Model) -> TokenStream {
     quote!(#declaration #items)
 }
 
-/// What keeps other code from failing too after an error: a module without a contract.
+/// Generates a stub with an empty contract after an error, to avoid follow-up errors.
 pub(crate) fn inert(model: &Model) -> TokenStream {
     let Some(name) = &model.name else {
         return TokenStream::new();
@@ -86,7 +85,7 @@ pub(crate) fn inert(model: &Model) -> TokenStream {
     quote!(#declaration #items)
 }
 
-/// The span makes lints treat it as code of a macro, wherever it is shown.
+/// Returns the module type's name. Its span points at the user's code, but lints treat it as generated code.
 fn companion(name: &Ident) -> Ident {
     let mut companion = name.clone();
     companion.set_span(Span::call_site().located_at(name.span()));
@@ -102,8 +101,8 @@ fn declaration(model: &Model, companion: &Ident) -> TokenStream {
     }
 }
 
-/// The type aliases for the handles of conditional handlers, and the handles of all handlers. A
-/// `where` clause cannot have `cfg` attributes.
+/// Returns type aliases for the handlers under `cfg`, and every handler's transaction handle types. The aliases are
+/// needed because a `where` clause cannot have `cfg` attributes.
 fn handles(handlers: &[Listed<TypePath>]) -> (TokenStream, Vec<TokenStream>) {
     let (mut aliases, mut all) = (TokenStream::new(), Vec::new());
     for (index, listed) in handlers.iter().enumerate() {
@@ -142,12 +141,12 @@ fn parts(parts: &[Listed<Part>]) -> TokenStream {
     parts.iter().map(part).collect()
 }
 
-/// One constant a rule and item, at the item.
+/// Generates one constant per check and list entry, so that each error points at its entry.
 fn checks(model: &Model, shown: &str) -> TokenStream {
     let mut checks = TokenStream::new();
     for part in model.consumes.iter().chain(&model.produces) {
         let (outer, Part { catalog, only }) = (part.cfgs(), &part.item);
-        // The compiler knows the variants, and proposes the one that was meant.
+        // Refer to each variant, so that the compiler reports a misspelled name and suggests the right one.
         for name in only.iter().flatten() {
             let (cfgs, name) = (name.cfgs(), &name.item);
             checks.extend(quote!(#outer #cfgs const _: () = { let _ = #catalog::#name; };));
@@ -176,7 +175,7 @@ fn count<T>(entries: &[Listed<T>]) -> TokenStream {
     quote!(#always #(+ (__relaybus::core::cfg!(#conditions) as __relaybus::usize))*)
 }
 
-/// The place of a path: its last name.
+/// Returns a span that points at the last segment of `path`.
 fn at(path: &Path) -> Span {
     let last = path
         .segments

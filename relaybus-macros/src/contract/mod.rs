@@ -1,4 +1,4 @@
-//! `relaybus::module!`: parse, check, generate.
+//! Implements `relaybus::module!`, which declares the events that a module consumes and produces.
 
 mod check;
 mod generate;
@@ -8,8 +8,7 @@ use proc_macro2::TokenStream;
 
 use crate::diag;
 
-/// Expands the contract, which the macro by example `relaybus::module!` has given the
-/// path of its crate.
+/// Expands `relaybus::module!`. Its `macro_rules!` wrapper puts the path of the relaybus crate before the input.
 pub(crate) fn expand(input: TokenStream) -> TokenStream {
     diag::collect(|diag| {
         let mut model = parse::model(input, diag);

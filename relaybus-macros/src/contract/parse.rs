@@ -1,4 +1,4 @@
-//! Parses a contract: its name, and lists of catalogs and handlers.
+//! Parses the input of `module!`: a name, and lists of catalogs and handlers.
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::ToTokens;
@@ -11,7 +11,7 @@ use crate::grammar::nearest;
 use crate::listed::Listed;
 use crate::rewrite::ungrouped;
 
-/// What the macro was given.
+/// The parsed input of `module!`.
 pub(crate) struct Model {
     pub(crate) krate: TokenStream,
     pub(crate) visibility: Visibility,
@@ -22,7 +22,7 @@ pub(crate) struct Model {
     seen: Vec<String>,
 }
 
-/// A catalog, or the variants of one.
+/// An entry in `consumes` or `produces`: a whole catalog, or some of its variants.
 pub(crate) struct Part {
     pub(crate) catalog: Path,
     pub(crate) only: Option<Vec<Listed<Ident>>>,
@@ -123,7 +123,7 @@ impl Model {
     }
 }
 
-/// The items of a list; what is wrong with one leaves the others.
+/// Parses a comma-separated list. Reports an invalid item and continues with the next one.
 fn items<T>(
     list: ParseStream<'_>,
     parse: fn(ParseStream<'_>) -> syn::Result<T>,
@@ -155,10 +155,10 @@ fn skip_to_comma(input: ParseStream<'_>) -> syn::Result<()> {
 
 const CATALOGS: &str = "expected a catalog, such as `OrderEvents`, or some of its events, such as `OrderEvents::{OrderPlaced}`";
 
-/// `OrderEvents`, or `OrderEvents::{OrderPlaced, OrderShipped}`.
+/// Parses `OrderEvents` or `OrderEvents::{OrderPlaced, OrderShipped}`.
 fn part(input: ParseStream<'_>) -> syn::Result<Part> {
     let start = input.span();
-    // A macro by example hands a path on as a group of its own.
+    // Try to parse a type first, because `macro_rules!` wraps a forwarded path in an invisible group.
     let fork = input.fork();
     if let Ok(ty) = fork.parse::<Type>() {
         input.advance_to(&fork);
@@ -190,7 +190,7 @@ fn part(input: ParseStream<'_>) -> syn::Result<Part> {
     let list;
     braced!(list in input);
     let events = list.parse_terminated(|list| Listed::parse(list, Ident::parse_any), Token![,]);
-    // What is left over would be reported once more.
+    // Consume the remaining tokens, or syn would report them as a second error.
     list.parse::<TokenStream>()?;
     let events = events.map_err(|error| {
         syn::Error::new(

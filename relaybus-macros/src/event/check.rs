@@ -1,4 +1,4 @@
-//! The rules of an event that need more than one part of the input.
+//! Validates the parsed input of `#[derive(Event)]`.
 
 use quote::ToTokens;
 use syn::{Attribute, Data, DeriveInput, Fields, Member};
@@ -40,7 +40,7 @@ pub(crate) fn model(model: &Model, diag: &mut Diagnostics) {
     }
 }
 
-/// Earlier names are names too, and none is said twice.
+/// Checks that the names in `formerly` are valid event types, and differ from each other and from the current type.
 fn former_types(model: &Model, diag: &mut Diagnostics) {
     for (index, former) in model.formerly.iter().enumerate() {
         let name = former.value();
@@ -66,7 +66,7 @@ fn former_types(model: &Model, diag: &mut Diagnostics) {
     }
 }
 
-/// An event outlives whatever published it, so it borrows nothing.
+/// Rejects unions and lifetime parameters. An event outlives its publisher, so it cannot borrow data.
 fn owned_data(input: &DeriveInput, diag: &mut Diagnostics) {
     for lifetime in input.generics.lifetimes() {
         diag.over(
@@ -80,7 +80,7 @@ fn owned_data(input: &DeriveInput, diag: &mut Diagnostics) {
     }
 }
 
-/// `#[event(key)]` on a field is a natural guess; it would be ignored without this.
+/// Rejects `#[event(..)]` on a field or variant, where it would otherwise be silently ignored.
 fn no_inner_attributes(input: &DeriveInput, diag: &mut Diagnostics) {
     let mut check = |attrs: &[Attribute], instead: &str| {
         for attr in attrs.iter().filter(|attr| attr.path().is_ident("event")) {
@@ -159,7 +159,7 @@ fn key_field(input: &DeriveInput, argument: &str, first: &Member, diag: &mut Dia
     );
 }
 
-/// The function that was perhaps meant by the name of a field.
+/// Returns the function name to suggest when `field` is not a field of the event.
 fn as_function(argument: &str, field: &Member) -> String {
     match field {
         Member::Named(name) => name.to_string(),

@@ -47,9 +47,9 @@ pub(crate) fn implementation(model: &Model) -> TokenStream {
     )
 }
 
-/// What keeps other code from failing too after an error: an implementation that does nothing.
+/// Generates a stub implementation after an error, to avoid follow-up errors.
 pub(crate) fn inert(model: &Model) -> TokenStream {
-    // Neither can be deserialized, which the compiler would report on top.
+    // A union or a borrowing type cannot be deserialized, so the stub would cause another error.
     let union = matches!(model.input.data, Data::Union(_));
     if union || model.input.generics.lifetimes().next().is_some() {
         return TokenStream::new();
@@ -78,7 +78,7 @@ fn implement(model: &Model, items: &TokenStream) -> TokenStream {
     )
 }
 
-/// An event's type parameters are data of the event.
+/// Adds the serde and thread-safety bounds that `Event` requires to each type parameter.
 fn bounded(generics: &Generics) -> Generics {
     let mut generics = generics.clone();
     let parameters: Vec<_> = generics
@@ -140,7 +140,7 @@ fn ordering_key(key: &Key) -> TokenStream {
     }
 }
 
-/// The key as it is written, without the spaces that no word needs: those differ between compilers.
+/// Returns the key expression as a string. Optional spaces are removed, because they vary between compiler versions.
 fn written(key: &Key) -> String {
     let tokens = match key {
         Key::Field(fields) => quote!(#(#fields).*),
@@ -158,8 +158,7 @@ fn written(key: &Key) -> String {
     written
 }
 
-/// `self.customer.id`, where the user wrote `customer.id`: a type that cannot be a key
-/// is reported there.
+/// Generates `self.customer.id` from `customer.id`, with spans that make type errors point at the user's argument.
 fn field(fields: &[Member]) -> (TokenStream, Span) {
     let at = located(fields.first().map_or_else(Span::call_site, Spanned::span));
     let fields = fields.iter().cloned().map(|mut field| {
@@ -172,8 +171,7 @@ fn field(fields: &[Member]) -> (TokenStream, Span) {
     (quote_spanned!(at=> self #(.#fields)*), at)
 }
 
-/// `apply(self, function)`, from the first to the last token of what the user wrote: a function of
-/// another shape, or a result that cannot be used, is reported there.
+/// Generates `apply(self, function)`, with spans that make a wrong signature's error point at the user's argument.
 fn applied(function: &impl ToTokens) -> (TokenStream, Span) {
     let function = function.to_token_stream();
     let mut spans = function
@@ -187,8 +185,8 @@ fn applied(function: &impl ToTokens) -> (TokenStream, Span) {
     (quote_spanned!(first=> __relaybus::apply #arguments), first)
 }
 
-/// A place in the user's code for generated tokens, which resolve as generated code: the user's own
-/// may come out of a macro by example, where `self` would be another one.
+/// Returns a span that points at the user's code but resolves names at the call site. If the user's tokens come from
+/// `macro_rules!`, hygiene would otherwise keep the generated `self` from resolving.
 fn located(span: Span) -> Span {
     Span::call_site().located_at(span)
 }

@@ -1,4 +1,4 @@
-//! `#[derive(Event)]`: parse, check, generate.
+//! Implements `#[derive(Event)]`.
 
 mod check;
 mod generate;
@@ -8,7 +8,6 @@ use proc_macro2::TokenStream;
 
 use crate::diag;
 
-/// Expands the derive.
 pub(crate) fn expand(input: TokenStream) -> TokenStream {
     diag::collect(|diag| {
         let Some(model) = parse::model(input, diag) else {

@@ -1,5 +1,4 @@
-//! Parses the derive's input into a model: the type, its name on the wire, its key
-//! and its validation.
+//! Parses the input of `#[derive(Event)]`: the Rust type and the arguments of its `#[event(..)]` attributes.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
@@ -18,11 +17,11 @@ const PRIORITIES: [&str; 3] = ["High", "Normal", "Low"];
 use crate::krate;
 use crate::value::{literal, text_of, ungrouped};
 
-/// What the derive was given.
+/// The parsed input of `#[derive(Event)]`.
 pub(crate) struct Model {
     pub(crate) input: DeriveInput,
     pub(crate) event_type: Option<LitStr>,
-    /// Earlier names of the type.
+    /// The previous names of the event type.
     pub(crate) formerly: Vec<LitStr>,
     pub(crate) key: Option<Key>,
     pub(crate) priority: Option<Priority>,
@@ -42,9 +41,9 @@ pub(crate) enum Priority {
 pub(crate) enum Key {
     /// A field, or a field of a field.
     Field(Vec<Member>),
-    /// A function of the event.
+    /// The path of a function that takes the event.
     Function(ExprPath),
-    /// A closure of the event.
+    /// A closure that takes the event.
     Closure(ExprClosure),
 }
 
@@ -215,7 +214,8 @@ fn is_field_of_self(expr: &Expr) -> bool {
     }
 }
 
-/// The members of `order_id`, `customer.id`, `0` or `0.1`; nothing for other expressions.
+/// Splits a field path such as `order_id`, `customer.id` or `0.1` into its fields. Returns `None` for other
+/// expressions.
 fn field_path(expr: &Expr) -> Option<Vec<Member>> {
     match ungrouped(expr) {
         Expr::Path(path)
@@ -236,7 +236,7 @@ fn field_path(expr: &Expr) -> Option<Vec<Member>> {
             Lit::Int(number) if number.suffix().is_empty() => {
                 Some(vec![index(number.base10_digits(), number.span())?])
             }
-            // `0.1` is one number to the lexer.
+            // The lexer reads the nested tuple field `0.1` as one float literal.
             Lit::Float(number) if number.suffix().is_empty() => number
                 .to_string()
                 .split('.')
@@ -254,7 +254,6 @@ fn index(digits: &str, span: proc_macro2::Span) -> Option<Member> {
         .map(|index| Member::Unnamed(Index { index, span }))
 }
 
-/// Whether the type is an enum.
 pub(crate) fn is_enum(input: &DeriveInput) -> bool {
     matches!(input.data, Data::Enum(_))
 }

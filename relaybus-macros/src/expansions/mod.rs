@@ -1,7 +1,7 @@
-//! What the macros write, as files beside this one: a change of generated code shows in a review,
-//! and its size is bounded.
+//! Snapshot tests of the macros' output. They make changes to the generated code visible in reviews, and limit its
+//! size.
 //!
-//! `UPDATE_EXPANSIONS=1 cargo test -p relaybus-macros` writes the files anew.
+//! `UPDATE_EXPANSIONS=1 cargo test -p relaybus-macros` rewrites the snapshots in this directory.
 
 use std::io::Write;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use proc_macro2::TokenStream;
 use quote::quote;
 
-/// Most lines of one consumer's expansion, its own function apart.
+/// The maximum number of lines that `#[consumer]` may generate, excluding the function itself.
 const CONSUMER_LINES: usize = 62;
 
 fn formatted(tokens: &TokenStream) -> String {
@@ -53,7 +53,7 @@ fn compare(name: &str, tokens: &TokenStream) -> String {
 }
 
 #[test]
-fn event() {
+fn the_event_derive_matches_its_snapshot() {
     let expansion = crate::event::expand(quote! {
         #[event("order.placed.v2", formerly = "order.placed.v1", key = customer.id, validate = check)]
         struct OrderPlaced<T> {
@@ -65,7 +65,7 @@ fn event() {
 }
 
 #[test]
-fn consumer() {
+fn the_consumer_macro_matches_its_snapshot_and_size_limit() {
     let function = quote! {
         pub(crate) async fn ship<'a>(event: &'a Envelope<OrderPlaced>, mailer: State<Mailer>, tx: &mut Db) -> Result<(), Late> {}
     };
@@ -85,7 +85,7 @@ fn consumer() {
 }
 
 #[test]
-fn consumers() {
+fn the_consumers_macro_matches_its_snapshot() {
     let expansion = crate::consumers::expand(
         TokenStream::new(),
         quote! {
@@ -99,7 +99,7 @@ fn consumers() {
 }
 
 #[test]
-fn handlers() {
+fn the_handlers_macro_matches_its_snapshot() {
     let list = crate::handlers::expand(quote!([relaybus] ship, billing::record, Archive<u8>));
     compare(
         "handlers.expansion",
@@ -108,7 +108,7 @@ fn handlers() {
 }
 
 #[test]
-fn transaction() {
+fn the_transaction_macro_matches_its_snapshot() {
     let expansion = crate::transaction::expand(
         quote!(isolation = "serializable", attempts = 5),
         quote! {
@@ -121,7 +121,7 @@ fn transaction() {
 }
 
 #[test]
-fn catalog() {
+fn the_catalog_macro_matches_its_snapshot() {
     let expansion = crate::catalog::expand(
         quote!(name = "orders"),
         quote! {
@@ -136,7 +136,7 @@ fn catalog() {
 }
 
 #[test]
-fn consumers_of_a_catalog() {
+fn the_consumers_macro_with_a_catalog_matches_its_snapshot() {
     let expansion = crate::consumers::expand(
         quote!(OrderEvents, prefix = "shipping", concurrency = 4),
         quote!(impl OrderEventsTxHandlers<Db> for Shipping {}),
@@ -145,7 +145,7 @@ fn consumers_of_a_catalog() {
 }
 
 #[test]
-fn module() {
+fn the_module_macro_matches_its_snapshot() {
     let expansion = crate::contract::expand(quote! {
         [relaybus]
         name: pub shipping,
@@ -157,7 +157,7 @@ fn module() {
 }
 
 #[test]
-fn catalog_with_schemas() {
+fn the_schema_argument_generates_a_schema_for_each_event() {
     let expansion = crate::catalog::expand(
         quote!(schema),
         quote!(
@@ -175,7 +175,7 @@ fn catalog_with_schemas() {
 }
 
 #[test]
-fn keys_are_written_without_needless_spaces() {
+fn key_expressions_are_stringified_without_extra_spaces() {
     let written = |key: TokenStream| {
         let expansion = crate::event::expand(quote!(
             #[event("a.v1", key = #key)]

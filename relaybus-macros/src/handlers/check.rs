@@ -1,12 +1,11 @@
-//! The rules of a list of handlers.
+//! Validates the entries of `handlers![..]`.
 
 use quote::ToTokens;
 
 use super::parse::Model;
 use crate::diag::Diagnostics;
 
-/// Reports a handler that is listed twice, and keeps the first; and a method, which is
-/// listed by its type.
+/// Reports and removes duplicate entries, and entries that name a method instead of its type.
 pub(crate) fn model(model: &mut Model, diag: &mut Diagnostics) {
     model.handlers.retain(|listed| {
         let handler = &listed.item;

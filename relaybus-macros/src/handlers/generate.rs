@@ -1,4 +1,4 @@
-//! Generates the value: a list whose family of stores is that of the bus which takes it.
+//! Generates the `HandlerList` for `handlers![..]`. Its store family is inferred from the bus that receives it.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
@@ -10,7 +10,7 @@ use super::parse::Model;
 /// { let mut list = HandlerList::new(); list.add::<(Shipping)>(); list.add::<(Archive<u8>)>(); list }
 /// ```
 ///
-/// One statement a handler, so that one which does not fit is reported alone and at its path.
+/// Each handler gets its own statement, so that a type error points at that handler's path.
 pub(crate) fn list(model: &Model) -> TokenStream {
     let Model { krate, handlers } = model;
     if handlers.is_empty() {
@@ -40,8 +40,7 @@ pub(crate) fn list(model: &Model) -> TokenStream {
     })
 }
 
-/// The name of a function, which begins with a small letter; types, `Self` and generic paths are
-/// added as they are.
+/// Returns the last segment if the path looks like a function: it is not capitalized, and has no `Self` or generics.
 fn function(handler: &TypePath) -> Option<&Ident> {
     let segments = &handler.path.segments;
     let is_plain = handler.qself.is_none()
@@ -56,10 +55,10 @@ fn function(handler: &TypePath) -> Option<&Ident> {
     (is_plain && is_small && segments.first()?.ident != "Self").then_some(name)
 }
 
-/// Adds the type that `#[consumer]` has written beside a function, under the function's name.
+/// Generates code that adds the function's companion, the type of the same name that `#[consumer]` declares.
 ///
-/// Where it is missing, the import finds the function alone, and the type of that name is the one of the block around it: no
-/// consumer, which the compiler then says of the function, in place of "expected type, found function".
+/// If the function lacks `#[consumer]`, the name resolves to a fallback type in the enclosing block. The compiler then
+/// reports that the function is not a consumer, instead of "expected type, found function".
 fn add_function(list: &Ident, handler: &TypePath, name: &Ident, at: Span) -> TokenStream {
     let mut name = name.clone();
     name.set_span(at);

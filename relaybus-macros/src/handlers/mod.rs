@@ -1,4 +1,4 @@
-//! `handlers![..]`: parse, check, generate.
+//! Implements `handlers![..]`.
 
 mod check;
 mod generate;
@@ -8,8 +8,7 @@ use proc_macro2::TokenStream;
 
 use crate::diag;
 
-/// Expands the list, which the macro by example `relaybus::handlers!` has given the
-/// path of its crate.
+/// Expands `relaybus::handlers!`. Its `macro_rules!` wrapper puts the path of the relaybus crate before the input.
 pub(crate) fn expand(input: TokenStream) -> TokenStream {
     diag::collect_in_expression(|diag| {
         let mut model = parse::model(input, diag);

@@ -1,4 +1,4 @@
-//! Parses the list: paths of functions and types.
+//! Parses the input of `handlers![..]`, which lists paths of functions and types.
 
 use proc_macro2::{TokenStream, TokenTree};
 use syn::parse::{ParseStream, Parser, discouraged::Speculative};
@@ -8,7 +8,6 @@ use crate::diag::Diagnostics;
 use crate::listed::Listed;
 use crate::rewrite::ungrouped;
 
-/// What the macro was given.
 #[derive(Default)]
 pub(crate) struct Model {
     pub(crate) krate: TokenStream,

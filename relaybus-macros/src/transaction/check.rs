@@ -1,4 +1,4 @@
-//! The rules of a transaction's signature.
+//! Validates the signature of a `#[transaction]` function.
 
 use syn::{FnArg, PatType, ReceiverKind, Signature, Type};
 
@@ -7,14 +7,14 @@ use crate::consumer::check::make_async;
 use crate::diag::Diagnostics;
 use crate::rewrite::{find_impl, ungrouped};
 
-/// The first parameter of a transaction: `#pattern: &mut #ty`.
+/// The transaction handle parameter, `#pattern: &mut #ty`, and the function's return type.
 pub(crate) struct Handle<'m> {
     pub(crate) argument: &'m PatType,
     pub(crate) ty: &'m Type,
     pub(crate) output: &'m Type,
 }
 
-/// Checks the function; its handle and output, if a function can be generated.
+/// Validates the function. Returns its handle parameter and return type if there were no errors.
 pub(crate) fn model<'m>(model: &'m Model, diag: &mut Diagnostics) -> Option<Handle<'m>> {
     let before = diag.count();
     let signature = &model.function.signature;
@@ -119,8 +119,7 @@ fn output<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<&'s Ty
     Some(output)
 }
 
-/// Whether a type is one of those that everybody knows are no result. About others the
-/// compiler has the word.
+/// Whether a type is obviously not a `Result`. Other types may be aliases, so the compiler checks them.
 fn is_no_result(ty: &Type) -> bool {
     const KNOWN: &[&str] = &[
         "bool", "char", "u8", "u16", "u32", "u64", "u128", "usize", "i8", "i16", "i32", "i64",
@@ -137,7 +136,7 @@ fn is_no_result(ty: &Type) -> bool {
     }
 }
 
-/// What would change with each run of a transaction that may run more than once.
+/// Rejects `&mut` parameters in a transaction that may be retried, because a rollback does not undo changes to them.
 fn reruns(signature: &Signature, diag: &mut Diagnostics) {
     let fix = "a transaction at this isolation level may be retried, and a rollback does not undo changes made through this `&mut` parameter";
     let mut is_handle = true;

@@ -28,8 +28,7 @@ pub(crate) fn function(model: &Model, handle: &Handle<'_>) -> TokenStream {
     let at = Span::call_site().located_at(ty.span());
     let krate = model.krate(at);
     let bound = quote_spanned!(at=> impl #krate::__private::TransactionScope<#ty>);
-    // The user's own tokens but for one type, so that lints speak of the function as if it
-    // had no attribute.
+    // Keep the user's signature except for the first parameter, so that lints still treat it as the user's code.
     let mut signature = function.signature.clone();
     let first = signature.inputs.iter_mut().find_map(|input| match input {
         FnArg::Typed(argument) => Some(argument),
@@ -41,8 +40,7 @@ pub(crate) fn function(model: &Model, handle: &Handle<'_>) -> TokenStream {
         *first.ty = Type::Verbatim(bound);
     }
     let attrs_of_handle = &handle.argument.attrs;
-    // Through a variable: the compiler says what is wrong with the body's value at that value, and
-    // not at the body.
+    // Assign the result to a variable, so that a type error points at the final expression and not at the whole body.
     let value = Ident::new("__relaybus_value", Span::mixed_site());
     let work = quote! {
         async |#(#attrs_of_handle)* #pattern: &mut #ty| -> #output {
@@ -59,8 +57,7 @@ pub(crate) fn function(model: &Model, handle: &Handle<'_>) -> TokenStream {
     }
 }
 
-/// The call that runs the work. What is wrong with the types is said at the function's output,
-/// which fixes them.
+/// Generates the call that runs `work` in a transaction. Type errors point at the function's return type.
 fn run(model: &Model, handle: &Handle<'_>, scope: &Ident, work: &TokenStream) -> TokenStream {
     let at = Span::call_site().located_at(handle.output.span());
     let krate = model.krate(at);

@@ -1,4 +1,4 @@
-//! `#[transaction]` on an async function or method: parse, check, generate.
+//! Implements `#[transaction]` on an async function or method.
 
 mod check;
 mod generate;
@@ -8,7 +8,7 @@ use proc_macro2::TokenStream;
 
 use crate::{diag, lint};
 
-/// Expands the attribute: a function that takes a bus or a transaction in place of the handle.
+/// Rewrites the function so that its first parameter accepts either a bus or an open transaction.
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
     diag::collect(|diag| {
         let as_written = lint::without_allows(item.clone());

@@ -11,19 +11,18 @@ use crate::diag::Diagnostics;
 use crate::lint::Written;
 use crate::value::{At, text_of, wrong_kind};
 
-/// What the attribute was given and stands on.
+/// The attribute's parsed arguments and its function.
 pub(crate) struct Model {
     pub(crate) function: Written,
     pub(crate) isolation: Option<Isolation>,
     /// The maximum number of runs, or `None` to retry until the transaction timeout.
     pub(crate) attempts: Option<u32>,
-    /// The path of relaybus, where it is given.
+    /// The path from `crate = ..`, if any.
     krate: Option<syn::Path>,
 }
 
 impl Model {
-    /// The path of relaybus. The usual one stands at `at`, so that errors about what follows it
-    /// are shown there.
+    /// Returns the path of the relaybus crate. The default path gets the span `at`, so that errors point there.
     pub(crate) fn krate(&self, at: Span) -> TokenStream {
         self.krate.as_ref().map_or_else(
             || quote_spanned!(at=> ::relaybus),
@@ -32,7 +31,6 @@ impl Model {
     }
 }
 
-/// An isolation level.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Isolation {
     ReadCommitted,
@@ -50,7 +48,7 @@ impl Isolation {
         }
     }
 
-    /// Whether the database may refuse to serialize it.
+    /// Whether transactions at this level can have serialization failures, and are therefore retried.
     fn is_rerun(self) -> bool {
         self != Self::ReadCommitted
     }
@@ -105,8 +103,7 @@ fn attempts(
     match given {
         Some(attempts) if is_rerun => Some(attempts.value),
         Some(attempts) => {
-            // An isolation that is wrong was reported, and may have been meant to be
-            // one that is rerun.
+            // Skip this error if `isolation` was already reported as invalid: the intended level may allow retries.
             if arguments.find("isolation").is_none() || isolation.is_some() {
                 diag.at(
                     attempts.span,
@@ -149,7 +146,7 @@ fn function(input: ParseStream<'_>) -> syn::Result<Written> {
     })
 }
 
-/// Whether an attribute is `#[transaction(..)]`, by any path.
+/// Whether an attribute is `#[transaction(..)]`, with or without a path prefix.
 pub(crate) fn is_transaction(attr: &Attribute) -> bool {
     attr.path()
         .segments

@@ -1,4 +1,4 @@
-//! Running the tests that have catalogs, and reading what they wrote down.
+//! Runs the `catalog_snapshots!` tests, and reads the catalog descriptions that they write.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,18 +11,18 @@ use super::Which;
 use crate::commands::packages::{self, Workspace};
 use crate::outcome::Failure;
 
-/// What the tests are told by: the folder to write to.
+/// The environment variable that gives the tests the directory to write to.
 const REPORT: &str = "RELAYBUS_CATALOG_REPORT";
-/// What the names of the tests have.
+/// The `cargo test` filter that selects the snapshot tests.
 const TEST: &str = "catalog_snapshots";
 
-/// A catalog, as the test with it wrote it down.
+/// The description of a catalog, as written by its snapshot test.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Described {
     pub(super) package: String,
     pub(super) catalog: String,
-    /// The file with its snapshot.
+    /// The path of the committed snapshot file.
     pub(super) file: PathBuf,
     pub(super) snapshot: String,
     pub(super) json_schema: Value,
@@ -30,7 +30,7 @@ pub(super) struct Described {
 }
 
 impl Described {
-    /// A catalog that is only in a file of an earlier revision.
+    /// Returns a placeholder for a catalog that has been removed since an earlier git revision.
     pub(super) fn gone(catalog: String, file: PathBuf) -> Self {
         let (json_schema, asyncapi) = (Value::Null, Value::Null);
         Self {
@@ -48,7 +48,7 @@ impl Described {
     }
 }
 
-/// A folder that is deleted at the end.
+/// A temporary directory that is deleted on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -62,12 +62,12 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What is left in the target folder harms nobody.
+        // Ignore errors, because leftover files in the target directory are harmless.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Runs the tests of the packages; the catalogs come by package and name.
+/// Runs the selected packages' snapshot tests, and returns their catalogs, sorted by package and name.
 pub(super) fn run(workspace: &Workspace, which: &Which) -> Result<Vec<Described>, Failure> {
     let mut chosen = workspace.named(&which.package)?;
     chosen.retain(|package| package.has_test_kit);
@@ -125,7 +125,7 @@ fn read(folder: &Path) -> Result<Vec<Described>, Failure> {
         let described: Described = serde_json::from_str(&text).map_err(|error| {
             format!("`relaybus-testing` and `cargo relaybus` have incompatible versions ({error}): use the same release of both")
         })?;
-        // A test that is built into two programs tells it twice.
+        // A test that is compiled into two executables reports its catalog twice.
         if !catalogs.contains(&described) {
             catalogs.push(described);
         }

@@ -1,5 +1,4 @@
-//! The snapshots of an earlier revision: those of the catalogs that are there still, wherever their
-//! files are now, and of those that are gone.
+//! Finds the catalog snapshots of an earlier git revision, including those that have since been moved or removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,12 +11,12 @@ use super::{Which, revision};
 use crate::commands::packages::Workspace;
 use crate::outcome::Failure;
 
-/// What an earlier revision has.
+/// The catalog snapshots of an earlier git revision.
 pub(super) struct Earlier<'r> {
     revision: &'r str,
-    /// Snapshots in files that no catalog has any more.
+    /// The snapshots whose files no longer exist, and that have not been matched to a current catalog.
     left: BTreeMap<PathBuf, String>,
-    /// Whether what is left over is gone: not where only some of the catalogs are looked at.
+    /// Whether all catalogs are being checked. Only then does an unmatched snapshot mean that its catalog was removed.
     is_whole: bool,
 }
 
@@ -44,7 +43,7 @@ impl<'r> Earlier<'r> {
         })
     }
 
-    /// The text of a catalog's file, or of the one that it had before it was moved.
+    /// Returns a catalog's snapshot at the earlier revision, even if the file has moved since.
     pub(super) fn text_of(&mut self, catalog: &Described) -> Result<Option<String>, Failure> {
         if let Some(text) = revision::text_at(self.revision, &catalog.file)? {
             return Ok(Some(text));
@@ -57,7 +56,7 @@ impl<'r> Earlier<'r> {
         Ok(file.and_then(|file| self.left.remove(&file)))
     }
 
-    /// The catalogs that nobody has any more, with what that breaks.
+    /// Returns the removed catalogs, each with the changes that its removal causes.
     pub(super) fn gone(self) -> Result<Vec<(Described, Comparison)>, Failure> {
         let mut gone = Vec::new();
         for (file, text) in self.left.into_iter().filter(|_| self.is_whole) {
@@ -74,7 +73,7 @@ impl<'r> Earlier<'r> {
     }
 }
 
-/// The name of the catalog in the text of a file.
+/// Returns the catalog's name from the contents of a snapshot file.
 fn name_in(text: &str) -> Option<String> {
     let file: Value = serde_json::from_str(text).ok()?;
     file["catalog"].as_str().map(str::to_owned)

@@ -1,4 +1,4 @@
-//! `cargo relaybus catalog`: catalogs as contracts between teams.
+//! `cargo relaybus catalog`: checks event catalogs for breaking changes, and exports their schemas.
 //!
 //! A catalog is a Rust type, so only a program that links it can describe it. Each package with catalogs already
 //! has such a program: the test that `relaybus_testing::catalog_snapshots!` generates. This command runs those
@@ -93,7 +93,6 @@ enum Format {
     Snapshot,
 }
 
-/// Runs the command.
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome, Failure> {
     match &arguments.action {
         Action::Check {
@@ -123,7 +122,7 @@ fn found(which: &Which) -> Result<(Workspace, Vec<Described>), Failure> {
     Ok((workspace, catalogs))
 }
 
-/// The text of a catalog's file; nothing where it is new.
+/// Reads a catalog's snapshot file. Returns `None` if the file does not exist.
 fn committed(catalog: &Described) -> Result<Option<String>, Failure> {
     match fs::read_to_string(&catalog.file) {
         Ok(text) => Ok(Some(text)),
@@ -132,7 +131,7 @@ fn committed(catalog: &Described) -> Result<Option<String>, Failure> {
     }
 }
 
-/// Whether a file has the snapshot, whatever line breaks a checkout has made of its own.
+/// Whether `text` equals the catalog's current snapshot, ignoring CRLF line endings and a byte order mark.
 fn is_same(text: Option<&str>, catalog: &Described) -> bool {
     text.is_some_and(|text| {
         text.trim_start_matches('\u{feff}').replace("\r\n", "\n") == catalog.snapshot
@@ -193,7 +192,7 @@ fn check(
             worst == Some(Severity::Breaking)
                 || (strict && (worst == Some(Severity::Caution) || is_behind))
         }
-        // A catalog that the revision did not have breaks nobody.
+        // A missing snapshot fails the check, except with `--against`, where it only means that the catalog is new.
         None => against.is_none(),
     };
     let failing = checked.iter().filter(|one| fails(one)).count();

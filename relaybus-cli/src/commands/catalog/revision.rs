@@ -1,4 +1,4 @@
-//! Files as an earlier revision has them.
+//! Reads files from an earlier git revision.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::outcome::Failure;
 
-/// The text of a file at a revision of git; nothing where the revision did not have it.
+/// Returns a file's contents at a git revision, or `None` if the file did not exist then.
 pub(super) fn text_at(revision: &str, file: &Path) -> Result<Option<String>, Failure> {
     let (Some(folder), Some(name)) = (existing(file), file.file_name()) else {
         return Err(format!(
@@ -15,8 +15,7 @@ pub(super) fn text_at(revision: &str, file: &Path) -> Result<Option<String>, Fai
         )
         .into());
     };
-    // The folder of the file may be gone or new: git knows it by its path from the
-    // one that is there.
+    // The file's directory may not exist, so give git a path relative to the nearest existing ancestor.
     let below = file
         .strip_prefix(folder)
         .unwrap_or(Path::new(name))
@@ -49,14 +48,14 @@ pub(super) fn text_at(revision: &str, file: &Path) -> Result<Option<String>, Fai
     git(folder, &["show", &format!("{revision}:./{below}")])
 }
 
-/// The snapshots below some folders at a revision, each once: their files and texts.
+/// Returns the path and contents of every catalog snapshot under `folders` at a git revision.
 pub(super) fn snapshots<'f>(
     revision: &str,
     folders: impl IntoIterator<Item = &'f Path>,
 ) -> Result<BTreeMap<PathBuf, String>, Failure> {
     let mut found = BTreeMap::new();
     for folder in folders {
-        // Nothing is found where git has no such folder.
+        // `git grep` fails if the revision has no such directory, which counts as no matches.
         let names = git(
             folder,
             &[
@@ -85,12 +84,12 @@ pub(super) fn snapshots<'f>(
     Ok(found)
 }
 
-/// The innermost folder of a path that is there.
+/// Returns the nearest ancestor directory of `file` that exists.
 pub(super) fn existing(file: &Path) -> Option<&Path> {
     file.ancestors().skip(1).find(|folder| folder.is_dir())
 }
 
-/// What git prints; nothing when it fails.
+/// Runs git in `folder`. Returns its standard output, or `None` if it exits with an error.
 fn git(folder: &Path, arguments: &[&str]) -> Result<Option<String>, Failure> {
     let output = Command::new("git")
         .arg("-C")

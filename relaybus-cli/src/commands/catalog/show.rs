@@ -1,4 +1,4 @@
-//! What a comparison found, for people and as JSON.
+//! Prints the results of comparing catalogs with their snapshots, as text or JSON.
 
 use std::path::Path;
 
@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use super::described::Described;
 use crate::outcome::Failure;
 
-/// A catalog that was compared.
+/// The result of comparing one catalog with its snapshot.
 pub(super) struct Checked<'a> {
     catalog: &'a Described,
     file: String,
-    /// Nothing where there was no snapshot.
+    /// `None` if there was no snapshot to compare with.
     pub(super) comparison: Option<Comparison>,
-    /// Whether the snapshot is the catalog's, letter by letter.
+    /// Whether the snapshot file is identical to the catalog's current snapshot.
     pub(super) is_same: bool,
     against: Option<&'a str>,
 }
@@ -49,7 +49,7 @@ impl<'a> Checked<'a> {
             .count()
     }
 
-    /// One word for scripts.
+    /// Returns the `state` field of the JSON output.
     fn state(&self) -> &'static str {
         match &self.comparison {
             Some(_) if self.catalog.is_gone() => "removed",
@@ -99,7 +99,7 @@ fn change_to_json(change: &Change) -> Value {
     json!({ "severity": change.severity.name(), "event": change.event, "what": change.what, "affects": affects })
 }
 
-/// Prints what was found, and a line with the counts.
+/// Prints each catalog's changes, followed by a summary line.
 pub(super) fn print(checked: &[Checked<'_>], failing: usize) {
     for one in checked {
         let (package, name) = (&one.catalog.package, &one.catalog.catalog);
@@ -123,7 +123,7 @@ pub(super) fn print(checked: &[Checked<'_>], failing: usize) {
     );
 }
 
-/// Prints what was found as one JSON object.
+/// Prints the results as one JSON object.
 pub(super) fn print_json(checked: &[Checked<'_>]) -> Result<(), Failure> {
     let catalogs: Vec<Value> = checked.iter().map(Checked::to_json).collect();
     println!(
@@ -133,7 +133,7 @@ pub(super) fn print_json(checked: &[Checked<'_>]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A path as it is shown.
+/// Formats a path relative to the workspace root.
 pub(super) fn relative(file: &Path, root: &Path) -> String {
     file.strip_prefix(root)
         .unwrap_or(file)
@@ -141,7 +141,7 @@ pub(super) fn relative(file: &Path, root: &Path) -> String {
         .to_string()
 }
 
-/// A number of things.
+/// Formats a count with its noun, such as `1 catalog` or `2 catalogs`.
 pub(super) fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }

@@ -1,33 +1,32 @@
-//! Allowances in comments, for code that no macro of ours reads: `// relaybus-lint:
-//! allow(external_call): the reason`.
+//! Parses the comments that suppress a lint finding, for code that no relaybus macro processes:
+//! `// relaybus-lint: allow(external_call): the reason`.
 //!
-//! One covers the line it is on, or, on a line of its own, the statement that begins on the
-//! next line of code.
+//! A trailing comment applies to its own line. A comment on a separate line applies to the next line of code.
 
 use std::collections::HashMap;
 
 use super::Rule;
 
-/// What begins such a comment.
+/// The prefix of a suppression comment.
 const MARK: &str = "relaybus-lint: allow(";
 
-/// The allowances of a file.
+/// A file's suppression comments, by the line that each applies to.
 pub(crate) struct Comments {
     by_line: HashMap<usize, Comment>,
 }
 
-/// An allowance.
+/// A comment that suppresses one lint rule.
 pub(crate) struct Comment {
     rule: String,
-    /// Why; empty when nothing was said.
+    /// Empty if the comment gives no reason.
     reason: String,
-    /// Where the comment begins: its line and column from 1.
+    /// The line and column where the comment starts, both counted from 1.
     at: (usize, usize),
     length: usize,
 }
 
 impl Comments {
-    /// Finds the allowances in the text of a file.
+    /// Finds the suppression comments in a source file.
     pub(crate) fn of(text: &str) -> Self {
         let lines: Vec<&str> = text.lines().collect();
         let mut by_line = HashMap::new();
@@ -65,7 +64,7 @@ impl Comments {
             .is_some_and(|comment| comment.rule == rule.name() && !comment.reason.is_empty())
     }
 
-    /// The places of allowances that lack a reason: line, column and length.
+    /// Returns the line, column and length of each suppression comment that has no reason.
     pub(crate) fn without_reason(&self) -> impl Iterator<Item = (usize, usize, usize)> {
         let faulty = self
             .by_line
@@ -87,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_comment_covers_its_line_or_the_next_code() {
+    fn an_allow_comment_applies_to_its_own_line_or_the_next_line_of_code() {
         let text = "a(); // relaybus-lint: allow(external_call): local\n\n\
                     // relaybus-lint: allow(publish_detached): audit\n// more\n\nb();\n\
                     c(); // relaybus-lint: allow(external_call)\n";

@@ -1,9 +1,8 @@
-//! `cargo relaybus lint`: what must not happen inside a transaction, over whole crates.
+//! `cargo relaybus lint`: finds external calls and detached publishes inside transactions, across whole crates.
 //!
-//! The macros see one function and its file. This command reads all files of a package, starts
-//! at every transaction and follows the calls through functions and methods of the same package
-//! (`reach`). What it finds is an `Finding`, printed the way the compiler prints errors
-//! (`show`) or as JSON.
+//! The macros see only one function and its file. This command reads all files of a target, and follows the calls from
+//! every transaction through the target's functions and methods (`reach`). It prints each `Finding` in the style of a
+//! compiler error (`show`), or as JSON.
 
 mod allow;
 mod reach;
@@ -43,7 +42,7 @@ pub(crate) enum Rule {
     ExternalCall,
     /// An event published outside of the transaction whose handle is in scope.
     PublishDetached,
-    /// Something is allowed without a reason.
+    /// An allow attribute or comment that gives no reason.
     MissingReason,
 }
 
@@ -57,10 +56,10 @@ impl Rule {
     }
 }
 
-/// Where something is: lines and columns count from 1, columns in characters.
+/// A range in a source file. Lines and columns start at 1, and columns count characters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub(crate) struct Place {
-    /// Relative to the folder of the workspace.
+    /// The file's path, relative to the workspace root.
     pub(crate) file: String,
     pub(crate) line: usize,
     pub(crate) column: usize,
@@ -68,20 +67,20 @@ pub(crate) struct Place {
     pub(crate) end_column: usize,
 }
 
-/// Something that must not happen.
+/// A violation of a lint rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Finding {
     #[serde(flatten)]
     pub(crate) place: Place,
     pub(crate) rule: Rule,
     pub(crate) message: String,
-    /// From the transaction to the function that has it.
+    /// The call chain from the transaction to the function that contains the violation.
     pub(crate) path: Vec<Step>,
-    /// What to do.
+    /// Advice on fixing the violation.
     pub(crate) help: Vec<String>,
 }
 
-/// A step on the way from a transaction to a finding.
+/// One step in the call chain from a transaction to a finding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Step {
     pub(crate) text: String,
@@ -97,7 +96,6 @@ struct Report<'a> {
     transactions: usize,
 }
 
-/// Runs the command.
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome, Failure> {
     let workspace = packages::read(arguments.manifest_path.as_deref())?;
     let packages: Vec<&Package> = workspace.named(&arguments.package)?;

@@ -1,4 +1,4 @@
-//! From each transaction to what it reaches through functions and methods of the same target.
+//! Walks a target's call graph from each transaction, and reports the violations that it reaches.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -9,20 +9,20 @@ use syn::{FnArg, Signature, Type};
 use super::sources::{Located, Sources, name_of};
 use super::{Finding, Place, Rule, Step};
 
-/// A function, scanned.
+/// A function in the call graph, with the calls found in its body.
 struct Node<'s> {
     located: &'s Located,
     scan: Scan,
-    /// The full path of its type, if it is a method.
+    /// The full path of the `Self` type, if the function is a method.
     this: Option<Vec<String>>,
-    /// Why all of it is inside a transaction.
+    /// If the whole function runs in a transaction, the phrase that explains why in a finding.
     whole: Option<&'static str>,
-    /// All it calls is allowed.
+    /// Whether the function has a valid `#[allow_external_call]` attribute.
     allowed: bool,
 }
 
 impl Node<'_> {
-    /// `Orders::place`, or `place`.
+    /// Returns the function's name for messages, such as `Orders::place` or `place`.
     fn name(&self) -> String {
         let name = &self.located.function.signature.ident;
         match self.this.as_ref().and_then(|this| this.last()) {
@@ -32,7 +32,7 @@ impl Node<'_> {
     }
 }
 
-/// Everything that is found in a target, and how many transactions it has.
+/// Returns a target's findings and its number of transactions.
 pub(crate) fn findings(sources: &Sources) -> (Vec<Finding>, usize) {
     let nodes: Vec<Node<'_>> = sources
         .functions
@@ -43,8 +43,7 @@ pub(crate) fn findings(sources: &Sources) -> (Vec<Finding>, usize) {
     let mut findings = Vec::new();
     let mut seen = HashSet::new();
     let mut transactions = 0;
-    // A transaction is the nearest one to what it has itself: those are reported before what is
-    // reached from others.
+    // A violation that several transactions reach is reported only for the first of them.
     for (number, node) in nodes.iter().enumerate() {
         for region in 0..node.scan.regions.len() {
             transactions += 1;
@@ -90,7 +89,7 @@ fn node<'s>(sources: &'s Sources, located: &'s Located) -> Node<'s> {
     }
 }
 
-/// Why all of a function is inside a transaction, if it is.
+/// If the whole function runs in a transaction, returns the phrase that explains why in a finding.
 fn whole(function: &Function) -> Option<&'static str> {
     for attr in &function.attrs {
         let name = attr
@@ -118,7 +117,7 @@ fn whole(function: &Function) -> Option<&'static str> {
     takes_transaction(&function.signature).then_some("takes a transaction as a parameter")
 }
 
-/// Whether a parameter is `&mut` some transaction.
+/// Whether a parameter is a `&mut` reference to a type whose name ends in `Transaction`.
 fn takes_transaction(signature: &Signature) -> bool {
     signature.inputs.iter().any(|input| match input {
         FnArg::Typed(argument) => match &*argument.ty {
@@ -164,7 +163,7 @@ impl<'a, 's> Graph<'a, 's> {
         }
     }
 
-    /// The functions that a call may mean.
+    /// Returns the indexes of the functions that a call may resolve to.
     fn targets(&self, call: &Call) -> Vec<usize> {
         let of = |path: &Vec<String>| self.functions.get(path).into_iter().flatten().copied();
         match call {
@@ -178,7 +177,7 @@ impl<'a, 's> Graph<'a, 's> {
         }
     }
 
-    /// Reports what a transaction does, itself and through others; each place once.
+    /// Reports the violations in a transaction and in the functions that it calls, except those already in `seen`.
     fn walk(
         &self,
         start: usize,
@@ -223,7 +222,7 @@ impl<'a, 's> Graph<'a, 's> {
         }
     }
 
-    /// The first step: why there is a transaction.
+    /// Returns the first step of a call chain, which shows where the transaction starts.
     fn begins(&self, number: usize, region: usize) -> Step {
         let node = &self.nodes[number];
         let region = &node.scan.regions[region];
@@ -263,7 +262,7 @@ impl<'a, 's> Graph<'a, 's> {
     }
 }
 
-/// The words of a finding.
+/// Returns the rule, the message and the help lines for a finding.
 fn words(event: &Event) -> (Rule, String, Vec<String>) {
     match &event.what {
         What::External(service) => (
@@ -287,7 +286,7 @@ fn words(event: &Event) -> (Rule, String, Vec<String>) {
     }
 }
 
-/// The places of allowances in attributes that lack a reason.
+/// Returns the locations of the `#[allow_external_call]` attributes that have no reason.
 fn faults<'n>(sources: &'n Sources, node: &'n Node<'_>) -> impl Iterator<Item = Place> + 'n {
     let on_function = Allowed::among(&node.located.function.attrs);
     let in_body = node

@@ -1,5 +1,4 @@
-//! Findings the way the compiler shows errors: the place, the line with carets, the way
-//! there, and what to do.
+//! Prints findings in the style of compiler errors, with the location, the source line, the call chain and advice.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -9,7 +8,6 @@ use std::path::Path;
 use super::{Finding, Report};
 use crate::outcome::Failure;
 
-/// Prints the report.
 pub(super) fn print(report: &Report<'_>, root: &Path) -> Result<(), Failure> {
     let mut files: HashMap<&str, String> = HashMap::new();
     for finding in report.findings {
@@ -50,14 +48,14 @@ fn text(finding: &Finding, file: &str) -> String {
         line.chars().count() + 1
     };
     let carets = "^".repeat(end.saturating_sub(place.column).max(1));
-    // Tabs stay tabs, so that the carets stand below what they mean.
+    // Keep the tabs, so that the carets line up with the source line.
     let indent: String = line
         .chars()
         .take(place.column - 1)
         .map(|c| if c == '\t' { '\t' } else { ' ' })
         .collect();
     let mut text = String::new();
-    // Writing into a text cannot fail.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(text, "error[{}]: {}", finding.rule.name(), finding.message);
     let _ = writeln!(
         text,

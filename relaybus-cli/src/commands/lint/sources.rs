@@ -1,5 +1,4 @@
-//! The files of a target: they are found the way the compiler finds them, from the
-//! root module down.
+//! Finds and parses a target's source files by following `mod` declarations from the root module.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,7 @@ use super::allow::Comments;
 use crate::commands::packages::{Package, Target};
 use crate::outcome::Failure;
 
-/// All that is known of a target.
+/// The parsed source code of one Cargo target.
 pub(crate) struct Sources {
     pub(crate) index: Index,
     pub(crate) functions: Vec<Located>,
@@ -26,9 +25,8 @@ pub(crate) struct Located {
     pub(crate) file: usize,
 }
 
-/// A file.
 pub(crate) struct File {
-    /// Relative to the workspace.
+    /// The file's path, relative to the workspace root.
     pub(crate) path: String,
     pub(crate) comments: Comments,
 }
@@ -37,12 +35,12 @@ pub(crate) struct File {
 struct Todo {
     path: PathBuf,
     module: Vec<String>,
-    /// The folder of its submodules.
+    /// The directory that contains the files of this module's submodules.
     folder: PathBuf,
 }
 
 impl Sources {
-    /// Reads the target; modules for tests only where `tests` says so.
+    /// Parses all files of the target. Test-only items are skipped unless `tests` is true.
     pub(crate) fn read(
         target: &Target,
         package: &Package,
@@ -69,7 +67,7 @@ impl Sources {
         Ok(sources)
     }
 
-    /// How many files there are.
+    /// Returns the number of files.
     pub(crate) fn len(&self) -> usize {
         self.files.len()
     }
@@ -115,7 +113,7 @@ impl Sources {
         for (parent, declared) in elsewhere {
             let name = declared.ident.to_string();
             let name = name.trim_start_matches("r#");
-            // Modules that were declared inside of inline modules are in folders of those.
+            // Each enclosing inline module adds one directory to the path of a module's file.
             let inline = parent.get(next.module.len()..).unwrap_or_default();
             let folder = inline
                 .iter()
@@ -126,7 +124,7 @@ impl Sources {
         Ok(())
     }
 
-    /// Where tokens are.
+    /// Returns the source range that `tokens` cover.
     pub(crate) fn place(&self, file: usize, tokens: &TokenStream) -> Place {
         let mut spans = tokens.clone().into_iter().map(|tree| tree.span());
         let first = spans.next();
@@ -142,7 +140,8 @@ impl Sources {
     }
 }
 
-/// The file of a declared module. One that is not there is generated, or somebody else's mistake.
+/// Finds the file for a `mod` declaration. A missing file is skipped: either it is generated, or the compiler reports
+/// it.
 fn find(
     attrs: &[Attribute],
     name: &str,
@@ -183,7 +182,7 @@ fn path_attribute(attr: &Attribute) -> Option<String> {
     }
 }
 
-/// Whether an attribute makes an item one of tests: `#[cfg(test)]` and `#[test]`, by any path.
+/// Whether an attribute marks test-only code: `#[cfg(test)]`, `#[test]` or a variant such as `#[tokio::test]`.
 fn is_for_tests(attr: &Attribute) -> bool {
     match &attr.meta {
         Meta::List(list) => {
@@ -202,7 +201,7 @@ fn ends_in_test(attr: &Attribute) -> bool {
         .is_some_and(|segment| segment.ident == "test")
 }
 
-/// Where the name of a function is.
+/// Returns the function's name as a token, so that a finding can point at it.
 pub(crate) fn name_of(function: &Function) -> TokenStream {
     proc_macro2::TokenTree::Ident(function.signature.ident.clone()).into()
 }

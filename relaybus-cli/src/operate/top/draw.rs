@@ -1,4 +1,4 @@
-//! The screen of the live view. It reads from 60 columns on, and without colour.
+//! Draws the screen of `relaybus top`. It needs at least 60 columns, and is readable without colour.
 
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -103,7 +103,7 @@ fn rows(frame: &mut Frame<'_>, reading: &Reading, chosen: usize, area: Rect) {
     }
     text.line("")
         .append(reading.table(usize::from(area.width).saturating_sub(1)));
-    // The lines that cannot be chosen: a heading, and before the table a gap and its titles.
+    // Skip the lines that cannot be selected: the heading, and the blank line and header above the table.
     let line = chosen + if chosen < needs.len() { 1 } else { 3 };
     let list = List::new(lines(&text))
         .highlight_symbol("▸")
@@ -139,7 +139,7 @@ fn foot(state: &State) -> Text {
     text
 }
 
-/// The pause of a backfill is the only pause without a remedy, and its detail has the counts.
+/// Returns the progress of a running backfill. The overview lists a backfill as a pause without a suggested fix.
 fn backfill_progress(state: &State) -> Option<&str> {
     let needs: &[Need] = &state.reading.as_ref()?.overview.needs;
     let paused: &Need = needs

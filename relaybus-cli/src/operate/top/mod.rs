@@ -1,4 +1,4 @@
-//! `relaybus top`: the loop that reads keys, asks the store and draws. Keys work while the store hangs.
+//! The event loop of `relaybus top`. It keeps handling key presses even while a store query hangs.
 
 mod draw;
 mod reading;
@@ -26,7 +26,7 @@ use state::{Mode, Request, State};
 const KEYS_EVERY: Duration = Duration::from_millis(50);
 const READ_EVERY: Duration = Duration::from_secs(1);
 const SEARCH_FOR: Duration = Duration::from_secs(5);
-/// After a reading the store is left alone for so many times as long as that took.
+/// To limit the load on the store, the next refresh waits at least this multiple of the last refresh's duration.
 const REST: u32 = 5;
 
 type Pending<'a> = Pin<Box<dyn Future<Output = Result<Mode>> + 'a>>;
@@ -75,7 +75,7 @@ async fn next_event() -> std::io::Result<event::Event> {
     event::read()
 }
 
-/// A reading, and how long it took.
+/// Sleeps for `after`, and then queries the store. Returns the result and the duration of the query.
 async fn read(admin: &Admin, tab: Tab, after: Duration) -> (Result<Reading>, Duration) {
     let clock = SystemClock::default();
     clock.sleep(after).await;

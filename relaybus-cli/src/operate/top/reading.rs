@@ -1,4 +1,4 @@
-//! What the live view has read: the needs and one table, and what can be done with each of their rows.
+//! The data of one refresh of `relaybus top`: the problems, the current tab's table, and the actions for each row.
 
 use relaybus::Result;
 use relaybus::admin::{
@@ -34,9 +34,9 @@ enum List {
     Workers,
 }
 
-/// A row that can be chosen.
+/// A row that the user can select.
 pub(super) struct Row {
-    /// It is the same in the next reading, where the row may have moved.
+    /// Identifies the row across refreshes, so that the selection follows it when it moves.
     pub(super) name: String,
     pub(super) detail: Detail,
     pub(super) actions: Vec<Action>,
@@ -76,7 +76,7 @@ impl Reading {
         }
     }
 
-    /// Those of the needs, then those of the table.
+    /// Returns the selectable rows: first the problems, and then the rows of the table.
     pub(super) fn rows(&self) -> Vec<Row> {
         let (overview, now) = (&self.overview, self.overview.read_at);
         let needs = overview.needs.iter().map(|need| {

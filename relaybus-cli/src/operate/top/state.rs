@@ -1,4 +1,5 @@
-//! What a key does. A capital letter plans an action; it is done only after a yes and a reason.
+//! Handles key presses in `relaybus top`. A capital letter plans an action, which runs only after the user has
+//! confirmed it and been asked for a reason.
 
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use relaybus::admin::{Action, DeliveryId, Plan};
@@ -28,7 +29,7 @@ The actions for the selected row are listed at the bottom.";
 pub(super) struct State {
     pub(super) tab: Tab,
     pub(super) mode: Mode,
-    /// The last reading that succeeded, and why none did since.
+    /// The data of the last successful refresh. If the latest refresh failed, `error` has its message.
     pub(super) reading: Option<Reading>,
     pub(super) error: Option<String>,
     pub(super) chosen: usize,
@@ -59,7 +60,7 @@ impl Mode {
     }
 }
 
-/// What a key wants of the loop.
+/// The work that a key press requests from the event loop.
 pub(super) enum Request {
     Quit,
     Read,
@@ -90,7 +91,7 @@ impl State {
             self.rows.get(self.chosen).map(|row| &row.name),
         );
         let moved = rows.iter().position(|row| Some(&row.name) == name);
-        // After a solved problem comes the first remaining one. The old position may belong to a row of the table by now.
+        // If the selected problem was solved, select the first row, because its old position may now be in the table.
         let was_problem: bool =
             (self.reading.as_ref()).is_some_and(|old| self.chosen < old.overview.needs.len());
         self.chosen = moved
@@ -99,7 +100,7 @@ impl State {
         (self.rows, self.reading) = (rows, Some(reading));
     }
 
-    /// What can be done here, by its letter.
+    /// Returns the actions that are currently available, each with its shortcut key.
     pub(super) fn actions(&self) -> impl Iterator<Item = (char, &Action)> {
         let actions = match &self.mode {
             Mode::Browsing => self.rows.get(self.chosen).map(|row| &row.actions),
@@ -158,7 +159,8 @@ impl State {
             }
             (_, Char(digit @ '1'..='5')) => {
                 self.tab = TABS[digit as usize - '1' as usize];
-                // The first row of the table that comes; until then there is none to act on.
+                // Select the first row of the new tab. Clear the old rows, so that no action applies to them while it
+                // loads.
                 self.chosen = self
                     .reading
                     .as_ref()
