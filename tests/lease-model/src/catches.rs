@@ -1,4 +1,4 @@
-//! Each mutant, and a configuration that catches it.
+//! Pairs each mutant (a deliberately broken protocol rule) with a configuration in which the search detects it.
 
 use crate::config::Config;
 use crate::configurations::{A, AB, B, requeued};
@@ -19,10 +19,10 @@ use crate::mutant::Mutant::{
     UnnumberedReread,
 };
 
-/// What is left out, and where that shows.
+/// A set of mutants, and the configuration that tests them.
 #[derive(Clone, Debug)]
 pub struct Catch {
-    /// The rules that are left out: mostly one; two where each makes up for the other.
+    /// The rules that are left out. Usually there is one, or two if either rule compensates for the other.
     pub mutants: Vec<Mutant>,
     /// The configuration, with the rules left out.
     pub config: Config,
@@ -38,7 +38,7 @@ fn catch(mutants: &[Mutant], config: Config) -> Catch {
     }
 }
 
-/// The workers by their handlers, what there is to do, and what goes wrong.
+/// Builds a configuration's name from each worker's handlers, the deliveries and the fault letters.
 fn named(sets: &[u8], work: &str, letters: &str) -> String {
     let set = |set: &u8| match *set {
         A => "{a}",
@@ -78,7 +78,7 @@ fn run_of_two(sets: &[u8], letters: &str) -> Config {
         .with(letters)
 }
 
-/// All of them.
+/// The mutants that the search must detect, each with its configuration.
 #[must_use]
 pub fn catches() -> Vec<Catch> {
     [takeovers(), statements(), runs_and_shares(), signs()].concat()
@@ -193,8 +193,8 @@ fn signs() -> Vec<Catch> {
     ]
 }
 
-/// Rules that can be left out alone: what they stop, another rule stops too. Each is in a
-/// pair of [`catches`].
+/// Rules that are safe to leave out singly, because another rule prevents the same violation. [`catches`] tests each of
+/// them together with that other rule.
 #[must_use]
 pub fn made_up_for() -> Vec<Catch> {
     vec![

@@ -1,12 +1,12 @@
-//! What is searched: the deliveries, the workers, and how much may go wrong.
+//! The configuration of a search: the deliveries, the workers, and how many faults may occur.
 
 use crate::mutant::Mutant;
 use crate::state::{D, H, L, W};
 
-/// A delivery; its place in the list is its sequence.
+/// A delivery. Its index in the configuration's list is its sequence number.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delivery {
-    /// Its handler.
+    /// The index of the delivery's handler.
     pub handler: usize,
     /// The lane of its key.
     pub lane: usize,
@@ -20,39 +20,39 @@ pub struct Delivery {
     pub delayed: bool,
 }
 
-/// A worker: the handlers it can run, as bits, now and after a restart.
+/// A worker, described by the handlers that it can run.
 #[derive(Clone, Copy, Debug)]
 pub struct Worker {
-    /// Now.
+    /// The worker's handlers at the start, as a bit set.
     pub handlers: u8,
-    /// After a crash; 0 for a worker that does not come back.
+    /// The worker's handlers after a crash and restart, or 0 if it does not restart.
     pub later: u8,
     /// Whether it has a session at the start.
     pub running: bool,
 }
 
-/// How often each thing may go wrong.
+/// How often each kind of fault may occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
-    /// Processes that die.
+    /// Worker crashes.
     pub crash: u8,
-    /// Processes that stand still for longer than their local deadline, or longer than their lease.
+    /// Freezes of a worker that outlast its local deadline or its lease.
     pub pause: u8,
-    /// Answers that are lost.
+    /// Lost responses from the database.
     pub lost: u8,
     /// Attempts that fail.
     pub fail: u8,
-    /// Lanes that a worker gives away although nobody asked for them.
+    /// Lanes that a worker releases although no other worker asked for them.
     pub drain: u8,
-    /// Dead letters that are set going again.
+    /// Requeues of dead letters.
     pub requeue: u8,
-    /// Workers that leave in order.
+    /// Graceful shutdowns of workers.
     pub leave: u8,
-    /// Connections with a sign of life that are lost.
+    /// Losses of the connection that holds a liveness lock.
     pub cut: u8,
     /// Restarts of the server.
     pub restart: u8,
-    /// Times that the server's clock is set forwards, by more than a lease.
+    /// Forward jumps of the server's clock by more than a lease.
     pub clock: u8,
     /// Times that a session gives its row a new number.
     pub rename: u8,
@@ -62,46 +62,46 @@ pub struct Budget {
     pub race: u8,
 }
 
-/// A configuration.
+/// The scenario that one search explores.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its name.
+    /// The name that reports show.
     pub name: String,
-    /// Handlers.
+    /// The number of handlers.
     pub handlers: usize,
-    /// Lanes of each handler.
+    /// The number of lanes per handler.
     pub lanes: usize,
-    /// Deliveries.
+    /// The deliveries, in sequence order.
     pub deliveries: Vec<Delivery>,
-    /// Workers.
+    /// The workers that share the deliveries.
     pub workers: Vec<Worker>,
-    /// Numbers of sessions that there are.
+    /// How many session numbers are available.
     pub numbers: u8,
-    /// What may go wrong.
+    /// The faults that may occur.
     pub budget: Budget,
-    /// Deliveries in a run, at most.
+    /// The maximum number of deliveries in a run.
     pub run: u32,
     /// Handlers that complete in their own transaction, as bits.
     pub transactional: u8,
-    /// Handlers whose runs go on before completions are durable, as bits.
+    /// The bit set of handlers whose runs continue before the previous completion is durable.
     pub replay: u8,
-    /// Whether a failed attempt may be the last.
+    /// Whether a failed attempt may dead-letter its delivery.
     pub bury: bool,
-    /// Whether a turn reads at one moment and writes at a later one.
+    /// Whether a turn reads and writes in two separate steps, so that other steps can interleave.
     pub apart: bool,
-    /// Whether workers have signs of life.
+    /// Whether workers hold liveness locks.
     pub signs: bool,
-    /// Whether claims start at their keys' marks, as they do while vacuum is held back.
+    /// Whether claims start at their keys' low-water marks, as they do while vacuum is held back.
     pub key_marks: bool,
-    /// Whether leases end.
+    /// Whether leases can expire.
     pub leases_end: bool,
     /// The rules that are left out.
     pub mutants: Vec<Mutant>,
 }
 
 impl Config {
-    /// Workers with these handlers, each with a session and its share of the lanes, one delivery
-    /// after the other in lane 0.
+    /// Creates a configuration with one worker for each bit set of handlers in `sets`. Each worker starts with a
+    /// session. There is one lane, and runs have length 1.
     #[must_use]
     pub fn new(name: &str, sets: &[u8]) -> Self {
         let workers: Vec<Worker> = sets
@@ -133,12 +133,28 @@ impl Config {
         }
     }
 
-    /// Also this budget: a letter each time, `c` crash, `p` pause, `l` lost answer, `f` failure,
-    /// `h` hand back, `q` requeue, `x` leave, `k` the server's clock is set, `r` every worker
-    /// restarts with its own handlers, `m` workers have signs of life, `d` the connection with one
-    /// is lost, `s` the server restarts, `o` no lease ever ends, so that only signs free what a
-    /// dead process held, `n` a session renames its row, `v` claims use key marks, `b` a worker is full,
-    /// `w` a statement about lanes loses a race.
+    /// Adds faults and options. Each of these letters allows one occurrence of a fault:
+    ///
+    /// - `c`: a worker crashes
+    /// - `p`: a worker freezes
+    /// - `x`: a worker shuts down gracefully
+    /// - `b`: all slots of a worker become busy
+    /// - `l`: a response is lost
+    /// - `f`: an attempt fails
+    /// - `h`: a worker releases a lane
+    /// - `w`: a statement about lanes loses a race
+    /// - `q`: a dead letter is requeued
+    /// - `k`: the server's clock jumps
+    /// - `s`: the server restarts
+    /// - `d`: the connection that holds a liveness lock is lost
+    /// - `n`: a session gives its row a new number
+    ///
+    /// These letters enable options:
+    ///
+    /// - `r`: every worker can restart with the same handlers
+    /// - `m`: workers hold liveness locks (implied by `d`, `s` and `o`)
+    /// - `o`: leases never expire, so only liveness locks reveal a crash
+    /// - `v`: claims use their keys' low-water marks
     #[must_use]
     pub fn with(mut self, letters: &str) -> Self {
         for letter in letters.chars() {
@@ -170,7 +186,7 @@ impl Config {
         self
     }
 
-    /// Also an unkeyed delivery.
+    /// Adds a delivery without a key.
     #[must_use]
     pub fn unkeyed(self, handler: usize, lane: usize) -> Self {
         self.delivery(Delivery {
@@ -180,7 +196,7 @@ impl Config {
         })
     }
 
-    /// Also a delivery of a key, in lane 0.
+    /// Adds a delivery with a key, in lane 0.
     #[must_use]
     pub fn keyed(self, handler: usize, key: u8) -> Self {
         self.delivery(Delivery {
@@ -190,7 +206,7 @@ impl Config {
         })
     }
 
-    /// Also a delivery of a key, in another lane.
+    /// Adds a delivery with a key, in the given lane.
     #[must_use]
     pub fn keyed_in(self, handler: usize, key: u8, lane: usize) -> Self {
         self.delivery(Delivery {
@@ -201,7 +217,7 @@ impl Config {
         })
     }
 
-    /// Also this delivery.
+    /// Adds a delivery.
     #[must_use]
     pub fn delivery(mut self, delivery: Delivery) -> Self {
         self.lanes = self.lanes.max(delivery.lane + 1);
@@ -237,49 +253,49 @@ impl Config {
         self
     }
 
-    /// With this many lanes.
+    /// Sets the number of lanes per handler.
     #[must_use]
     pub fn lanes(mut self, lanes: usize) -> Self {
         self.lanes = lanes;
         self
     }
 
-    /// With runs of this length.
+    /// Sets the maximum length of a run.
     #[must_use]
     pub fn runs(mut self, length: u32) -> Self {
         self.run = length;
         self
     }
 
-    /// Handlers of these bits complete in their own transactions.
+    /// Makes the handlers in this bit set transactional.
     #[must_use]
     pub fn transactional(mut self, handlers: u8) -> Self {
         self.transactional = handlers;
         self
     }
 
-    /// Handlers of these bits go on before completions are durable.
+    /// Lets the handlers in this bit set continue a run before the previous completion is durable.
     #[must_use]
     pub fn replay(mut self, handlers: u8) -> Self {
         self.replay = handlers;
         self
     }
 
-    /// Failures may be final.
+    /// Lets a failed attempt dead-letter its delivery.
     #[must_use]
     pub fn bury(mut self) -> Self {
         self.bury = true;
         self
     }
 
-    /// A turn reads and writes at different moments.
+    /// Splits each turn into a read step and a later write step.
     #[must_use]
     pub fn apart(mut self) -> Self {
         self.apart = true;
         self
     }
 
-    /// There are this many numbers.
+    /// Sets how many session numbers are available.
     #[must_use]
     pub fn numbers(mut self, numbers: u8) -> Self {
         self.numbers = numbers;
@@ -300,21 +316,21 @@ impl Config {
         self
     }
 
-    /// Under another name.
+    /// Renames the configuration.
     #[must_use]
     pub fn named(mut self, name: &str) -> Self {
         name.clone_into(&mut self.name);
         self
     }
 
-    /// Without this rule.
+    /// Leaves out one rule of the protocol.
     #[must_use]
     pub fn without(mut self, mutant: Mutant) -> Self {
         self.mutants.push(mutant);
         self
     }
 
-    /// Whether it fits into the model.
+    /// Whether the configuration is within the model's size limits.
     #[must_use]
     pub fn fits(&self) -> bool {
         self.deliveries.len() <= D
@@ -327,7 +343,7 @@ impl Config {
         self.mutants.contains(&mutant)
     }
 
-    /// The deliveries of the same handler and key, this one too.
+    /// The bit set of deliveries with the same handler and key as `delivery`, including itself.
     pub(crate) fn chain(&self, delivery: usize) -> u8 {
         let me = &self.deliveries[delivery];
         let same = |other: &Delivery| {
@@ -342,7 +358,7 @@ impl Config {
         chain.fold(1 << delivery, |all, bit| all | bit)
     }
 
-    /// The deliveries of the same chain that come before.
+    /// The bit set of earlier deliveries with the same handler and key.
     pub(crate) fn before(&self, delivery: usize) -> u8 {
         self.chain(delivery) & ((1 << delivery) - 1)
     }
@@ -351,13 +367,13 @@ impl Config {
         self.transactional & (1 << self.deliveries[delivery].handler) != 0
     }
 
-    /// Whether a run of this delivery goes on before the turn that completes the one before.
+    /// Whether this delivery may start before a turn has reported the completion of its predecessor in the run.
     pub(crate) fn is_chained(&self, delivery: usize) -> bool {
         (self.transactional | self.replay) & (1 << self.deliveries[delivery].handler) != 0
     }
 }
 
-/// The places of the bits that are set.
+/// The indexes of the bits that are set.
 pub(crate) fn bits(set: u8) -> impl Iterator<Item = usize> {
     (0..8).filter(move |place| set & (1 << place) != 0)
 }

@@ -1,11 +1,7 @@
 //! The configurations that are searched.
 //!
-//! Their names say the workers by their handlers, the deliveries, and what goes wrong, a letter
-//! each time: `c` a process dies, `r` it may start again, `p` it stands still, `l` an answer is
-//! lost, `f` an attempt fails, `h` a lane is given away, `q` a dead letter is requeued, `x` a
-//! worker leaves, `k` the server's clock is set; with signs of life (`m`), `d` the connection with
-//! one is lost, `s` the server starts again, `o` no lease ends. With `n` a session renames its row, and with `v`
-//! claims use key marks. With `b` a worker is full, and with `w` a statement about lanes loses a race.
+//! A configuration's name lists each worker's handlers, the deliveries, and one letter per fault or option.
+//! [`Config::with`] explains the letters.
 
 use crate::config::Config;
 
@@ -13,7 +9,7 @@ pub(crate) const A: u8 = 1;
 pub(crate) const B: u8 = 2;
 pub(crate) const AB: u8 = A | B;
 
-/// A small part, for every run of the tests.
+/// The small set of configurations that every test run searches.
 #[must_use]
 pub fn few() -> Vec<Config> {
     let mut all = Vec::new();
@@ -48,7 +44,7 @@ pub fn few() -> Vec<Config> {
     all
 }
 
-/// All of them.
+/// Every configuration, including the slow ones.
 #[must_use]
 pub fn every() -> Vec<Config> {
     let mut all = few();
@@ -144,7 +140,7 @@ pub(crate) fn requeued(letters: &str) -> Config {
     config.keyed(0, 0).keyed(0, 0).runs(2).with(letters)
 }
 
-/// A second worker comes, and gets one of two lanes.
+/// A second worker joins and receives one of the two lanes.
 fn arrives(letters: &str) -> Config {
     let config = Config::new(
         &format!("rebalancing, 2 lanes {{a}}{{a}}, {letters}"),

@@ -1,8 +1,8 @@
-//! What the statements do to the rows, each at once.
+//! The effect of each statement on the database's rows. Each statement is atomic.
 //!
-//! `None` is a statement that waits for a lock. A statement of a session finds its row by
-//! owner and number; without it, it changes nothing, apart from completions, which are fenced
-//! by `claims` alone.
+//! A result of `None` means that the statement waits for a lock. A session's statement finds the session's row by owner
+//! and statement number. If no row matches, the statement changes nothing, except for completions, which are fenced
+//! only by `claims`.
 
 use crate::config::{Config, bits};
 use crate::invariants::{
@@ -13,7 +13,7 @@ use crate::sign::key_bit;
 use crate::state::{D, H, Life, Lock, Owner, Ran, Row, Session, State, Tx, worker_of};
 use crate::statement::{Answer, Stmt, Turn};
 
-/// `None` waits; an error is a broken rule.
+/// `None` if the statement waits for a lock, and an error if it violates an invariant.
 pub(crate) type Outcome = Option<Result<Answer, &'static str>>;
 
 /// Runs a statement of a session.
@@ -66,7 +66,8 @@ pub(crate) fn execute(config: &Config, state: &mut State, owner: Owner, stmt: &S
     }
 }
 
-/// `WHERE owner = $1 AND turn < $n`, locked: nothing to wait for, and the row if it fits.
+/// Finds the session's row, as `WHERE owner = $1 AND turn < $n` does. Returns `None` while the row is locked, and
+/// `Some(None)` if no row matches.
 fn me<'s>(
     config: &Config,
     state: &'s mut State,
@@ -91,14 +92,14 @@ fn me<'s>(
     Some(Some(row).filter(|row| row.turn < turn || config.lacks(Mutant::NoTurnNumber)))
 }
 
-/// The answer to a statement that did not find the session's row with a lower number.
+/// The response to a statement that matched no session row: the row is gone, or its statement number is ahead.
 fn not_applied(state: &State, owner: Owner) -> Answer {
     state
         .row(owner)
         .map_or(Answer::SessionLost, |row| Answer::Ahead(row.turn))
 }
 
-/// The least number without a row.
+/// The lowest session number that is not in use.
 fn free_number(config: &Config, state: &State) -> Option<u8> {
     let used = |no: u8| {
         if config.lacks(Mutant::NumberByLanes) {
@@ -251,7 +252,8 @@ fn hand_back(
     Some(Ok(Answer::Ok))
 }
 
-/// The row's new owner is left out: it only rejects statements that their numbers reject too.
+/// Moves a session and its lanes to a free number. The model omits the change of the row's owner, which only rejects
+/// statements that the statement numbers reject too.
 fn rename(config: &Config, state: &mut State, owner: Owner, turn: u8, old: u8) -> Outcome {
     let free: Option<u8> = free_number(config, state);
     if let Some(row) = me(config, state, owner, 0, turn)? {
@@ -263,7 +265,7 @@ fn rename(config: &Config, state: &mut State, owner: Owner, turn: u8, old: u8) -
     Some(Ok(Answer::Ok))
 }
 
-/// What a turn would pick, by what is committed now.
+/// The deliveries that a turn would claim, given the rows that are committed now.
 pub(crate) fn picks(config: &Config, state: &State, turn: &Turn) -> u8 {
     let own = turn.running | turn.done;
     let mut picked = 0;
@@ -283,7 +285,7 @@ pub(crate) fn picks(config: &Config, state: &State, turn: &Turn) -> u8 {
     picked
 }
 
-/// Of one key's marked deliveries, those before the first that has returned.
+/// The deliveries that a claim skips: those up to the key's low-water mark, until the first that is pending again.
 fn skipped(config: &Config, state: &State, marked: u8) -> u8 {
     let has_returned = |place: &usize| {
         let delivery = &state.deliveries[*place];
@@ -294,8 +296,8 @@ fn skipped(config: &Config, state: &State, marked: u8) -> u8 {
         .map_or(marked, |first| marked & config.before(first))
 }
 
-/// The run of a key: from the first one that is neither in hand nor dead on, behind
-/// what ended of it.
+/// Selects a key's next run. It starts after the deliveries in `ended`, at the first that is neither in flight nor
+/// dead.
 fn run(config: &Config, state: &State, chain: u8, own: u8, ended: u8) -> u8 {
     let mut run: u8 = 0;
     let behind = ended.checked_ilog2().map_or(0, |last| (2 << last) - 1);
@@ -392,7 +394,8 @@ fn foreign(config: &Config, state: &State, owner: Owner, picked: u8) -> bool {
         .any(|one| lanes[one.handler] & (1 << one.lane) == 0)
 }
 
-/// `done`: by place and claims, whoever sends it and however late.
+/// Deletes the deliveries that a turn completes. They match by index and claim count, whichever session sent the
+/// statement and however late it arrives.
 fn delete_done(
     config: &Config,
     state: &mut State,
@@ -422,7 +425,7 @@ fn delete_done(
     Some(Ok(done))
 }
 
-/// The deliveries whose due time is not behind now.
+/// The deliveries whose due time is not in the future.
 fn reachable(state: &State) -> u8 {
     let due = state
         .deliveries
@@ -432,7 +435,7 @@ fn reachable(state: &State) -> u8 {
     due.fold(0, |set, (place, _)| set | 1 << place)
 }
 
-/// The claim of a delivery ends, and its row stands like this.
+/// Ends a delivery's claim, and sets its row to the state `row`.
 pub(crate) fn end_claim(state: &mut State, place: usize, row: Row) {
     let delivery = &mut state.deliveries[place];
     (delivery.row, delivery.holder, delivery.ran, delivery.tx) = (row, 0, Ran::Not, Tx::None);
@@ -521,7 +524,7 @@ fn close(config: &Config, state: &mut State, owner: Owner, turn: u8) -> Outcome 
     Some(Ok(Answer::Ok))
 }
 
-/// `free_pairs`: every lane of this number, of these handlers, is nobody's.
+/// `free_pairs`: frees every lane that session number `no` owns for these handlers.
 pub(crate) fn free_lanes(state: &mut State, no: u8, handlers: u8) {
     for handler in bits(handlers).filter(|&handler| handler < H) {
         if state.owners[handler].contains(&no) {
@@ -532,8 +535,8 @@ pub(crate) fn free_lanes(state: &mut State, no: u8, handlers: u8) {
     }
 }
 
-/// The last statement of a handler's transaction deletes the row; `false` when it is not there
-/// under this claim.
+/// Deletes the delivery's row as the last statement of a handler's transaction. Returns `false` if no row matches the
+/// claim.
 pub(crate) fn complete_in(
     config: &Config,
     state: &mut State,
@@ -552,7 +555,7 @@ pub(crate) fn complete_in(
     Some(false)
 }
 
-/// A handler's transaction commits: its effect, and the completion.
+/// Commits a handler's transaction, which applies its effect and completes the delivery.
 pub(crate) fn commit(state: &mut State, place: usize) -> Result<(), &'static str> {
     if state.effects & (1 << place) != 0 {
         return Err(EFFECT_TWICE);
@@ -562,7 +565,7 @@ pub(crate) fn commit(state: &mut State, place: usize) -> Result<(), &'static str
     Ok(())
 }
 
-/// Whether a session that is not there any more can be told from one that its process keeps.
+/// Whether a session's lease can expire now, which requires that its worker is frozen or no longer holds the session.
 pub(crate) fn may_expire(config: &Config, state: &State, row: &Session) -> bool {
     config.leases_end
         && !row.expired

@@ -1,10 +1,9 @@
-//! The explorer: breadth first over every reachable state, hashed to 128 bits, with the shortest
-//! trace to a fault.
+//! A breadth-first search of every reachable state, which reports the shortest trace to a violation. States are stored
+//! as 128-bit hashes.
 //!
-//! Two kinds of fault end a search. A *broken* rule is found at the step that breaks it. A
-//! *stuck* state is one from which no path of helpful steps (no crash, no pause, no lost answer)
-//! leads to the end of all work; it is found afterwards, by walking back from the states where
-//! all work has ended.
+//! There are two kinds of violation. A *broken* invariant is detected at the step that breaks it. A *stuck* state is
+//! one from which no sequence of *helpful* steps (no crash, freeze or lost response) finishes all work. Stuck states
+//! are found after the search, by walking back from the states in which all work is finished.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Write as _};
@@ -25,11 +24,11 @@ pub(crate) trait Model {
     fn successors(&self, state: &Self::State, found: &mut Vec<Next<Self::Step, Self::State>>);
 }
 
-/// A step, and where it leads.
+/// A step, and the state that results from it.
 pub(crate) struct Next<Step, State> {
     pub(crate) step: Step,
     pub(crate) state: State,
-    /// Whether what is to end may rely on it.
+    /// Whether progress may depend on this step. This is false for faults such as a crash.
     pub(crate) helpful: bool,
     pub(crate) broken: Option<&'static str>,
 }
@@ -41,26 +40,26 @@ pub struct Report {
     pub name: String,
     /// States that were reached.
     pub states: usize,
-    /// How long it took.
+    /// How long the search took.
     pub time: Duration,
-    /// Whether every reachable state was looked at.
+    /// Whether the search visited every reachable state.
     pub complete: bool,
-    /// The first fault, if there is one.
+    /// The first violation, if there is one.
     pub fault: Option<Fault>,
 }
 
-/// A rule that did not hold.
+/// A violation of an invariant.
 #[derive(Clone, Debug)]
 pub struct Fault {
-    /// What was broken.
+    /// The invariant that was violated.
     pub rule: &'static str,
     /// The steps from the start, and the state at the end.
     pub trace: String,
-    /// How many steps.
+    /// The number of steps in the trace.
     pub steps: usize,
 }
 
-/// The rule of states that have no way to the end of all work.
+/// The liveness invariant: all work can be finished from every state.
 pub const STUCK: &str = "nothing is stuck for ever";
 
 /// Two independent multiply-and-fold hashes of 64 bits. Nearly every field is one byte, so the bytes are collected and then
@@ -130,7 +129,7 @@ impl Hasher for Fingerprint<'_> {
     }
 }
 
-/// Fingerprints are hashes already.
+/// A pass-through hasher, because fingerprints are already hashes.
 #[derive(Default)]
 struct Same(u64);
 
@@ -151,13 +150,13 @@ impl Hasher for Same {
 struct Graph {
     index: HashMap<u128, u32, BuildHasherDefault<Same>>,
     parents: Vec<u32>,
-    /// Helpful steps: from, to.
+    /// The steps that are not faults, as pairs of source and target state.
     edges: Vec<(u32, u32)>,
     ended: Vec<u32>,
 }
 
 impl Graph {
-    /// The place of a state, and whether it is new.
+    /// Inserts a state, and returns its index and whether it is new.
     fn place(&mut self, state: &impl Hash, parent: u32) -> (u32, bool) {
         let next = u32::try_from(self.parents.len()).unwrap_or(u32::MAX);
         let place = *self.index.entry(Fingerprint::of(state)).or_insert(next);
@@ -167,7 +166,7 @@ impl Graph {
         (place, place == next)
     }
 
-    /// The first state from which no helpful path leads to an end.
+    /// The first state from which no fault-free path finishes all work.
     fn first_stuck(&self) -> Option<u32> {
         let count = self.parents.len();
         let mut starts = vec![0_u32; count + 2];
@@ -203,7 +202,7 @@ impl Graph {
     }
 }
 
-/// Searches a configuration, at most `limit` states of it.
+/// Searches at most `limit` states of a configuration.
 pub(crate) fn explore(model: &impl Model, name: String, limit: usize) -> Report {
     let began = Instant::now();
     let mut graph = Graph {
@@ -224,7 +223,7 @@ pub(crate) fn explore(model: &impl Model, name: String, limit: usize) -> Report 
             if model.has_ended(&state) {
                 graph.ended.push(here);
             } else if graph.parents.len() >= limit {
-                // Not looked at any further: what is behind it is taken for good.
+                // The limit is reached, so assume that this state's successors are correct.
                 graph.ended.push(here);
                 complete = false;
                 here += 1;
@@ -263,7 +262,7 @@ pub(crate) fn explore(model: &impl Model, name: String, limit: usize) -> Report 
     }
 }
 
-/// The steps to a state, found again from the start, and one more.
+/// Builds a violation's trace by replaying the steps from the start to the state `to`, followed by `last`.
 fn traced<M: Model>(
     model: &M,
     graph: &Graph,

@@ -1,8 +1,8 @@
 //! The PostgreSQL store's protocol when the database loses a suffix of its commits.
 //!
-//! The main model identifies a delivery by its place, so it cannot give one id to two events. This one can, and is smaller
-//! in other ways: two workers share one key. A standby copies the primary at any moment and replaces it at any later one.
-//! Leases never expire, so work must continue without a takeover.
+//! The main model identifies a delivery by its index, so it cannot give one id to two events. This one can, and is
+//! smaller in other ways: two workers share one key. A standby copies the primary at any moment and replaces it at any
+//! later one. Leases never expire, so work must continue without a takeover.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use crate::explore::{Model, Next, Report, explore};
 pub const OWN_ROW: &str = "a write changes only the delivery that was claimed";
 /// The primary's deliveries end in the order of their key.
 pub const IN_ORDER: &str = "a delivery ends only at the head of its key";
-/// A restart ends no session.
+/// A server restart does not end a session.
 pub const KEEPS_SESSION: &str = "only a failover ends a session";
 
 const EVENTS: u8 = 3;
@@ -22,9 +22,9 @@ const EVENTS: u8 = 3;
 pub enum Rule {
     /// A session compares the timeline when it opens a connection.
     CheckOnConnect,
-    /// Behind a pooler, a session compares it in each transaction.
+    /// Behind a pooler, a session compares the timeline in each transaction.
     CheckOnBegin,
-    /// A handler's transaction compares it when it completes a delivery.
+    /// A handler's transaction compares the timeline when it completes a delivery.
     CheckOnCompletion,
     /// A new connection on the same timeline continues the session.
     SurviveRestart,
@@ -32,14 +32,14 @@ pub enum Rule {
     ReleaseOldSession,
 }
 
-/// A configuration.
+/// The scenario that one search explores.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     /// Whether completions use the handler's connection, and also compare the due time.
     pub transactional: bool,
     /// Whether the session's connection outlives the server.
     pub pooled: bool,
-    /// The most deliveries in a run.
+    /// The maximum number of deliveries in a run.
     pub run: usize,
     /// The rule that is left out.
     pub without: Option<Rule>,
@@ -98,7 +98,7 @@ pub(crate) enum Statement {
     DeadLetter,
 }
 
-/// `None` if a step is impossible, and an error if it breaks a promise.
+/// `None` if the step is impossible in this state, and an error if it violates an invariant.
 type Effect = Option<Result<(), &'static str>>;
 
 impl Config {

@@ -1,5 +1,4 @@
-//! What goes wrong around the workers: deaths, pauses, lost answers, late statements, and the
-//! passing of time.
+//! Faults and other external events: crashes, freezes, lost responses, late statements and the passing of time.
 
 use crate::config::{Config, bits};
 use crate::database::{commit, execute, may_expire};
@@ -13,7 +12,7 @@ use crate::takeover::{roll_back, victim};
 use crate::turns::lost_answer;
 use crate::work::lapse;
 
-/// A process dies; its statement may still run, its handlers' transactions may still commit.
+/// Crashes a worker. Its pending statement may still run, and its handlers' transactions may still commit.
 pub(crate) fn crash(state: &mut State, worker: usize) -> Effect {
     if state.budget.crash == 0 || !matches!(state.workers[worker].life, Life::Up | Life::Paused) {
         return None;
@@ -43,7 +42,7 @@ pub(crate) fn crash(state: &mut State, worker: usize) -> Effect {
     Some(Ok(()))
 }
 
-/// A statement that nobody waits for may still run.
+/// Records a statement that the worker has abandoned, because the server may still run it.
 fn leave_running(state: &mut State, worker: usize, stmt: Option<Stmt>) {
     if let Some(stmt) = stmt.filter(|stmt| *stmt != Stmt::Shares) {
         let owner = state.owner(worker);
@@ -51,7 +50,7 @@ fn leave_running(state: &mut State, worker: usize, stmt: Option<Stmt>) {
     }
 }
 
-/// It starts again, with a new owner.
+/// Restarts a crashed worker with a new owner id.
 pub(crate) fn restart(config: &Config, state: &mut State, worker: usize) -> Effect {
     let handlers = config.workers.get(worker)?.later;
     let me = &mut state.workers[worker];
@@ -75,8 +74,8 @@ pub(crate) fn pause(state: &mut State, worker: usize) -> Effect {
     Some(Ok(()))
 }
 
-/// It goes on, and notices that its local deadline has passed. A renewal that was sent
-/// before does not help.
+/// Resumes a frozen worker, which notices that its local deadline has passed. A renewal that it sent before the freeze
+/// does not extend the deadline.
 pub(crate) fn resume(state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];
     if me.life != Life::Paused {
@@ -97,7 +96,7 @@ pub(crate) fn forget_renewal(stmt: Option<&mut Stmt>) {
     }
 }
 
-/// The lease of a session ends, of a process that is gone, or that stands still.
+/// Expires the lease of a session whose worker is dead or frozen.
 pub(crate) fn expire(config: &Config, state: &mut State, owner: Owner) -> Effect {
     let row = state.row(owner).copied()?;
     if !may_expire(config, state, &row) {
@@ -120,7 +119,7 @@ pub(crate) fn expire(config: &Config, state: &mut State, owner: Owner) -> Effect
     Some(Ok(()))
 }
 
-/// The server's clock is set forwards: by it, every lease is over that has not been renewed since.
+/// The server's clock jumps forward, so every lease appears expired by that clock until it is renewed.
 pub(crate) fn set_clock(state: &mut State) -> Effect {
     state.budget.clock = state.budget.clock.checked_sub(1)?;
     for row in &mut state.sessions {
@@ -129,7 +128,7 @@ pub(crate) fn set_clock(state: &mut State) -> Effect {
     Some(Ok(()))
 }
 
-/// The answer does not come; the statement has run, will run, or never does.
+/// Loses the response to a worker's statement. The statement may have run, may run later, or may never run.
 pub(crate) fn lose(config: &Config, state: &mut State, worker: usize) -> Effect {
     let out = state.workers[worker].out?;
     if state.budget.lost == 0 || state.workers[worker].life != Life::Up {
@@ -142,8 +141,8 @@ pub(crate) fn lose(config: &Config, state: &mut State, worker: usize) -> Effect 
     Some(Ok(()))
 }
 
-/// A statement that nobody waits for runs. A turn of its session that has begun waits for it, and
-/// then finds the session's row elsewhere.
+/// Runs a statement that its worker has abandoned. A concurrent turn of the same session waits for the statement, and
+/// then finds that the session's row has moved.
 pub(crate) fn run_late(
     config: &Config,
     state: &mut State,
@@ -182,7 +181,7 @@ pub(crate) fn end_loose(state: &mut State, place: usize, commits: bool) -> Effec
     Some(Ok(()))
 }
 
-/// The server ends a takeover whose client is gone without its commit.
+/// The server rolls back a takeover whose client disconnected before the commit.
 pub(crate) fn end_takeover(state: &mut State, victim: Owner) -> Effect {
     if state.row(victim)?.lock != Lock::Loose {
         return None;
@@ -203,7 +202,7 @@ pub(crate) fn becomes_due(config: &Config, state: &mut State, place: usize, from
     Some(Ok(()))
 }
 
-/// `requeue`: a dead letter is to run again.
+/// `requeue`: makes a dead letter pending again.
 pub(crate) fn requeue(state: &mut State, place: usize) -> Effect {
     if state.budget.requeue == 0 || state.deliveries[place].row != Row::Dead {
         return None;
@@ -218,7 +217,7 @@ pub(crate) fn requeue(state: &mut State, place: usize) -> Effect {
     Some(Ok(()))
 }
 
-/// A worker gives a lane away of its own.
+/// A worker releases a lane without being asked.
 pub(crate) fn drain(
     config: &Config,
     state: &mut State,
@@ -262,7 +261,7 @@ pub(crate) fn lose_race(state: &mut State, worker: usize) -> Effect {
     Some(Ok(()))
 }
 
-/// A worker is told to leave.
+/// Starts a worker's graceful shutdown.
 pub(crate) fn stop(state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];
     if state.budget.leave == 0 || me.life != Life::Up || me.leaving_work || !me.open {

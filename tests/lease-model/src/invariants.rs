@@ -1,4 +1,4 @@
-//! The rules that must hold, by the words in which a fault is reported.
+//! The invariants of the protocol. Each constant is the text with which a violation is reported.
 
 use crate::config::{Config, bits};
 use crate::state::{H, Hold, L, Life, Row, State};
@@ -32,7 +32,7 @@ const NUMBER_TWICE: &str = "a number has one row";
 const ORPHAN: &str =
     "a lane belongs to nobody, or to a session that has a row and lists the handler";
 
-/// What holds of every state.
+/// Checks the invariants that hold in every state.
 pub(crate) fn check(config: &Config, state: &State) -> Result<(), &'static str> {
     for (place, row) in state.sessions.iter().enumerate() {
         if state.sessions[place + 1..]
@@ -57,7 +57,7 @@ pub(crate) fn check(config: &Config, state: &State) -> Result<(), &'static str> 
     Ok(())
 }
 
-/// What holds when a worker starts a delivery.
+/// Checks the invariants that hold when a worker starts a delivery.
 pub(crate) fn check_start(
     config: &Config,
     state: &State,

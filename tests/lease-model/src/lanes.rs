@@ -1,4 +1,4 @@
-//! A worker's side of the lanes: `share_lanes`, and the parts of it that are still to be sent.
+//! How a worker rebalances lanes: the model of `share_lanes` and of the statements that it sends.
 
 use crate::config::{Config, bits};
 use crate::mutant::Mutant;
@@ -6,8 +6,8 @@ use crate::state::{H, Lanes, Out, Plan, State, Worker};
 use crate::statement::{Answer, Stmt};
 use crate::work::{lose_session, send};
 
-/// Begins a look: after a lost answer with a numbered statement, so that what was sent before
-/// it does nothing.
+/// Starts a rebalance by reading the lanes' owners. After a lost response, the worker first sends a numbered statement,
+/// which invalidates its earlier statements.
 pub(crate) fn look(config: &Config, state: &mut State, worker: usize) {
     let me = &mut state.workers[worker];
     if me.unsure && !config.lacks(Mutant::UnnumberedReread) {
@@ -27,7 +27,7 @@ pub(crate) fn look(config: &Config, state: &mut State, worker: usize) {
     }
 }
 
-/// Whether a look would change something. Those that would not are left out.
+/// Whether a rebalance would change anything. The search skips rebalances that would not.
 pub(crate) fn is_worth_a_look(config: &Config, state: &State, worker: usize) -> bool {
     let me = &state.workers[worker];
     let owner = state.owner(worker);
@@ -71,13 +71,13 @@ fn reports_full(config: &Config, me: &Worker) -> bool {
     me.full || (me.told_full && config.lacks(Mutant::FullForEver))
 }
 
-/// Whether it gives away every idle lane of a handler, and takes none.
+/// Whether the worker releases every idle lane of a handler, and takes no new ones.
 fn yields(config: &Config, me: &Worker, spare: u8, handler: usize) -> bool {
     me.leaving_work
         || (me.full && spare & (1 << handler) != 0 && !config.lacks(Mutant::FullKeepsLanes))
 }
 
-/// The lanes that are leaving, and of which nothing is in hand.
+/// The lanes that are marked for release and have no delivery in flight.
 fn idle_lanes(config: &Config, state: &State, worker: usize) -> Lanes {
     let mut idle = state.workers[worker].leaving;
     if !config.lacks(Mutant::HandBackBusy) {
@@ -88,12 +88,12 @@ fn idle_lanes(config: &Config, state: &State, worker: usize) -> Lanes {
     idle
 }
 
-/// Not while the session's row may list what is not in hand.
+/// A worker may not release lanes while its session's row may list deliveries that are no longer in flight.
 fn may_hand_back(config: &Config, state: &State, worker: usize) -> bool {
     !state.workers[worker].dirty || config.lacks(Mutant::HandBackDirty)
 }
 
-/// Takes in the answer of `shares`, and decides what follows.
+/// Processes the response to `shares`, and plans which lanes to take or release.
 pub(crate) fn seen(config: &Config, state: &mut State, worker: usize, answer: &Answer) {
     let Answer::Seen {
         mine,
@@ -159,7 +159,7 @@ pub(crate) fn seen(config: &Config, state: &mut State, worker: usize, answer: &A
     go_on(config, state, worker);
 }
 
-/// What was read, less the lanes that are leaving.
+/// Sets the lanes that the worker claims from: those that it owns, except those marked for release.
 fn settle_masks(config: &Config, state: &mut State, worker: usize, handler: usize, mine: u8) {
     let me = &mut state.workers[worker];
     me.leaving[handler] &= mine;
@@ -171,7 +171,7 @@ fn settle_masks(config: &Config, state: &mut State, worker: usize, handler: usiz
     me.mask[handler] = mine & !kept;
 }
 
-/// Marks lanes as leaving, those first of which nothing is in hand, from the end.
+/// Marks `surplus` lanes for release, preferring idle lanes and then higher lane numbers.
 fn choose_leaving(
     config: &Config,
     state: &mut State,
@@ -188,7 +188,7 @@ fn choose_leaving(
     }
 }
 
-/// From here on nothing is claimed from the lane.
+/// Marks a lane for release, so that the worker no longer claims from it.
 pub(crate) fn leave_lane(
     config: &Config,
     state: &mut State,
@@ -203,7 +203,7 @@ pub(crate) fn leave_lane(
     }
 }
 
-/// Sends the next part of a look.
+/// Sends the next statement of a rebalance.
 pub(crate) fn go_on(config: &Config, state: &mut State, worker: usize) {
     let idle = idle_lanes(config, state, worker);
     let may_hand_back = may_hand_back(config, state, worker);
@@ -233,11 +233,11 @@ pub(crate) fn go_on(config: &Config, state: &mut State, worker: usize) {
     };
     let unsure = matches!(stmt, Stmt::HandBack { .. } | Stmt::Take { .. });
     send(state, worker, stmt);
-    // Until the answer is there.
+    // The worker does not know which lanes it owns until the response arrives.
     state.workers[worker].unsure |= unsure;
 }
 
-/// Takes in the answer of a statement about lanes.
+/// Processes the response to a statement about lanes.
 pub(crate) fn answered(config: &Config, state: &mut State, worker: usize, out: &Out) {
     let me = &mut state.workers[worker];
     match (&out.stmt, &out.answer) {

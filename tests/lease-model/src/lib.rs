@@ -1,42 +1,42 @@
-//! An exhaustively searched model of the lease protocol, as the PostgreSQL store has it. That of
-//! the MongoDB store is in [`mongodb`], and a database that loses its last commits is in [`failover`].
+//! An exhaustively searched model of the PostgreSQL store's lease protocol. [`mongodb`] models the MongoDB store, and
+//! [`failover`] models a database that loses its last commits.
 //!
-//! The model is the protocol with everything else taken away: a few deliveries, lanes, handlers
-//! and workers. A step is what the database does at once (a statement, a commit), or what a
-//! worker does between two statements. Steps are named as the statements of the store are. The
-//! search takes every order of steps, and lets processes die, stand still, lose answers, and
-//! statements run late.
+//! The model contains only the protocol, with a few deliveries, lanes, handlers and workers. A step is one atomic
+//! action of the database (a statement or a commit), or a worker's action between two statements. Steps have the names
+//! of the store's statements. The search tries every order of steps, with crashes, freezes, lost responses and
+//! statements that run late.
 //!
-//! # What holds
+//! A *turn* is the statement that completes deliveries, renews the lease and claims. A *settlement* reschedules,
+//! dead-letters or releases deliveries. To *charge* a delivery is to count an attempt toward its limit. A worker's
+//! *local deadline* is the time until which it may assume that its lease is valid.
 //!
-//! - No two runs of a key, or of a delivery, by workers that live and are within
-//!   their local deadline.
-//! - Deliveries of a key start in their order, none before what is before it has completed or is
-//!   dead; in a run that may be replayed, none before its worker is done with what is before it.
-//! - An ended claim changes nothing: no completion, no settlement. A handler's own transaction
-//!   commits at most once.
-//! - A takeover fences everything that ran, charges what ran or what stood at the head, and nobody
-//!   twice for another.
-//! - A session is lost only with its row, whatever its own late statements do.
-//! - Nobody is taken over for want of a sign of life while its connection stands, or within
-//!   its local deadline.
-//! - Every lane belongs to nobody, or to a session that has a row and lists the handler. A
-//!   number has one row.
+//! # Invariants
+//!
+//! - Live workers that are within their local deadlines never run the same key or delivery at the same time.
+//! - A key's deliveries start in order, each after its predecessors have completed or are dead. In a run that may be
+//!   replayed, each starts after its worker has finished the predecessors.
+//! - A completion or settlement under an ended claim changes nothing. A handler's own transaction commits at most once.
+//! - A takeover fences every delivery that ran. It charges the deliveries that ran or were first in their run, and
+//!   never charges a delivery twice for another's crash.
+//! - A session is lost only when its row is deleted, whatever its own late statements do.
+//! - A session is not taken over for a missing liveness lock while its connection is open, or before its local
+//!   deadline.
+//! - Every lane is free, or belongs to a session that has a row and lists the handler. Session numbers are unique.
 //! - A key's low-water mark does not change what a claim returns.
-//! - From every state there is a way to the end of all work, even if a full worker never gets a free slot.
+//! - All work can be finished from every state, even if a full worker never gets a free slot.
 //!
 //! # What is not modelled
 //!
-//! How far a claim looks (cursors, sweeps, limits), rewrites of the table, when something is due,
-//! the rules of publishing and of purging, more lanes and deliveries than a handful. These have
-//! tests of their own against a real server. How long a full worker waits before it yields, and how
-//! shares are rounded, is simulated in the stores' `lanes/fleet.rs`.
+//! The model omits how far a claim scans (cursors, sweeps, limits), table rewrites, due times, publishing, purging, and
+//! larger numbers of lanes and deliveries. These have their own tests against a real server. The stores'
+//! `lanes/fleet.rs` simulates how long a full worker waits before it yields, and how shares are rounded.
 //!
-//! A lease lasts by clocks that only pass, and a taker looks again when it has locked the row; the
-//! server's clock may be set meanwhile. A worker that is not paused renews in time. A process hears
-//! of the loss of its connection when the server does, and of a restart of the server before its
-//! short deadline. Rows of a table that one statement touches are touched at once, apart from
-//! configurations whose turns read and write at different moments.
+//! # Assumptions
+//!
+//! Leases are measured by monotonic clocks, and a takeover checks the lease again after it has locked the row. The
+//! server's wall clock may jump meanwhile. A worker that is not frozen renews in time. A worker notices the loss of its
+//! connection when the server does, and notices a server restart before its short deadline. A statement accesses all
+//! its rows of a table atomically, except in configurations whose turns read and write in separate steps.
 
 #![allow(
     clippy::disallowed_methods,

@@ -1,17 +1,17 @@
-//! The rules that can be left out, to see that the search notices.
+//! Mutants: deliberate defects in the protocol, which show that the search detects violations.
 
-/// A rule that is left out.
+/// A defect that leaves out one rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
     /// `done` and `complete_in` do not compare `claims`.
     CompletionWithoutClaims,
-    /// `free_held` does not count `claims` up.
+    /// `free_held` does not increment `claims`.
     TakeoverWithoutBump,
-    /// `free_held` charges nobody.
+    /// `free_held` counts no attempts.
     TakeoverWithoutCharge,
-    /// `free_held` charges followers too.
+    /// `free_held` counts an attempt for every delivery of a run, not only the first.
     TakeoverChargesAll,
-    /// A takeover goes on although a delivery is locked by its handler's transaction.
+    /// A takeover continues although a delivery is locked by its handler's transaction.
     TakeoverPastLocks,
     /// The takeover reads what it frees before it locks the session.
     TakeoverReadsBeforeLock,
@@ -19,75 +19,74 @@ pub enum Mutant {
     TakeoverPartial,
     /// The takeover frees everything, and fences only deliveries of handlers that the taker knows.
     TakeoverFencesKnown,
-    /// The takeover leaves the bytes and deletes the row.
+    /// The takeover deletes the session's row but does not free its lanes.
     TakeoverLeavesBytes,
     /// The takeover frees everything and keeps the row.
     TakeoverKeepsRow,
-    /// The takeover fences what the row lists in lanes that are another's.
+    /// The takeover also fences listed deliveries in lanes that another session owns.
     TakeoverBeyondLanes,
-    /// A lease is over when the server's clock says so.
+    /// Leases expire by the server's wall clock.
     LeaseByServersClock,
-    /// A session that was seen to be over is taken over, although it has renewed since.
+    /// A session whose lease was seen to be expired is taken over, although it has renewed since.
     TakeoverOfRenewed,
-    /// Only who has a session takes over.
+    /// Only a worker that has a session can take over another.
     TakeoverNeedsSession,
     /// Sessions without lanes are not taken over.
     TakeoverNeedsLanes,
-    /// Statements have no number.
+    /// Statements have no sequence number, so late ones are not rejected.
     NoTurnNumber,
     /// `take` and `hand_back` do not lock the session's own row.
     LanesWithoutOwnRow,
     /// Statements find their session by its number.
     SessionByNumber,
-    /// A number is free when no lane has it.
+    /// A session number counts as free when it owns no lane.
     NumberByLanes,
     /// A process that lost its session opens the next under the same owner.
     SameOwner,
-    /// A turn hands out although the session's row is gone.
+    /// A turn claims deliveries although the session's row is gone.
     TurnWithoutRow,
-    /// A turn that did not find the session's row where it was means that the session is lost.
+    /// A turn treats the session as lost when a concurrent update has moved the session's row.
     MovedIsLost,
-    /// What such a turn has completed is forgotten when it is sent again.
+    /// A turn that is resent because the session's row moved forgets the deliveries that it has already completed.
     MovedForgetsDone,
-    /// A lane that is to be handed back is claimed from.
+    /// A worker keeps claiming from a lane that is marked for release.
     MaskKept,
-    /// Lanes are handed back while something of them is in hand.
+    /// Lanes are released while their deliveries are in flight.
     HandBackBusy,
-    /// Lanes are handed back while the row may list what is not in hand.
+    /// Lanes are released while the session's row may list deliveries that are no longer in flight.
     HandBackDirty,
-    /// `hand_back` zeroes the listed lanes, whoever has them.
+    /// `hand_back` frees the listed lanes even if another session owns them.
     HandBackAnyByte,
     /// `close_session` deletes the row and keeps the lanes.
     LeaveKeepsLanes,
-    /// A process that leaves closes its session while its handlers run.
+    /// A worker that shuts down closes its session while its handlers still run.
     LeaveBusy,
-    /// The lanes are never read again: those that a session knows are those of the
-    /// answers it heard.
+    /// A session never rereads its lanes, and relies on the responses that it has received.
     NoReread,
-    /// The lanes are read again only after a lost answer.
+    /// The lanes are reread only after a lost response.
     RereadOnce,
-    /// They are read again, without a numbered statement before.
+    /// The lanes are reread without first sending a numbered statement to invalidate late ones.
     UnnumberedReread,
-    /// A commit whose answer was lost counts as done, without a look.
+    /// A commit whose response was lost counts as successful without a check.
     DoubtIsSuccess,
     /// Deliveries start after the local deadline.
     NoLocalDeadline,
     /// Runs of a lost session do not block their key.
     OrphansForgotten,
-    /// A delivery that came back begins a run with followers.
+    /// A delivery that was claimed before shares a run with later deliveries.
     RunsOfReturned,
-    /// Followers of a failed delivery stay in the run.
+    /// A run continues after one of its deliveries has failed.
     FollowersKept,
     /// `settle` does not rewrite `in_flight`.
     SettleKeepsInFlight,
     /// A turn is sent while a settlement is unanswered.
     TurnBeforeSettled,
-    /// An answer to a turn that was lost is not repaired by the next: `in_flight` is written only
-    /// when something is claimed.
+    /// `in_flight` is written only when a turn claims something, so the next turn does not repair it after a lost
+    /// response.
     DirtyForgotten,
-    /// Keys in hand are claimed.
+    /// A claim includes keys that already have a delivery in flight.
     BusyKeys,
-    /// The follower starts before the completion is durable.
+    /// The next delivery of a run starts before the previous completion is durable.
     StrictGoesOn,
     /// Lanes are shared among all sessions, whatever they can run.
     ShareAmongAll,
@@ -99,16 +98,15 @@ pub enum Mutant {
     ShareRoundedDown,
     /// Lanes of handlers that the worker cannot run are taken.
     TakeUnknown,
-    /// A takeover for want of a sign does not look again whether it is missing.
+    /// A takeover for a missing liveness lock does not check that the lock is still missing.
     SilenceNotTested,
-    /// The first look without a sign is enough to take over.
+    /// A session is taken over as soon as its liveness lock is missing, without a grace period.
     NoGrace,
-    /// A process whose connection with the sign is lost relies on its lease.
+    /// A worker that loses the connection with its liveness lock keeps relying on its lease.
     NoShortDeadline,
-    /// A sign counts whenever the server was started.
+    /// A missing liveness lock counts as a crash even if the server has restarted since the lock was taken.
     SignOfAnyStart,
-    /// The start of the server that belongs to a sign is read when the sign is written, not
-    /// when it is locked.
+    /// The server's start time is read when the liveness lock is recorded, rather than when it is taken.
     StartWhenWritten,
     /// A new connection ends the short deadline.
     ConnectionEndsDeadline,
@@ -116,15 +114,15 @@ pub enum Mutant {
     RenewalBeforeLoss,
     /// A restart of the server ends a short deadline that has passed.
     RestartEndsPassedDeadline,
-    /// Idle lanes are freed, and the session's number stays.
+    /// Halting a session frees its idle lanes without advancing its statement number.
     HaltWithoutNumber,
-    /// A halt frees all lanes.
+    /// Halting a session also frees its busy lanes.
     HaltFreesBusy,
-    /// A session that was halted goes on with the lanes that it remembers.
+    /// A session that was halted continues with the lanes that it remembers.
     HaltedKeepsMask,
-    /// Free lanes that nobody takes are left alone; alone this only costs time.
+    /// Free lanes beyond the workers' shares stay free. By itself, this defect only causes a delay.
     FreeLeftAlone,
-    /// A claim starts at its key's mark even if an earlier delivery has returned.
+    /// A claim starts at its key's low-water mark even if an earlier delivery is pending again.
     MarksIgnoreReturned,
     /// A session does not read its number again after a rename.
     RenameNotLearned,

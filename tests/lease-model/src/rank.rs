@@ -1,10 +1,9 @@
-//! One form for states that differ only in how far the numbers of statements have counted, or in
-//! the order of lists.
+//! Normalizes states that differ only in their absolute statement numbers or in the order of lists.
 //!
-//! Of a session's numbers only their order matters: its row's, those of its late statements, and
-//! that of the one on its way. 0 stays the number of a row that no statement has found yet. A halt
-//! sets the row's number ahead of everything that the session may send until it hears of it:
-//! numbers are ranked in groups, and a halt begins the next one.
+//! Only the relative order of a session's statement numbers matters: the number in its row, those of its late
+//! statements, and that of the statement in transit. 0 always means that no statement has updated the row yet. A halt
+//! advances the row's number past every number that the session can send before it notices. Numbers are therefore
+//! ranked in groups, and each halt starts a new group.
 
 use crate::config::{Config, bits};
 use crate::sign::GROUP;
@@ -12,7 +11,7 @@ use crate::state::{Owner, State, W, worker_of};
 use crate::statement::{Stmt, Turn};
 
 impl State {
-    /// The same state with numbers of statements as ranks, and the lists in order.
+    /// Replaces statement numbers by their ranks, and sorts the lists.
     pub(crate) fn settle_down(&mut self, config: &Config) {
         if config.mutants.is_empty() {
             self.forget_late();
@@ -39,8 +38,8 @@ impl State {
         }
     }
 
-    /// Late statements that can change nothing any more: their number has been passed or their row
-    /// is gone, neither of which comes back, and what they complete stands under other claims.
+    /// Drops late statements that can never have an effect: their number is outdated or their session's row is gone,
+    /// and their completions refer to ended claims.
     fn forget_late(&mut self) {
         let mut late = std::mem::take(&mut self.late);
         late.retain(|(owner, stmt)| {
@@ -61,8 +60,7 @@ impl State {
     fn rank(&mut self, owner: Owner) {
         let mine = self.owner(worker_of(owner)) == owner;
         let worker = &mut self.workers[worker_of(owner)];
-        // 0 is the number of a row that no statement has found yet, and each group begins
-        // with that of a halt.
+        // Reserve 0 for a row that no statement has updated, and the first number of each later group for a halt.
         let group = |turn: u8| turn / GROUP * GROUP;
         let mut used: u128 = (0..u128::BITS / u32::from(GROUP))
             .fold(0, |all, first| all | 1 << (first * u32::from(GROUP)));
@@ -79,7 +77,7 @@ impl State {
         let rank =
             |turn: u8| group(turn) + count(used & ((1 << turn) - 1) & !((1 << group(turn)) - 1));
         if mine {
-            // The greatest one that it has used.
+            // The highest statement number that the worker has used.
             worker.turn = rank(worker.turn + 1).saturating_sub(1);
             if let Some(out) = &mut worker.out {
                 out.stmt.number(rank(out.stmt.turn()));

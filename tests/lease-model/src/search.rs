@@ -1,11 +1,11 @@
-//! The PostgreSQL store's protocol, handed to the explorer.
+//! Connects the model of the PostgreSQL store's protocol to the search.
 
 use crate::config::Config;
 use crate::explore::{Model, Report, explore};
 use crate::state::State;
 use crate::step::{Next, Step, successors};
 
-/// Searches a configuration, at most `limit` states of it.
+/// Searches at most `limit` states of a configuration.
 #[must_use]
 pub fn search(config: &Config, limit: usize) -> Report {
     explore(config, config.name.clone(), limit)

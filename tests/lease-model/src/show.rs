@@ -64,12 +64,12 @@ impl fmt::Display for Worker {
     }
 }
 
-/// The word, where it holds.
+/// Returns `word` if the condition holds, and otherwise an empty string.
 fn word(word: &str, holds: bool) -> &str {
     if holds { word } else { "" }
 }
 
-/// The owner of a session: a worker and how often it has begun.
+/// Displays a session's owner as its worker and incarnation.
 struct Owner(u8);
 
 impl fmt::Display for Owner {

@@ -1,10 +1,10 @@
-//! Signs of life: a lock that a worker's listening connection holds, which the server frees when
-//! the connection ends.
+//! Liveness locks, which the code calls *signs*. A worker's listening connection holds a lock, and the server releases
+//! it when the connection ends.
 //!
-//! Who looks at the lanes and misses the sign of a session halts it: its idle lanes become free,
-//! and its number is set ahead, so that nothing more is handed out of them. What is in flight
-//! waits: until then a process that lost only its connection has ended what it ran (the short
-//! deadline), or has written that it has no sign (`sign`).
+//! A worker that finds another session's lock missing *halts* that session: it frees the session's idle lanes, and
+//! advances its statement number so that it cannot claim from them. In-flight deliveries are taken over only after a
+//! grace period. By then, a worker that only lost its connection has cancelled its handlers (the *short deadline*), or
+//! has reported with the statement `sign` that it is alive without a lock.
 
 use crate::config::{Config, bits};
 use crate::invariants::{TAKEN_WITH_SIGN, TAKEN_WITHIN_DEADLINE};
@@ -15,11 +15,11 @@ use crate::step::Effect;
 use crate::takeover::held;
 use crate::work::{lapse, send};
 
-/// Keys that a worker can have.
+/// The number of lock keys available to each worker.
 const KEYS: u8 = 8;
-/// Halts of one session that the model has numbers for.
+/// How often the model can halt one session before it runs out of statement numbers.
 const MOST_HALTS: u8 = 3;
-/// Numbers of statements from one halt to the next.
+/// The size of the range of statement numbers between two halts.
 pub(crate) const GROUP: u8 = 32;
 
 pub(crate) fn key_bit(key: u8) -> u32 {
@@ -40,19 +40,19 @@ pub(crate) fn listen(config: &Config, state: &mut State, worker: usize) {
     }
 }
 
-/// Its process has ended.
+/// Releases the liveness locks of a worker whose process has ended.
 pub(crate) fn fall_silent(state: &mut State, worker: usize) {
     state.locked &= !keys_of(worker);
 }
 
 impl State {
-    /// Whether the sign of a session is missing.
+    /// Whether a session's liveness lock is missing.
     pub(crate) fn is_silent(&self, row: &Session) -> bool {
         row.life != 0 && (self.locked | self.void) & key_bit(row.life) == 0
     }
 }
 
-/// Whether the next statement has to be a `sign`.
+/// Whether the worker's next statement must be `sign`, which records its liveness lock.
 pub(crate) fn must_sign(state: &State, worker: usize) -> bool {
     let me = &state.workers[worker];
     me.open && (me.refused || me.short || me.mark != me.sign)
@@ -68,7 +68,7 @@ pub(crate) fn send_sign(state: &mut State, worker: usize) {
     send(state, worker, stmt);
 }
 
-/// The `sign` was answered.
+/// Processes the response to the statement `sign`.
 pub(crate) fn signed(config: &Config, state: &mut State, worker: usize, life: u8, fresh: bool) {
     if let Some(row) = state.row(state.owner(worker))
         && !config.lacks(Mutant::RenameNotLearned)
@@ -82,15 +82,15 @@ pub(crate) fn signed(config: &Config, state: &mut State, worker: usize, life: u8
     }
 }
 
-/// Its number is behind: the session was halted. It goes on from the row's, with what it holds and
-/// with the lanes that it finds.
+/// The worker learns that its session was halted. It adopts the row's statement number, keeps its in-flight deliveries,
+/// and rereads its lanes.
 pub(crate) fn halted(config: &Config, state: &mut State, worker: usize, number: u8) {
     let me = &mut state.workers[worker];
     (me.refused, me.turn) = (true, number);
     (me.unsure, me.dirty) = (!config.lacks(Mutant::HaltedKeepsMask), true);
 }
 
-/// The connection with the sign is lost, and both ends notice.
+/// Cuts the connection that holds the liveness lock. Both the worker and the server notice.
 pub(crate) fn cut(config: &Config, state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];
     if state.budget.cut == 0 || me.life != Life::Up || me.sign == 0 {
@@ -106,7 +106,7 @@ pub(crate) fn cut(config: &Config, state: &mut State, worker: usize) -> Effect {
     Some(Ok(()))
 }
 
-/// It listens again.
+/// The worker reopens its listening connection and takes a new liveness lock.
 pub(crate) fn reconnect(config: &Config, state: &mut State, worker: usize) -> Effect {
     let me = &state.workers[worker];
     if !config.signs || me.life != Life::Up || me.sign != 0 || me.signs + 1 >= KEYS {
@@ -119,22 +119,21 @@ pub(crate) fn reconnect(config: &Config, state: &mut State, worker: usize) -> Ef
     Some(Ok(()))
 }
 
-/// The short deadline passes.
+/// The short deadline, which began when the worker lost its liveness lock, passes.
 pub(crate) fn run_out(state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];
     if !me.short || me.life != Life::Up {
         return None;
     }
     me.short = false;
-    // Until a `sign` is answered nothing counts.
+    // The worker cannot continue until the server acknowledges a `sign` statement.
     me.refused = true;
     lapse(state, worker);
     Some(Ok(()))
 }
 
-/// The server starts again: all locks are gone, and each process learns why. Its lease
-/// counts as before, and a short deadline that has not passed with it, for nobody can use
-/// its old sign any more.
+/// Restarts the server, which releases all locks. Each worker learns of the restart. Unless its short deadline has
+/// passed, it relies on its lease again, because a lock from before the restart cannot justify a takeover.
 pub(crate) fn restart_server(config: &Config, state: &mut State) -> Effect {
     state.budget.restart = state.budget.restart.checked_sub(1)?;
     if !config.lacks(Mutant::SignOfAnyStart) {
@@ -155,7 +154,7 @@ pub(crate) fn restart_server(config: &Config, state: &mut State) -> Effect {
     Some(Ok(()))
 }
 
-/// A look at the lanes misses the sign of a session: its idle lanes become free.
+/// A worker finds another session's liveness lock missing, and frees that session's idle lanes.
 pub(crate) fn halt(config: &Config, state: &mut State, worker: usize, victim: Owner) -> Effect {
     let row = *state.row(victim)?;
     let me = state.owner(worker);
@@ -193,8 +192,7 @@ pub(crate) fn halt(config: &Config, state: &mut State, worker: usize, victim: Ow
     Some(Ok(()))
 }
 
-/// The takeover of a session whose sign was missed, and is missing still: the first part,
-/// as `lock_expired`.
+/// The first step of taking over a session whose liveness lock is still missing: locks the session's row.
 pub(crate) fn lock_silent(
     config: &Config,
     state: &mut State,
@@ -203,7 +201,7 @@ pub(crate) fn lock_silent(
 ) -> Effect {
     let row = *state.row(victim)?;
     let mutant = config.lacks(Mutant::SilenceNotTested);
-    // Without the test, what was missed of this session once is enough.
+    // The mutant does not check again, so any lock of this worker that was once missing is enough.
     let wanted = if mutant {
         keys_of(worker_of(victim))
     } else {
@@ -215,8 +213,7 @@ pub(crate) fn lock_silent(
     }
     let owner = &state.workers[worker_of(victim)];
     let lives = state.is_kept(victim) && owner.life == Life::Up;
-    // The time from the first look without the sign to the takeover is longer than
-    // the short deadline.
+    // The grace period before a takeover is longer than the short deadline.
     if lives && owner.short && !config.lacks(Mutant::NoGrace) {
         return None;
     }

@@ -1,19 +1,19 @@
 //! The state: the rows of the database, and what each worker's session and dispatcher remember.
 //!
-//! Some fields are ghosts: no statement reads them, they only tell whether a rule holds. Numbers of
-//! statements are kept as ranks, so that a state does not grow with time.
+//! Some fields are ghosts: no statement reads them, and they exist only to check invariants. Statement numbers are kept
+//! as ranks, so that a state does not grow with time.
 
 use crate::config::{Budget, Config, bits};
 use crate::sign::listen;
 use crate::statement::{Answer, Stmt};
 
-/// Most deliveries.
+/// The maximum number of deliveries.
 pub(crate) const D: usize = 4;
-/// Most workers.
+/// The maximum number of workers.
 pub(crate) const W: usize = 3;
-/// Most handlers.
+/// The maximum number of handlers.
 pub(crate) const H: usize = 3;
-/// Most lanes of a handler.
+/// The maximum number of lanes per handler.
 pub(crate) const L: usize = 2;
 
 /// Lanes of each handler, as bits.
@@ -21,7 +21,7 @@ pub(crate) type Lanes = [u8; H];
 /// A session's owner: worker and incarnation. 0 is nobody.
 pub(crate) type Owner = u8;
 
-/// Where a delivery's row stands.
+/// The state of a delivery's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Row {
     /// Its publisher has not committed.
@@ -31,7 +31,7 @@ pub(crate) enum Row {
     /// Rescheduled, not due yet.
     Later,
     Dead,
-    /// Deleted: completed.
+    /// The delivery has completed, and its row is deleted.
     Done,
 }
 
@@ -40,11 +40,11 @@ pub(crate) enum Row {
 pub(crate) enum Tx {
     None,
     Open,
-    /// Its commit may have been sent: the server ends it in either way.
+    /// The client is gone but may have sent the commit, so the server may commit or roll back.
     Loose,
 }
 
-/// Ghost: what became of the attempt under the current claim.
+/// Ghost state: the progress of the attempt under the current claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Ran {
     Not,
@@ -52,15 +52,15 @@ pub(crate) enum Ran {
     Succeeded,
 }
 
-/// A row of deliveries.
+/// A row of the deliveries table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Delivery {
     pub(crate) row: Row,
     pub(crate) claims: u8,
     pub(crate) tx: Tx,
-    /// The claims in a delayed message that completes the delivery and commits its handler's transaction.
+    /// The claim count in a delayed message that completes the delivery and commits its handler's transaction.
     pub(crate) delayed: Option<u8>,
-    /// Ghost: the session under whose claim it stands.
+    /// Ghost state: the session that has claimed the delivery.
     pub(crate) holder: Owner,
     pub(crate) ran: Ran,
 }
@@ -72,7 +72,7 @@ impl Delivery {
     }
 }
 
-/// Who has a session's row locked.
+/// The holder of the lock on a session's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Lock {
     None,
@@ -81,27 +81,27 @@ pub(crate) enum Lock {
     Loose,
 }
 
-/// A row of sessions.
+/// A row of the sessions table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Session {
     pub(crate) owner: Owner,
     pub(crate) no: u8,
     pub(crate) turn: u8,
     pub(crate) expired: bool,
-    /// By the server's clock the lease is over, because that was set; nobody asks it.
+    /// The lease appears expired because the server's clock jumped. Only a mutant reads this.
     pub(crate) looks_over: bool,
-    /// Somebody has seen that the lease was over; who has, and locks the row later, looks again.
+    /// The lease was expired at some time. Only a mutant relies on this instead of checking again under the lock.
     pub(crate) was_over: bool,
     pub(crate) lock: Lock,
     pub(crate) handlers: u8,
     pub(crate) wants: bool,
     pub(crate) full: bool,
     pub(crate) in_flight: u8,
-    /// What a takeover has read of it; only a wrong takeover reads it before its lock.
+    /// The in-flight list as a takeover read it before locking the row. Only a mutant does that.
     pub(crate) read: u8,
-    /// The deliveries whose `available_at` is not behind `scan_to`.
+    /// The deliveries whose `available_at` is not later than `scan_to`.
     pub(crate) reach: u8,
-    /// The key whose lock is its sign of life; 0 for none.
+    /// The key of the session's liveness lock, or 0 if it has none.
     pub(crate) life: u8,
 }
 
@@ -110,22 +110,22 @@ pub(crate) enum Life {
     Up,
     Paused,
     Down,
-    /// Left in order.
+    /// The worker is absent and does not restart.
     Gone,
 }
 
-/// What a worker's session and dispatcher hold of a delivery.
+/// The state of a delivery in a worker's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Hold {
     Free,
-    /// Handed out, not started.
+    /// Claimed, but not started.
     Queued,
     Running,
     /// Runs, though the local deadline has passed.
     Zombie,
     /// Its completion is written in its handler's open transaction.
     InTx,
-    /// The answer to its commit was lost.
+    /// The response to the handler's commit was lost.
     Doubt,
     /// Succeeded; the completion is to be sent.
     Completed,
@@ -133,7 +133,7 @@ pub(crate) enum Hold {
     Committed,
     /// Failed, to be rescheduled.
     Failed,
-    /// Failed for good, to be buried.
+    /// Failed permanently, to be dead-lettered.
     Fatal,
     /// Not started, to be released.
     Unstarted,
@@ -145,7 +145,7 @@ impl Hold {
     }
 }
 
-/// What a look at the lanes has decided and not yet sent.
+/// The changes that a lane rebalance has planned but not yet sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Plan {
     pub(crate) hand_back: bool,
@@ -154,7 +154,7 @@ pub(crate) struct Plan {
     pub(crate) full: bool,
 }
 
-/// A statement on its way.
+/// A statement whose response the worker has not yet processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Out {
     pub(crate) stmt: Stmt,
@@ -178,7 +178,7 @@ pub(crate) struct Worker {
     pub(crate) unsure: bool,
     pub(crate) dirty: bool,
     pub(crate) wants: bool,
-    /// It has no free slot, and its row says so.
+    /// The worker has no free slot. `told_full` is the value that it last wrote to its row.
     pub(crate) full: bool,
     pub(crate) told_full: bool,
     pub(crate) doubted: bool,
@@ -190,39 +190,39 @@ pub(crate) struct Worker {
     pub(crate) orphans: u8,
     /// Handlers whose lanes were seen free, and that nobody has changed since.
     pub(crate) seen_free: u8,
-    /// Deliveries at or below the marks of their keys.
+    /// Deliveries at or below their keys' low-water marks.
     pub(crate) marked: u8,
     pub(crate) plan: Option<Plan>,
     pub(crate) out: Option<Out>,
-    /// The key that its listening connection has locked, what its row says of that, and how
-    /// many it has had.
+    /// The key of the worker's liveness lock. `mark` is the key recorded in its row, and `signs` counts the keys used
+    /// so far.
     pub(crate) sign: u8,
     pub(crate) mark: u8,
     pub(crate) signs: u8,
-    /// The connection was lost, and no `sign` has been answered since.
+    /// The short deadline is running: the liveness lock was lost, and no `sign` statement has been acknowledged since.
     pub(crate) short: bool,
-    /// A statement was refused, or a `sign` not answered: the next one is a `sign`.
+    /// The next statement must be `sign`, because a statement was rejected or the response to `sign` was lost.
     pub(crate) refused: bool,
-    /// Keys of others that it has seen unlocked.
+    /// The keys of other workers' liveness locks that this worker has found unlocked.
     pub(crate) missed: u32,
 }
 
-/// Everything.
+/// The complete state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     pub(crate) deliveries: [Delivery; D],
-    /// Rows of handlers: a number for each lane.
+    /// For each handler and lane, the number of the session that owns the lane.
     pub(crate) owners: [[u8; L]; H],
     pub(crate) sessions: Vec<Session>,
     pub(crate) workers: [Worker; W],
     /// Statements whose client has given them up, and that may still run.
     pub(crate) late: Vec<(Owner, Stmt)>,
     pub(crate) budget: Budget,
-    /// Keys that are locked, and keys that were locked before the server started last.
+    /// The liveness locks that are held. `void` has those from before the last server restart.
     pub(crate) locked: u32,
     pub(crate) void: u32,
-    /// Ghost: deliveries whose handler's effect has committed, that were charged for another's
-    /// crash, that were requeued.
+    /// Ghost state: the deliveries whose effect has committed. `innocent` has those that were charged an attempt for
+    /// another delivery's crash, and `requeued` those that were requeued.
     pub(crate) effects: u8,
     pub(crate) innocent: u8,
     pub(crate) requeued: u8,
@@ -272,7 +272,7 @@ impl Worker {
         }
     }
 
-    /// A worker that has only just begun; a session that it may have had is forgotten.
+    /// A newly started worker, with no memory of an earlier session.
     pub(crate) fn fresh(handlers: u8, incarnation: u8) -> Self {
         Self {
             life: Life::Up,
@@ -282,7 +282,7 @@ impl Worker {
         }
     }
 
-    /// The deliveries of which it holds what `wanted` says.
+    /// The bit set of deliveries whose state in this worker satisfies `wanted`.
     pub(crate) fn holds(&self, wanted: impl Fn(Hold) -> bool) -> u8 {
         self.held
             .iter()
@@ -299,7 +299,7 @@ impl Worker {
         self.holds(Hold::is_failure)
     }
 
-    /// Whether it can send a statement.
+    /// Whether the worker can send a statement.
     pub(crate) fn is_idle(&self) -> bool {
         self.life == Life::Up && self.out.is_none() && self.plan.is_none()
     }
@@ -370,7 +370,7 @@ impl State {
         });
     }
 
-    /// The lanes go round among those who can run their handler.
+    /// Assigns each handler's lanes round-robin to the workers that can run the handler.
     fn share_out(&mut self, config: &Config) {
         for handler in 0..config.handlers {
             let able = |place: &usize| {
@@ -399,7 +399,7 @@ impl State {
         self.sessions.iter_mut().find(|row| row.owner == owner)
     }
 
-    /// The lanes of each handler that have this number.
+    /// The lanes of each handler that session number `no` owns.
     pub(crate) fn lanes_of(&self, no: u8) -> Lanes {
         self.owners.map(|lanes| {
             lanes
@@ -421,13 +421,13 @@ impl State {
             .fold(0, |set, row| set | row.handlers)
     }
 
-    /// Whether the process of this session has it still.
+    /// Whether the session's worker is alive and still uses this session.
     pub(crate) fn is_kept(&self, owner: Owner) -> bool {
         let worker = worker_of(owner);
         matches!(self.workers[worker].life, Life::Up | Life::Paused) && self.owner(worker) == owner
     }
 
-    /// All work has ended, or nobody is left who can do what remains.
+    /// Whether every delivery has ended or has no worker left that can run it.
     pub(crate) fn has_ended(&self, config: &Config) -> bool {
         config
             .deliveries
@@ -452,14 +452,14 @@ impl State {
         })
     }
 
-    /// Handlers whose row changed: what was seen of it is old.
+    /// Records that a handler's row has changed, which invalidates the workers' observations of its free lanes.
     pub(crate) fn epoch_counts(&mut self, handler: usize) {
         for worker in &mut self.workers {
             worker.seen_free &= !(1 << handler);
         }
     }
 
-    /// The lanes in which a worker holds something of a handler.
+    /// The handler's lanes in which the worker has deliveries in flight.
     pub(crate) fn busy_lanes(&self, config: &Config, worker: usize, handler: usize) -> u8 {
         let of = bits(self.workers[worker].in_hand()).map(|place| config.deliveries[place]);
         of.filter(|delivery| delivery.handler == handler)

@@ -1,8 +1,8 @@
-//! The statements, as the session sends them, and their answers.
+//! The statements that a session sends, and their responses.
 
 use crate::state::{D, H, Lanes};
 
-/// A statement with its parameters, named as its text is.
+/// A statement with its parameters, named after the store's SQL statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stmt {
     InsertSession {
@@ -10,7 +10,7 @@ pub(crate) enum Stmt {
         fresh: bool,
         life: u8,
     },
-    /// Writes which key is the sign of life, and renews the lease.
+    /// Records the key of the liveness lock, and renews the lease.
     Sign {
         turn: u8,
         life: u8,
@@ -53,42 +53,42 @@ pub(crate) enum Stmt {
     },
 }
 
-/// A turn; without lanes it is `settle_turn`.
+/// One dispatch cycle: completes, renews and claims. Without lanes, it models `settle_turn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Turn {
     pub(crate) turn: u8,
-    /// The session's number; only a wrong statement looks at it.
+    /// The session's number. Only a mutant reads it.
     pub(crate) no: u8,
     pub(crate) running: u8,
     pub(crate) done: u8,
     pub(crate) claims: [u8; D],
-    /// Deliveries behind the end of a run that ended early.
+    /// The remaining deliveries of a run that ended early.
     pub(crate) dropped: u8,
     pub(crate) record: bool,
     pub(crate) renew: bool,
     pub(crate) lanes: Lanes,
-    /// Deliveries of keys that are in hand.
+    /// The deliveries whose key has a delivery in flight.
     pub(crate) busy: u8,
-    /// What ended of keys that go on behind it.
+    /// The completed deliveries after which the claim continues their keys.
     pub(crate) goes_on: u8,
-    /// Deliveries at or below the marks of their keys.
+    /// Deliveries at or below their keys' low-water marks.
     pub(crate) marked: u8,
-    /// What it read, when it reads and writes apart.
+    /// The deliveries that the turn has read, if it reads and writes in separate steps.
     pub(crate) read: Option<u8>,
-    /// The session's row is not where it was when this began.
+    /// A concurrent update has moved the session's row since this turn began.
     pub(crate) moved: bool,
-    /// What an earlier try has completed.
+    /// The deliveries that an earlier try of this turn has completed.
     pub(crate) kept: u8,
 }
 
-/// What a statement answers.
+/// The response to a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Answer {
     /// The session's number.
     Number(u8),
     NoNumber,
     SessionLost,
-    /// The row is there, and its number is this one: the session was halted.
+    /// The session was halted: its row exists, but already has this statement number.
     Ahead(u8),
     Ok,
     Seen {
@@ -120,7 +120,7 @@ pub(crate) enum Answer {
 }
 
 impl Stmt {
-    /// Its number; 0 for those that have none.
+    /// The statement's sequence number, or 0 if it has none.
     pub(crate) fn turn(&self) -> u8 {
         match self {
             Self::InsertSession { .. } | Self::Shares => 0,
@@ -149,7 +149,7 @@ impl Stmt {
         }
     }
 
-    /// A place among statements of the same number.
+    /// A tie-breaker for sorting statements with the same number.
     pub(crate) fn order(&self) -> u8 {
         match self {
             Self::InsertSession { .. } => 0,

@@ -1,4 +1,4 @@
-//! All steps from a state.
+//! Enumerates the steps that are possible from a state.
 
 use std::fmt;
 
@@ -26,10 +26,10 @@ use crate::work::{
     inspect, is_done_here, lose_session, start,
 };
 
-/// `None` when the step is not possible now; an error is a broken rule.
+/// `None` if the step is impossible in this state, and an error if it violates an invariant.
 pub(crate) type Effect = Option<Result<(), &'static str>>;
 
-/// What a step was.
+/// The description of a step in a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     who: usize,
@@ -53,7 +53,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// A step and the state behind it.
+/// A step, and the state that results from it.
 pub(crate) type Next = crate::explore::Next<Step, State>;
 
 struct Steps<'a> {
@@ -62,7 +62,7 @@ struct Steps<'a> {
     found: &'a mut Vec<Next>,
 }
 
-/// The rest of the world, as one that does steps.
+/// The actor index for steps of the environment rather than of a worker.
 const WORLD: usize = W;
 
 impl Steps<'_> {
@@ -203,7 +203,7 @@ impl Steps<'_> {
         self.session(worker);
     }
 
-    /// What a worker does about sessions whose sign is missing.
+    /// Adds the steps in which a worker halts or takes over sessions whose liveness lock is missing.
     fn silence(&mut self, worker: usize) {
         let (config, from) = (self.config, self.from);
         if !config.signs || !from.workers[worker].open || must_sign(from, worker) {
@@ -519,7 +519,7 @@ impl Steps<'_> {
     }
 }
 
-/// A worker takes in the answer to its statement.
+/// A worker processes the response to its statement.
 fn hear(config: &Config, state: &mut State, worker: usize) -> Result<(), &'static str> {
     let Some(out) = state.workers[worker].out.take() else {
         return Ok(());
@@ -532,7 +532,7 @@ fn hear(config: &Config, state: &mut State, worker: usize) -> Result<(), &'stati
     }
     match (&out.stmt, &answer) {
         (stmt, Answer::Ahead(number)) => {
-            // What else it did has been done: it counts as a statement whose answer was lost.
+            // The statement may have had other effects, so treat it as if its response was lost.
             lost_answer(config, state, worker, stmt);
             halted(config, state, worker, *number);
         }
@@ -559,7 +559,7 @@ fn hear(config: &Config, state: &mut State, worker: usize) -> Result<(), &'stati
     Ok(())
 }
 
-/// Every step that is possible.
+/// Adds every step that is possible in the state `from`.
 pub(crate) fn successors(config: &Config, from: &State, found: &mut Vec<Next>) {
     let mut steps = Steps {
         config,

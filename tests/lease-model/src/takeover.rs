@@ -1,7 +1,7 @@
-//! The takeover: `lock_ended`, then everything else up to the commit, or a rollback.
+//! A takeover in two steps: `lock_ended`, and then everything else up to the commit or rollback.
 //!
-//! Between the two others run; what they wait for is the lock of the session's row. The rows behind
-//! it are read after it.
+//! Other statements can run between the two steps, unless they need the lock on the session's row. The takeover reads
+//! the session's deliveries and lanes only after it has taken that lock.
 
 use crate::config::{Config, bits};
 use crate::database::free_lanes;
@@ -9,7 +9,7 @@ use crate::invariants::{CHARGED_AFTER, CHARGED_FOLLOWER, CHARGED_TWICE, NOT_CHAR
 use crate::mutant::Mutant;
 use crate::state::{D, H, Lanes, Lock, Owner, Ran, Session, State, Tx};
 
-/// Whether a taker finds the lease of this session over.
+/// Whether a takeover considers this session's lease expired.
 pub(crate) fn is_over(config: &Config, row: &Session) -> bool {
     row.expired
         || (row.looks_over && config.lacks(Mutant::LeaseByServersClock))
@@ -46,7 +46,7 @@ pub(crate) fn victim(state: &State, worker: usize) -> Option<Owner> {
     state.sessions.iter().find(mine).map(|row| row.owner)
 }
 
-/// `ROLLBACK`, or the end of its connection.
+/// Rolls back a takeover, after `ROLLBACK` or the loss of its connection.
 pub(crate) fn roll_back(state: &mut State, victim: Owner) {
     if let Some(row) = state.row_mut(victim) {
         (row.lock, row.read) = (Lock::None, 0);
@@ -58,8 +58,8 @@ struct Freed {
     charged: u8,
 }
 
-/// `lock_pairs`, `lock_held`, `count_held`, `free_held`, `free_pairs`, `delete_session`, `COMMIT`;
-/// a delivery that is locked rolls it back.
+/// Finishes a takeover with `lock_pairs`, `lock_held`, `count_held`, `free_held`, `free_pairs`, `delete_session`,
+/// `COMMIT`. The takeover rolls back if a delivery is locked.
 pub(crate) fn free(
     config: &Config,
     state: &mut State,
@@ -119,7 +119,8 @@ pub(crate) fn free(
     Ok(())
 }
 
-/// `lock_held`: the rows that the session lists, in its lanes, due not later than its last record.
+/// `lock_held`: the deliveries that the session lists as in flight, that are in its lanes, and that were due when it
+/// last wrote the list.
 pub(crate) fn held(config: &Config, state: &State, row: &Session, lanes: &Lanes, known: u8) -> u8 {
     let fits = |place: &usize| {
         let delivery = &config.deliveries[*place];

@@ -1,4 +1,4 @@
-//! A worker's turns and settlements: what it sends, and what it makes of the answers.
+//! How a worker builds its turns and settlements, and how it processes their responses.
 
 use crate::config::{Config, bits};
 use crate::database::picks;
@@ -8,13 +8,13 @@ use crate::state::{H, Hold, State, Tx};
 use crate::statement::{Answer, Stmt, Turn};
 use crate::work::{lose_session, send};
 
-/// The turn that a worker would send; `sweep` takes every key from its beginning.
+/// Builds the turn that a worker would send now. With `sweep`, the claim scans every key from its beginning.
 pub(crate) fn compose(config: &Config, state: &State, worker: usize, sweep: bool) -> Turn {
     let me = &state.workers[worker];
     let done = me.holds(|hold| hold == Hold::Completed);
     let committed = me.holds(|hold| hold == Hold::Committed);
     let claiming = !me.leaving_work && !me.full && me.failures() == 0 && !me.doubted;
-    // A stop ends runs early: what is behind the last completion goes back unseen.
+    // A shutdown ends runs early, and releases the deliveries after the last completion without starting them.
     let behind = |place: usize| config.chain(place) & me.holds(|hold| hold == Hold::Queued);
     let strict = bits(done).filter(|&place| me.leaving_work && !config.is_chained(place));
     let dropped = strict.fold(0, |set, place| set | behind(place));
@@ -47,7 +47,7 @@ pub(crate) fn compose(config: &Config, state: &State, worker: usize, sweep: bool
     }
 }
 
-/// Whether a turn is due, and whether one that takes keys from their beginning is another one.
+/// Whether the worker has a reason to send a turn.
 pub(crate) fn is_due(config: &Config, state: &State, worker: usize) -> bool {
     let me = &state.workers[worker];
     if !me.open || me.unsure {
@@ -71,7 +71,7 @@ pub(crate) fn send_turn(config: &Config, state: &mut State, worker: usize, sweep
     for place in bits(me.holds(|hold| hold == Hold::Committed)) {
         forget(me, place);
     }
-    // Until the answer is there, the row may list others than those in hand.
+    // Until the response arrives, the row's in-flight list may differ from the worker's.
     me.dirty = true;
     send(state, worker, Stmt::Turn(turn));
 }
@@ -81,7 +81,7 @@ fn forget(me: &mut crate::state::Worker, place: usize) {
     me.repeated &= !(1 << place);
 }
 
-/// The same turn with the next number, and a new look.
+/// Resends a turn with the next statement number. The turn reads the deliveries again.
 fn send_again(state: &mut State, worker: usize, turn: &Turn, kept: u8) {
     let number = state.workers[worker].turn + 1;
     let turn = Turn {
@@ -136,7 +136,7 @@ pub(crate) fn turned(
         let missed = (done | gone) & (1 << place) == 0;
         forget(me, place);
         if missed {
-            // Its key is not free: what was handed out behind it goes back unseen.
+            // The completion did not apply, so the key is still blocked. Release its newly claimed deliveries.
             me.dirty |= picks & config.chain(place) != 0;
             picks &= !config.chain(place);
         }
@@ -153,8 +153,7 @@ pub(crate) fn turned(
     Ok(())
 }
 
-/// Whether failures are to be settled: those that were sent already, or all when no
-/// completion waits.
+/// Whether the worker must settle its failures now: either no completion is waiting, or a settlement must be resent.
 pub(crate) fn must_settle(state: &State, worker: usize) -> bool {
     let me = &state.workers[worker];
     let done = me.holds(|hold| hold == Hold::Completed);
@@ -208,18 +207,18 @@ pub(crate) fn settled(
     let me = &mut state.workers[worker];
     me.dirty = false;
     for place in bits(rescheduled | buried | released) {
-        // The lost statement may have done it: the next turn tells.
+        // The statement whose response was lost may have settled the delivery. The next turn finds out.
         me.doubted |= me.repeated & !applied & (1 << place) != 0;
         forget(me, place);
     }
 }
 
-/// The answer to the last statement is lost.
+/// Updates a worker after the response to its last statement was lost.
 pub(crate) fn lost_answer(config: &Config, state: &mut State, worker: usize, stmt: &Stmt) {
     let me = &mut state.workers[worker];
     me.plan = None;
     match stmt {
-        // The next try has another owner.
+        // The next try uses a new owner id.
         Stmt::InsertSession { .. } => me.incarnation += u8::from(!config.lacks(Mutant::SameOwner)),
         Stmt::Sign { .. } | Stmt::Rename { .. } => me.refused = true,
         Stmt::Shares | Stmt::Take { .. } | Stmt::HandBack { .. } | Stmt::TouchSession { .. } => {
@@ -236,8 +235,7 @@ pub(crate) fn lost_answer(config: &Config, state: &mut State, worker: usize, stm
     }
 }
 
-/// The process has ended in order; what its handlers' transactions may still do,
-/// the server decides.
+/// Ends a worker after its graceful shutdown. The server may still commit or roll back its handlers' open transactions.
 pub(crate) fn leave(state: &mut State, worker: usize) {
     for place in bits(state.workers[worker].in_hand()) {
         if state.deliveries[place].tx == Tx::Open && state.workers[worker].held[place] == Hold::InTx

@@ -9,14 +9,14 @@ use crate::state::{D, Hold, Out, Ran, Row, State, Tx, Worker};
 use crate::statement::Stmt;
 use crate::step::Effect;
 
-/// Puts a statement on the session's line.
+/// Sends a statement on the session's connection.
 pub(crate) fn send(state: &mut State, worker: usize, stmt: Stmt) {
     let me = &mut state.workers[worker];
     me.turn = me.turn.max(stmt.turn());
     me.out = Some(Out { stmt, answer: None });
 }
 
-/// The session is no more: its runs are orphans, the next session begins with nothing.
+/// The worker loses its session. Its running deliveries become orphans, and its next session starts empty.
 pub(crate) fn lose_session(config: &Config, state: &mut State, worker: usize) {
     let me = state.workers[worker];
     let runs = me.holds(|hold| {
@@ -61,7 +61,7 @@ fn is_next(config: &Config, state: &State, worker: usize, place: usize) -> bool 
     me.held[place] == Hold::Queued && !blocked && in_turn
 }
 
-/// A slot starts a delivery: within the local deadline, else it goes back as it was.
+/// Starts a delivery, or releases it unchanged if the local deadline has passed.
 pub(crate) fn start(config: &Config, state: &mut State, worker: usize, place: usize) -> Effect {
     if !is_next(config, state, worker, place) {
         return None;
@@ -119,13 +119,13 @@ pub(crate) fn finish(config: &Config, state: &mut State, worker: usize, place: u
     Some(Ok(()))
 }
 
-/// The attempt fails; what is behind it in its run goes back.
+/// Fails an attempt, and releases the remaining deliveries of its run.
 pub(crate) fn fail(config: &Config, state: &mut State, worker: usize, place: usize, how: Hold) {
     state.workers[worker].held[place] = how;
     give_back_followers(config, state, worker, place);
 }
 
-/// The handler's transaction commits, and the answer comes.
+/// The handler's transaction commits, and the worker receives the response.
 pub(crate) fn commit_answered(state: &mut State, worker: usize, place: usize) -> Effect {
     if state.workers[worker].held[place] != Hold::InTx {
         return None;
@@ -141,7 +141,7 @@ fn holder_commits(state: &mut State, worker: usize, place: usize) -> Result<(), 
     commit(state, place)
 }
 
-/// The answer to the commit is lost: the server ends the transaction in either way.
+/// The response to the commit is lost, so the transaction may commit or roll back.
 pub(crate) fn commit_in_doubt(
     config: &Config,
     state: &mut State,
@@ -180,8 +180,8 @@ pub(crate) fn deliver_commit(config: &Config, state: &mut State, place: usize) -
     Some(Ok(()))
 }
 
-/// Past the local deadline it gives up looking: the settlement waits for the
-/// transaction in its stead.
+/// After the local deadline, the worker stops checking the outcome of a commit. The settlement waits for the
+/// transaction instead.
 pub(crate) fn give_up_looking(
     config: &Config,
     state: &mut State,
@@ -195,7 +195,7 @@ pub(crate) fn give_up_looking(
     Some(Ok(()))
 }
 
-/// `inspect` waits for the transaction, then tells what became of it.
+/// `inspect` waits for the transaction to end, and then reports whether it committed.
 pub(crate) fn inspect(config: &Config, state: &mut State, worker: usize, place: usize) -> Effect {
     if state.workers[worker].held[place] != Hold::Doubt || state.deliveries[place].tx != Tx::None {
         return None;
@@ -209,7 +209,7 @@ pub(crate) fn inspect(config: &Config, state: &mut State, worker: usize, place: 
     Some(Ok(()))
 }
 
-/// The local deadline has passed: what runs is cancelled, and may still come to its end.
+/// The local deadline has passed. Running handlers are cancelled, but may still finish.
 pub(crate) fn lapse(state: &mut State, worker: usize) {
     let me = &mut state.workers[worker];
     me.valid = false;
@@ -220,7 +220,7 @@ pub(crate) fn lapse(state: &mut State, worker: usize) {
     }
 }
 
-/// Everything is in the store's hands: the process may leave.
+/// Whether a worker that is shutting down has reported every outcome to the store, and may exit.
 pub(crate) fn is_done_here(config: &Config, state: &State, worker: usize) -> bool {
     let me = &state.workers[worker];
     if config.lacks(Mutant::LeaveBusy) {

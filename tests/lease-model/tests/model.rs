@@ -1,14 +1,13 @@
-//! The search: what holds, and what does not when a rule is left out.
+//! Checks that the protocols keep their invariants, and that leaving out a rule violates one.
 //!
-//! `RELAYBUS_MODEL=all` searches every configuration (minutes), any other value those whose
-//! names contain it. With `--nocapture` the tests print what they searched, and the shortest
-//! trace to each fault.
+//! `RELAYBUS_MODEL=all` searches every configuration (minutes), any other value those whose names contain it. With
+//! `--nocapture` the tests print what they searched, and the shortest trace to each violation.
 
 use relaybus_lease_model::{
     Config, Mutant, Report, STUCK, catches, every, failover, few, made_up_for, mongodb, search,
 };
 
-/// States that are looked at in one configuration at most.
+/// The maximum number of states to visit in one configuration.
 const MOST: usize = 12_000_000;
 /// Configurations with more than [`MOST`] states. Only the states nearest to the start are checked.
 const TOO_LARGE: [&str; 2] = ["{a}{a}, cplr", "{a}{a}, pplh"];
@@ -39,7 +38,7 @@ fn print(report: &Report) {
 }
 
 #[test]
-fn the_protocol_holds() {
+fn the_postgres_lease_protocol_keeps_its_invariants() {
     let (mut broken, mut incomplete) = (Vec::new(), Vec::new());
     for config in wanted() {
         assert!(config.fits(), "`{}` is larger than the model", config.name);
@@ -66,7 +65,7 @@ fn the_protocol_holds() {
 }
 
 #[test]
-fn each_rule_is_needed() {
+fn omitting_a_postgres_protocol_rule_violates_an_invariant() {
     let mut missed = Vec::new();
     for catch in catches() {
         println!("without {:?}", catch.mutants);
@@ -83,7 +82,7 @@ fn each_rule_is_needed() {
 }
 
 #[test]
-fn what_two_rules_stop_needs_one_of_them() {
+fn a_redundant_protocol_rule_is_safe_to_omit_on_its_own() {
     let pairs: Vec<Vec<Mutant>> = catches()
         .into_iter()
         .map(|catch| catch.mutants)
@@ -108,7 +107,7 @@ fn what_two_rules_stop_needs_one_of_them() {
 }
 
 #[test]
-fn the_protocol_of_mongodb_holds() {
+fn the_mongodb_lease_protocol_keeps_its_invariants() {
     let all = std::env::var("RELAYBUS_MODEL").is_ok_and(|part| part == "all" || part == "mongodb");
     for config in if all {
         mongodb::every()
@@ -122,7 +121,7 @@ fn the_protocol_of_mongodb_holds() {
 }
 
 #[test]
-fn each_rule_of_mongodb_is_needed_and_mends_what_breaks_without_it() {
+fn omitting_a_mongodb_rule_violates_an_invariant_and_restoring_it_fixes_that() {
     for catch in mongodb::catches() {
         println!("without {:?}", catch.rules);
         let report = catch.config.search(MOST);

@@ -1,4 +1,4 @@
-//! The configurations that are searched, and for each rule one that breaks without it.
+//! The configurations that are searched, and for each rule a configuration that fails without the rule.
 
 use super::config::promise::{
     ALONE, CHARGE, CLAIM, DOUBT, DUE, DURABLE, FENCE, LIMIT, ORDER, PAUSE,
@@ -6,7 +6,7 @@ use super::config::promise::{
 use super::config::{Config, Rule};
 use crate::explore::STUCK;
 
-/// Searched in seconds.
+/// The configurations that take only seconds to search.
 #[must_use]
 pub fn few() -> Vec<Config> {
     let few = [
@@ -27,7 +27,7 @@ pub fn few() -> Vec<Config> {
         .into()
 }
 
-/// Searched in minutes.
+/// Every configuration. Searching them takes minutes.
 #[must_use]
 pub fn every() -> Vec<Config> {
     let mut all = few();
@@ -49,18 +49,18 @@ pub fn every() -> Vec<Config> {
     all
 }
 
-/// What is left out, and where that shows.
+/// A set of omitted rules, and a configuration that fails without them.
 #[derive(Clone, Debug)]
 pub struct Catch {
-    /// Mostly one; several where each makes up for the others.
+    /// The omitted rules. Usually there is one, or several if they compensate for each other.
     pub rules: &'static [Rule],
-    /// What is broken without them.
+    /// The guarantee that is violated without the rules.
     pub promise: &'static str,
     /// The configuration, with the rules left out.
     pub config: Config,
 }
 
-/// Every rule is in one.
+/// The cases that show that each rule is necessary.
 #[must_use]
 pub fn catches() -> Vec<Catch> {
     const STALE_LIST: &[Rule] = &[

@@ -1,110 +1,111 @@
-//! What is searched: the work, what goes wrong, and the rules that are left out.
+//! The configuration of a search: the deliveries, the faults, and the rules that are left out.
 
-/// What users can rely on.
+/// The guarantees that users can rely on.
 pub mod promise {
-    /// Neither within a process, nor by two that are within their deadlines.
+    /// Runs of a key never overlap, either within one worker or between two that are within their deadlines.
     pub const ALONE: &str = "no two runs of a key or of a delivery overlap";
-    /// Each when all before it have completed.
+    /// A delivery starts only after all earlier deliveries of its key have completed.
     pub const ORDER: &str = "deliveries of a key start in the order of their commits";
-    /// So a fencing token is that of one run.
+    /// A fencing token identifies a single execution of a handler.
     pub const CLAIM: &str = "a delivery starts once under a claim, and not after its end";
-    /// So a handler's transaction commits once.
+    /// Writes under an ended claim are rejected, so a handler's transaction commits only once.
     pub const FENCE: &str = "a claim that has ended changes nothing";
-    /// A delay and a backoff are kept.
+    /// Delays and retry backoffs are respected.
     pub const DUE: &str = "nothing starts before it is due";
-    /// No fail-over takes it back.
+    /// A failover never rolls back an event that has been handled.
     pub const DURABLE: &str = "only what a majority has is handled";
-    /// So poison reaches the dead letters, and nothing else does.
+    /// Crashes dead-letter poison messages, and no other deliveries.
     pub const CHARGE: &str = "a takeover charges what ran, once, and nothing behind it";
-    /// Also when the commit was not answered.
+    /// A committed attempt never counts as failed, even if the response to its commit was lost.
     pub const DOUBT: &str = "an attempt that commits is not taken for failed";
-    /// Even if the worker's session was taken over early.
+    /// A plain handler may finish within its lease, even if the worker's session was taken over early.
     pub const PAUSE: &str =
         "within its lease, a plain handler is not cancelled and its success counts";
-    /// Because a standby may have become the owner.
+    /// The owner of a global limit stops after its takeover, because a standby may have become the owner.
     pub const LIMIT: &str = "the owner of a global limit stops when it learns of its takeover";
 }
 
 /// A rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// After a command without an answer, the next one writes the session's pairs anew.
+    /// After a lost response, the next command rewrites the session's handler and bucket pairs.
     PairsAfterDoubt,
-    /// The list has claims, and a takeover touches only what is still under them.
+    /// The in-flight list records claim counts, and a takeover changes only deliveries whose count still matches.
     ListHasClaims,
-    /// Behind a delivery whose claim has ended, a takeover charges nobody.
+    /// A takeover counts no attempt for deliveries that follow one whose claim has ended.
     WalkStopsAtSettled,
-    /// Every command on the session's document writes the list anew.
+    /// Every command on the session's document rewrites the in-flight list.
     EveryCommandLists,
     /// A takeover touches only deliveries of pairs that the dead session owns.
     TakeoverWithinPairs,
-    /// A completion that missed looks why, before anything behind it starts.
+    /// When a completion matches no document, the worker finds out why before it starts the next delivery.
     LookAfterMiss,
-    /// Every write to a delivery names its claims.
+    /// Every write to a delivery compares its claim count.
     ClaimsInWrites,
-    /// A takeover counts the claims up.
+    /// A takeover increments the claim counts.
     TakeoverCountsUp,
-    /// A command on the session's document does nothing after a later one.
+    /// Commands on the session's document are numbered, so a command has no effect after a later one has run.
     Numbers,
-    /// A record that finds no document loses the session.
+    /// The session is lost if recording a claim finds no session document.
     RecordNeedsDocument,
-    /// An index lets one session own a pair.
+    /// A unique index allows only one session to own a handler and bucket pair.
     UniqueOwner,
-    /// Nothing is handed out before its record is answered.
+    /// No delivery starts until the server has acknowledged its claim.
     RecordBeforeHandOut,
-    /// A claim leaves out what is in hand, and its keys.
+    /// A claim skips in-flight deliveries and their keys.
     HandLeftOut,
     /// Runs of a lost session keep their keys busy.
     OrphansStayBusy,
-    /// Nothing is claimed of a pair from the decision to hand it back, answered or not.
+    /// A worker stops claiming from a pair as soon as it decides to release the pair, even if the response is lost.
     LeavingIsMasked,
-    /// A pair is handed back when nothing of it is in hand.
+    /// A worker releases a pair only when none of the pair's deliveries is in flight.
     HandBackWhenIdle,
-    /// The worker looks at its own deadline before each start.
+    /// The worker checks its local deadline before it starts each delivery.
     LocalDeadline,
-    /// The next of a run starts when the completion before it is answered.
+    /// The next delivery of a run starts only after the previous completion is acknowledged.
     NextAfterCompletion,
-    /// A run ends before the first that is not due.
+    /// A run ends before the first delivery that is not due.
     CutAtNotDue,
     /// A takeover that meets an open transaction changes nothing.
     GiveUpOnConflict,
-    /// A takeover charges the first of a run alone.
+    /// A takeover counts an attempt only for the first delivery of a run.
     OnlyHeadsCharged,
     /// Publishers of a key write its counter, so positions rise with commits.
     KeyCounter,
-    /// A taker waits for longer than clocks differ.
+    /// A takeover waits for a margin that exceeds the clock skew.
     Margin,
-    /// A commit in doubt is resolved by a write, which waits for it.
+    /// A commit with an unknown outcome is resolved by a write, which waits for the transaction to end.
     DoubtWaits,
-    /// A claim reads what a majority has.
+    /// A claim reads only majority-committed data.
     MajorityReads,
-    /// After an early takeover, what a plain handler may have started is not due until the old lease has ended.
+    /// After an early takeover, a delivery that a plain handler may have started is not due until the old lease has
+    /// ended.
     SilentWorkIsDelayed,
-    /// The rest of that run is delayed and reserved too.
+    /// An early takeover also delays and reserves the remaining deliveries of the run.
     WholeRunIsReserved,
     /// A worker without a session document continues while it has reserved deliveries.
     ReservationsAreUsed,
     /// A write under a reservation matches only while the delivery is not due.
     ReservationEndsWhenDue,
-    /// The next reserved delivery of a run is charged before it starts.
+    /// An attempt is counted for the next reserved delivery of a run before it starts.
     ReservedStartsAreCharged,
     /// The owner of a global limit does not use its reservations.
     OwnersIgnoreReservations,
 }
 
-/// One search.
+/// The scenario that one search explores.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// A letter for each delivery, by position. `k` is of the one key and `l` too, but due later;
-    /// `u` has no key and is of the same pair; `o` is of another pair.
+    /// One letter per delivery, in position order. `k` has the model's only key, and `l` has that key but is due later.
+    /// `u` has no key and belongs to the same pair. `o` belongs to another pair.
     pub(super) work: &'static str,
-    /// A letter for each time that something happens: `c` a crash, `p` a pause past the lease, `l`
-    /// a command without an answer, `f` a failed attempt, `h` a hand back, `r` a publish that is
-    /// rolled back, `s` an early takeover, `k` a killed transaction. With `T` handlers are transactional, with `P` the work is yet to be published.
-    /// With `G` the handlers have a global limit.
+    /// One letter per fault: `c` a crash, `p` a freeze past the lease, `l` a lost response, `f` a failed attempt, `h`
+    /// the release of a pair, `r` a publish that is rolled back, `s` an early takeover, `k` a killed transaction. With
+    /// `T` handlers are transactional, with `P` the work is yet to be published. With `G` the handlers have a global
+    /// limit.
     pub(super) troubles: String,
     pub(super) without: Vec<Rule>,
-    /// The one promise that is looked at; all without it.
+    /// The only guarantee to check, or `None` to check them all.
     pub(super) watched: Option<&'static str>,
 }
 
@@ -118,7 +119,7 @@ impl Config {
         }
     }
 
-    /// The same with a rule put back.
+    /// Returns a copy of this configuration with `rule` restored.
     #[must_use]
     pub fn with(&self, rule: Rule) -> Self {
         let mut config = self.clone();
@@ -139,19 +140,19 @@ impl Config {
         0..self.work.len()
     }
 
-    /// Its pair, as a bit.
+    /// The delivery's handler and bucket pair, as a bit.
     pub(super) fn pair(&self, delivery: usize) -> u8 {
         1 << u8::from(self.work.as_bytes()[delivery] == b'o')
     }
 
-    /// The deliveries of its key by position, or itself alone.
+    /// The deliveries with the same key in position order, or only `delivery` if it has no key.
     pub(super) fn key_of(&self, delivery: usize) -> impl Iterator<Item = usize> {
         let keyed = |delivery: usize| b"kl".contains(&self.work.as_bytes()[delivery]);
         self.deliveries()
             .filter(move |&other| other == delivery || (keyed(other) && keyed(delivery)))
     }
 
-    /// Those of its key with a lower position.
+    /// The earlier deliveries with the same key.
     pub(super) fn before(&self, delivery: usize) -> impl Iterator<Item = usize> {
         self.key_of(delivery).filter(move |&other| other < delivery)
     }

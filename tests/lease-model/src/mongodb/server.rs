@@ -3,7 +3,7 @@
 use super::config::{Config, Rule, promise};
 use super::state::{Change, Command, Delivery, Lease, Life, Open, Phase, State};
 
-/// A step under way. Its methods answer `None` where the step is not possible.
+/// The state while a step is applied. The methods return `None` if the step is not possible.
 pub(super) struct World<'a> {
     pub(super) config: &'a Config,
     pub(super) state: State,
@@ -21,7 +21,7 @@ impl World<'_> {
         }
     }
 
-    /// Whether the command found its document.
+    /// Runs a command, and returns whether it matched its document.
     pub(super) fn execute(&mut self, command: Command) -> Option<bool> {
         match command {
             Command::Session(change) => self.change(change),
@@ -48,7 +48,8 @@ impl World<'_> {
         }
     }
 
-    /// Whether a write under these claims matches. It waits for an open transaction.
+    /// Whether a write with this claim count matches the delivery. Returns `None` while an open transaction blocks the
+    /// write.
     pub(super) fn finds(&mut self, delivery: usize, claims: u8) -> Option<bool> {
         let document = self.state.deliveries[delivery];
         only_if(document.open.is_none())?;
@@ -74,7 +75,8 @@ impl World<'_> {
         )?;
         session.list = change.list.unwrap_or(session.list);
         self.state.sessions[change.session] = Some(session);
-        // Numbers would make the states endless. What they do is that an earlier command misses.
+        // Command numbers would make the state space infinite, so model only their effect: an earlier command is
+        // dropped.
         if self.config.has(Rule::Numbers) {
             self.state.late.take_if(
                 |late| matches!(late, Command::Session(late) if late.session == change.session),
@@ -154,7 +156,7 @@ impl World<'_> {
         Some(())
     }
 
-    /// Whether all of its key that were committed before it have completed.
+    /// Whether every delivery of the same key that committed earlier has completed.
     pub(super) fn is_next(&self, delivery: usize) -> bool {
         let all = &self.state.deliveries;
         self.config.key_of(delivery).all(|other| {
@@ -166,7 +168,7 @@ impl World<'_> {
         let all = &mut self.state.deliveries;
         only_if(all[delivery].life == Life::Unpublished)?;
         only_if(all.iter().all(|other| other.life != Life::OnPrimary))?;
-        // Who has a lower position and has not committed, has the counter.
+        // An uncommitted publisher with a lower position still holds the lock on the key's counter.
         let overtakes = self
             .config
             .before(delivery)

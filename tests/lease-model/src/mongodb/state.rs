@@ -1,4 +1,4 @@
-//! The documents, the workers' memories and the network between them, at one moment.
+//! The model's state: the documents, each worker's memory, and the commands in transit.
 
 use std::fmt;
 
@@ -6,14 +6,14 @@ use super::config::Config;
 
 pub(super) const WORKERS: usize = 2;
 const DELIVERIES: usize = 3;
-/// A worker opens a new one after each crash or pause, three times at most.
+/// A worker opens a new session after each crash or freeze, at most three times.
 pub(super) const SESSIONS: usize = 4 * WORKERS;
 const TROUBLES: [char; 8] = ['c', 'p', 'l', 'f', 'h', 'r', 's', 'k'];
 
-/// Some deliveries, each with its claims. Those of a key are a run.
+/// A set of deliveries, each with its claim count. The deliveries of one key form a run.
 pub(super) type List = [Option<u8>; DELIVERIES];
 
-/// Everything.
+/// The complete state of the model.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct State {
     pub(super) deliveries: [Delivery; DELIVERIES],
@@ -30,7 +30,7 @@ pub(super) struct Delivery {
     pub(super) life: Life,
     pub(super) claims: u8,
     pub(super) due: bool,
-    /// The session whose lease must end before it is due.
+    /// The session whose lease must end before the delivery is due.
     pub(super) waits_for: Option<u8>,
     /// An early takeover ended the previous claim, and reserved the delivery for that claim's worker.
     pub(super) is_reserved: bool,
@@ -38,7 +38,8 @@ pub(super) struct Delivery {
     pub(super) is_charged: bool,
     /// An open transaction has written its completion: other writes wait, or conflict.
     pub(super) open: Option<Open>,
-    /// For the judge alone: its place among the commits, and whether it ran under these claims.
+    /// Used only to check invariants: the delivery's position in commit order, and whether it ran under the current
+    /// claim.
     pub(super) commit: u8,
     pub(super) ran: bool,
 }
@@ -80,9 +81,9 @@ pub(super) struct Worker {
     pub(super) past_deadline: bool,
     pub(super) pairs: u8,
     pub(super) leaving: u8,
-    /// Its document may say something else than it remembers.
+    /// The session's document may differ from the worker's memory, so the worker must rewrite it.
     pub(super) must_record: bool,
-    /// What a claim has read, and not yet recorded.
+    /// The deliveries that a claim has read but not yet recorded.
     pub(super) read: List,
     pub(super) hand: [Option<(u8, Phase)>; DELIVERIES],
     /// Handlers that still run for a session that is lost.
@@ -106,7 +107,7 @@ pub(super) enum Command {
         delivery: usize,
         claims: u8,
     },
-    /// A statement for the failed one, then one for each of the rest of its run.
+    /// Reschedules the failed delivery, and then releases the rest of its run with one statement per delivery.
     Settle {
         failed: usize,
         run: List,
@@ -160,7 +161,7 @@ impl State {
         };
     }
 
-    /// Uses a trouble up, if one is left.
+    /// Takes one fault of this kind from the budget, or returns `None` if none is left.
     pub(super) fn spend(&mut self, trouble: char) -> Option<()> {
         let left = &mut self.left[TROUBLES.iter().position(|&other| other == trouble)?];
         *left = left.checked_sub(1)?;

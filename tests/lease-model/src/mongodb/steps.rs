@@ -1,4 +1,4 @@
-//! Every step that may come next.
+//! Enumerates the steps that are possible from a state.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use super::state::{Lease, Life, SESSIONS, State, WORKERS};
 use super::worker::{Acting, Fate};
 use crate::explore::{Model, Next, Report, explore};
 
-/// The words for a step, the trouble that it uses up, and what it does with a delivery.
+/// A step's description, the fault that it takes from the budget, and its action on a delivery.
 type OfWorker = (
     &'static str,
     Option<char>,
@@ -20,7 +20,7 @@ type OfServer = (
     fn(&mut World<'_>, usize) -> Option<()>,
 );
 
-/// A step is tried for each delivery when its words have a `#` for the number.
+/// A step is tried once per delivery if its description contains `#`, which stands for the delivery's number.
 const OF_WORKERS: [OfWorker; 10] = [
     ("reads the run of #", None, |me, head| me.read(head)),
     ("starts #", None, |me, it| me.start(it)),
@@ -40,7 +40,7 @@ const OF_WORKERS: [OfWorker; 10] = [
     ("crashes", Some('c'), |me, _| me.crash()),
 ];
 
-/// These use their trouble up when they are not answered.
+/// Steps that send a command. They take a fault from the budget only when the response is lost.
 const COMMANDS: [OfWorker; 6] = [
     ("takes the pair of #", Some('l'), |me, it| me.take(it)),
     ("records and renews", Some('l'), |me, _| me.record()),
@@ -71,7 +71,7 @@ const OF_SERVER: [OfServer; 8] = [
     (LATE, None, |world, _| world.arrive_late()),
 ];
 
-/// It may never happen, so the end of the work must not depend on it.
+/// A late command may never arrive, so progress must not depend on this step.
 const LATE: &str = "the late command arrives";
 
 struct Step {

@@ -1,17 +1,17 @@
-//! What a worker does: its session's commands, its handlers, and its end.
+//! A worker's steps: sending its session's commands, running handlers and crashing.
 
 use super::config::{Rule, promise};
 use super::server::{World, only_if};
 use super::state::{Change, Command, Delivery, Lease, Life, List, Open, Phase, WORKERS, Worker};
 
-/// What becomes of a command.
+/// The outcome of sending a command.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fate {
     Answered,
     AnswerLost,
-    /// It arrives at any later time, or never.
+    /// The command arrives at any later time, or never.
     Late,
-    /// Its first statement is executed, and the others are late.
+    /// The command's first statement runs now, and the others arrive late.
     HalfWay,
 }
 
@@ -31,7 +31,7 @@ impl Acting<'_, '_> {
         self.world.config.has(rule)
     }
 
-    /// The answer, if one comes.
+    /// Sends a command, and returns the response if one arrives.
     fn send(&mut self, command: Command) -> Option<Option<bool>> {
         match (self.fate, command) {
             (Fate::Answered, _) => return self.world.execute(command).map(Some),
@@ -74,7 +74,7 @@ impl Acting<'_, '_> {
                 .take_while(|&delivery| all[delivery].due || !config.has(Rule::CutAtNotDue))
         };
         only_if(run().next()? == head)?;
-        // What was claimed before runs alone.
+        // A delivery that was claimed before forms a run of its own.
         let fresh = run().take_while(|&delivery| all[delivery].claims == 0);
         for delivery in fresh.chain([head]) {
             self.me().read[delivery] = Some(all[delivery].claims);
@@ -82,7 +82,7 @@ impl Acting<'_, '_> {
         Some(())
     }
 
-    /// Records what was read; with nothing read, it is a renewal.
+    /// Records the deliveries that the claim has read. If there are none, this only renews the lease.
     pub(super) fn record(&mut self) -> Option<()> {
         let read = std::mem::take(&mut self.me().read);
         if self.change(read, 0, 0)? || !self.has(Rule::RecordBeforeHandOut) {
@@ -95,7 +95,7 @@ impl Acting<'_, '_> {
 
     pub(super) fn take(&mut self, delivery: usize) -> Option<()> {
         let (pair, me) = (self.world.config.pair(delivery), *self.me());
-        // No take is relied on to find a pair again: the worker may have its share without it.
+        // Progress must not depend on retaking a forgotten pair, because the worker may already have its share.
         let own = self.world.state.sessions[me.session]
             .unwrap_or_default()
             .pairs;
@@ -120,7 +120,7 @@ impl Acting<'_, '_> {
         self.change(List::default(), 0, idle).map(drop)
     }
 
-    /// A command on the session's document, and whether the worker learns that it was applied.
+    /// Sends a command on the session's document, and returns whether the worker learns that it was applied.
     fn change(&mut self, read: List, take: u8, hand_back: u8) -> Option<bool> {
         let me = *self.me();
         only_if(me.read == List::default())?;
@@ -201,7 +201,7 @@ impl Acting<'_, '_> {
         }
     }
 
-    /// Moves a delivery in hand on, and answers its claims.
+    /// Moves an in-flight delivery to its next phase, and returns its claim count.
     fn advance(&mut self, delivery: usize, from: Phase, to: Phase) -> Option<u8> {
         let (claims, phase) = self.me().hand[delivery].as_mut()?;
         (std::mem::replace(phase, to) == from).then_some(*claims)
@@ -218,7 +218,7 @@ impl Acting<'_, '_> {
         only_if(config.before(delivery).all(is_over))?;
 
         let sessions = self.world.state.sessions;
-        // Taken over early, and not aware of it yet.
+        // An evicted worker was taken over early and has not noticed yet.
         let is_evicted =
             |worker: &Worker| config.troubles.contains('s') && sessions[worker.session].is_none();
         let is_fenced = |worker: &Worker| is_evicted(worker) && config.troubles.contains('T');
@@ -352,7 +352,7 @@ impl Acting<'_, '_> {
         )
     }
 
-    /// It dies, and another process takes its place.
+    /// The worker crashes, and a new process replaces it.
     pub(super) fn crash(&mut self) -> Option<()> {
         let session = self.me().session;
         if let Some(session) = &mut self.world.state.sessions[session] {
