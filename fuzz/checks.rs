@@ -1,8 +1,8 @@
-//! Every decoder is given every input, as a record of Kafka and as a message of RabbitMQ. It must
-//! answer, the same each time; and what it has read and written again is the same event.
+//! Passes every input to every decoder, both as a Kafka record and as a RabbitMQ message. A decoder must not panic and
+//! must be deterministic, and an event must keep its identity when it is encoded and decoded again.
 //!
-//! An input reads as the golden files of the codecs do, which are the seeds: lines of
-//! `property = value` and `header: value`, an empty line, the body.
+//! An input has the format of the codecs' golden files, which are the fuzzer's seeds: lines of `property = value` and
+//! `header: value`, an empty line, and the body.
 
 use std::sync::LazyLock;
 
@@ -33,7 +33,7 @@ fn check(codec: &dyn Codec, message: &Message<'_>, event: &Envelope) {
     let id_of = |message: &Message<'_>| codec.decode(message).map(|event| event.id);
     assert_eq!(id_of(message).as_ref(), Ok(&event.id), "delivered again");
     drop(trace_context_of(&event.headers));
-    // A format may have no place for what it has read.
+    // Encoding may fail, because a format cannot represent every event that it can decode.
     if let Ok(mut written) = codec.encode(event, message.binding) {
         written.timestamp = written.timestamp.or(Some(event.occurred_at));
         assert_eq!(id_of(&written).as_ref(), Ok(&event.id), "{written:?}");

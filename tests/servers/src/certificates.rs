@@ -1,4 +1,4 @@
-//! An authority, and certificates of it for a server on this machine and for a client, made by `openssl`.
+//! Uses `openssl` to create a certificate authority, and certificates for a local server and a client.
 
 use std::io::{Error, Result};
 use std::path::PathBuf;
@@ -7,12 +7,12 @@ use std::process::Command;
 use crate::machine::{Folder, run};
 use crate::{programs, tools};
 
-/// PEM files that are deleted with the value. The names are `ca`, `server` and `client`.
+/// PEM files that are deleted on drop. Their names are `ca`, `server` and `client`.
 #[derive(Debug)]
 pub struct Certificates(Folder);
 
 impl Certificates {
-    /// Makes them. The server's is for `localhost` and `127.0.0.1`.
+    /// Creates the certificates. The server's certificate is for `localhost` and `127.0.0.1`.
     ///
     /// # Errors
     /// When `openssl` is missing or fails.
@@ -47,12 +47,12 @@ impl Certificates {
         Ok(made)
     }
 
-    /// The certificate of this name.
+    /// The path of the certificate with this name.
     pub fn certificate(&self, name: &str) -> PathBuf {
         self.0.path().join(format!("{name}.pem"))
     }
 
-    /// Its key, in PKCS #8.
+    /// The path of the private key with this name, in PKCS #8 format.
     pub fn key(&self, name: &str) -> PathBuf {
         self.0.path().join(format!("{name}.key"))
     }

@@ -11,10 +11,7 @@ use std::process::{Child, Command, Stdio};
 pub struct ChildProcess(Child);
 
 impl ChildProcess {
-    /// Starts `command`.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Starts `command` with a pipe as its standard input.
     pub fn spawn(command: &mut Command) -> Result<Self> {
         command.stdin(Stdio::piped()).spawn().map(Self)
     }
@@ -58,7 +55,7 @@ impl DerefMut for ChildProcess {
 
 impl Drop for ChildProcess {
     fn drop(&mut self) {
-        // These fail only for a process that is gone.
+        // These calls fail only if the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,7 +1,6 @@
-//! A PostgreSQL server in a folder, run by the programs of the distribution.
+//! A PostgreSQL server with its own data folder, run from the distribution's binaries.
 //!
-//! PostgreSQL refuses to run as root: then the server runs as the user `postgres` that
-//! the package made.
+//! PostgreSQL cannot run as root. If the tests run as root, the server runs as the package's user `postgres`.
 
 use std::fs;
 use std::io::{Error, Result};
@@ -13,7 +12,7 @@ use crate::machine::{free_port, is_root, run};
 /// Where distributions put the programs, by version.
 const ROOT: &str = "/usr/lib/postgresql";
 
-/// The programs of the newest version that is installed.
+/// The folder with the binaries of the newest installed PostgreSQL version.
 pub fn programs() -> Option<PathBuf> {
     let version = |path: &PathBuf| {
         path.file_name()
@@ -46,11 +45,7 @@ impl Cluster {
         file.lines().next()?.parse().ok()
     }
 
-    /// Makes the data of a server that listens on a free port of this machine, in a folder that
-    /// is not there yet.
-    ///
-    /// # Errors
-    /// When a program of PostgreSQL fails.
+    /// Initializes a data directory in `folder`, for a server that listens on a free local port.
     pub fn create(programs: PathBuf, folder: &Path, settings: &str) -> Result<Self> {
         fs::create_dir_all(folder)?;
         own(folder)?;
@@ -79,10 +74,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Makes a replica of this server, which runs: a standby that follows it until it is promoted.
-    ///
-    /// # Errors
-    /// When a program of PostgreSQL fails.
+    /// Creates a standby of this running server. The standby replicates until it is promoted.
     pub fn replica(&self, folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
         own(folder)?;
@@ -111,10 +103,10 @@ impl Cluster {
         Ok(replica)
     }
 
-    /// Makes a standby a server of its own.
+    /// Promotes this standby to a primary.
     ///
     /// # Errors
-    /// When it is none.
+    /// When the server is not a standby.
     pub fn promote(&self) -> Result<()> {
         run(self.control().args(["-w", "promote"]))
     }
@@ -136,10 +128,7 @@ impl Cluster {
         format!("postgres://postgres@127.0.0.1:{}/postgres", self.port)
     }
 
-    /// Starts it, and returns when it answers.
-    ///
-    /// # Errors
-    /// When it does not.
+    /// Starts the server, and waits until it accepts connections.
     pub fn start(&self) -> Result<()> {
         run(self
             .control()
@@ -148,11 +137,8 @@ impl Cluster {
             .args(["-w", "start"]))
     }
 
-    /// Starts it where `mounts`, a text for the shell, has mounted what only this server sees.
-    /// `false` when that is not allowed.
-    ///
-    /// # Errors
-    /// When the server does not start.
+    /// Starts the server in a private mount namespace, after running the shell script `mounts` there. Returns `false`
+    /// if mounting is not permitted.
     pub fn start_after(&self, mounts: &str) -> Result<bool> {
         let apart = |script: &str| {
             let mut command = Command::new("unshare");
@@ -168,7 +154,7 @@ impl Cluster {
             .arg(self.folder.join("log"))
             .args(["-w", "start"]);
         let mut command = apart(&format!("{mounts} && exec \"$@\""));
-        // Its output would be open as long as the server runs.
+        // Discard the output, because a pipe would stay open for as long as the server runs.
         command
             .arg(start.get_program())
             .args(start.get_args())
@@ -182,24 +168,16 @@ impl Cluster {
         }
     }
 
-    /// Stops it: `fast` ends transactions and says goodbye, `immediate` is as if its
-    /// processes were killed.
-    ///
-    /// # Errors
-    /// When it still runs.
+    /// Stops the server. The mode `fast` shuts down cleanly, and `immediate` is like a crash.
     pub fn stop(&self, mode: &str) -> Result<()> {
         run(self.control().args(["-m", mode, "-w", "stop"]))
     }
 
-    /// Who stops the server when the answer is dropped or this process ends, in whatever way.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Starts a watchdog that stops the server when the result is dropped or this process ends, even by a kill.
     pub fn keeper(&self) -> Result<Keeper> {
         let mut stop = self.control();
         stop.args(["-m", "immediate", "-w", "stop"]);
-        // It reads until this process closes its end, which happens in every death. Signals of the
-        // terminal are not for it.
+        // The shell waits for its input to close, which happens however this process ends. It ignores terminal signals.
         let mut keeper = Command::new("sh");
         keeper
             .args(["-c", "trap '' INT HUP TERM; cat; \"$@\"", "sh"])
@@ -232,15 +210,12 @@ pub struct Keeper(Child);
 impl Drop for Keeper {
     fn drop(&mut self) {
         drop(self.0.stdin.take());
-        // What it could not stop is found by whoever looks for what a test left behind.
+        // If the server did not stop, the check for leftover processes reports it.
         let _ = self.0.wait();
     }
 }
 
-/// Gives a folder and what is in it to the server's user.
-///
-/// # Errors
-/// When that is not possible.
+/// Makes the server's user the owner of a folder and its contents.
 pub fn own(folder: &Path) -> Result<()> {
     if is_root() {
         run(Command::new("chown")

@@ -1,7 +1,7 @@
-//! Real servers for tests and benchmarks: each is installed, started in a folder, harmed and stopped.
+//! Installs, starts and stops real servers for tests and benchmarks, and injects faults into them.
 //!
-//! Whatever is started here ends with its value, and with this process in whatever way that ends.
-//! Every call blocks, except the async functions.
+//! A server stops when its value is dropped or this process ends, even by a kill. Every call blocks, except the async
+//! functions.
 #![allow(
     clippy::disallowed_methods,
     reason = "real processes, threads and time; nothing of it runs under virtual time"

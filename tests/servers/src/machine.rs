@@ -1,4 +1,4 @@
-//! What every server needs of the machine: ports, folders, commands.
+//! Helpers that all servers use: free ports, temporary folders and commands.
 
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File};
@@ -19,11 +19,11 @@ pub fn listens(port: u16) -> bool {
     TcpStream::connect(("127.0.0.1", port)).is_ok()
 }
 
-/// A port that nobody listens on, below those that the system gives to whoever asks for any: a
-/// server that is restarted finds it free again. No other caller gets it while this process lives.
+/// Reserves a free port for the lifetime of this process. The port is below the ephemeral range, so a server that
+/// restarts finds it free again.
 ///
 /// # Errors
-/// When many are taken.
+/// When 100 random ports are all in use.
 pub fn free_port() -> Result<u16> {
     const PORTS: std::ops::Range<u16> = 20_000..32_000;
     // A server may take seconds to listen. The UDP port of the same number is its reservation.
@@ -51,29 +51,26 @@ fn chance() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 
-/// Waits until no other thread or process holds this file, and holds it.
+/// Takes an exclusive lock on this file, waiting for other threads and processes if necessary.
 pub(crate) fn lock(path: &Path) -> Result<File> {
     let file = File::create(path)?;
     file.lock()?;
     Ok(file)
 }
 
-/// A temporary folder, deleted with the value. In a struct it belongs after the server that uses it.
+/// A temporary folder that is deleted on drop. In a struct, declare it after the server that uses it.
 #[derive(Debug)]
 pub struct Folder(PathBuf);
 
 impl Folder {
-    /// Makes an empty one, with `name` in its name.
-    ///
-    /// # Errors
-    /// When the system refuses.
+    /// Creates an empty folder whose name contains `name`.
     pub fn new(name: &str) -> Result<Self> {
         let path = std::env::temp_dir().join(format!("relaybus-{name}-{:x}", chance()));
         fs::create_dir(&path)?;
         Ok(Self(path))
     }
 
-    /// Where it is.
+    /// The folder's path.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -81,21 +78,21 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What cannot be removed is left to the system's own cleaning of its temporary folder.
+        // If this fails, the system's cleanup of temporary files removes the folder.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Whether this process may do everything.
+/// Whether this process runs as root.
 pub fn is_root() -> bool {
     let id = Command::new("id").arg("-u").output();
     id.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
 }
 
-/// Runs a command to its end, without the caller's folder and input.
+/// Runs a command in `/` with no input, and waits for it to exit.
 ///
 /// # Errors
-/// What it said when it failed.
+/// When the command fails. The error contains its output.
 pub fn run(command: &mut Command) -> Result<()> {
     let output = command.current_dir("/").stdin(Stdio::null()).output()?;
     if output.status.success() {

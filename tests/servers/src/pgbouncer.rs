@@ -13,10 +13,10 @@ use crate::tools;
 
 /// Where distributions put the program.
 const PROGRAMS: [&str; 2] = ["/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"];
-/// How long it may take to start.
+/// The timeout for PgBouncer's startup.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The program, where it is installed.
+/// The path of PgBouncer, if it is installed.
 pub fn program() -> Option<PathBuf> {
     PROGRAMS
         .iter()
@@ -40,7 +40,7 @@ pub fn with_prepared_statements(folder: &Path) -> Result<PathBuf> {
     Ok(copy.join("pgbouncer"))
 }
 
-/// A running pooler. It ends with the value, and with this process, in whatever way that ends.
+/// A running PgBouncer. It stops on drop or when this process ends, even by a kill.
 #[derive(Debug)]
 pub struct Pooler {
     keeper: Child,
@@ -48,12 +48,9 @@ pub struct Pooler {
 }
 
 impl Pooler {
-    /// Starts one in a folder of its own, which goes with it, in front of the server at `host` and
-    /// `port`; `settings` are more lines of its file. Each transaction gets another session than
-    /// the one before, as far as there are some.
-    ///
-    /// # Errors
-    /// When the program fails.
+    /// Starts PgBouncer in front of `server`, which is a host and a port. `folder` is created now and deleted when
+    /// PgBouncer stops. `settings` are additional lines of its configuration. Transactions use the server's sessions
+    /// round-robin.
     pub fn start(
         program: &Path,
         folder: &Path,
@@ -75,7 +72,7 @@ impl Pooler {
         own(folder)?;
         let mut command = as_server(program);
         command.arg("-q").arg(&file);
-        // The shell reads until this process closes its end, which happens in every death.
+        // The shell waits for its input to close, which happens however this process ends.
         let mut keeper = Command::new("sh");
         keeper.args([
             "-c",
@@ -105,7 +102,7 @@ impl Pooler {
                     said.trim()
                 )));
             }
-            // sleep: a program from elsewhere tells nobody when it listens.
+            // sleep: PgBouncer does not signal when it is listening, so poll its port.
             std::thread::sleep(Duration::from_millis(20));
         }
         Ok(pooler)

@@ -1,4 +1,4 @@
-//! The PostgreSQL server that tests share: Debian's package, which root installs where it is missing.
+//! The PostgreSQL server that tests share. If the tests run as root, they install Debian's package when it is missing.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,26 +16,17 @@ pub const SERVICE: Service = Service {
     start: || with_settings(SETTINGS),
 };
 
-/// What makes a small server that forgets everything: the tests that need durability turn it
-/// on for themselves.
+/// Settings for a small server without durability. Tests that need durability enable it themselves.
 pub const SETTINGS: &str = "fsync = off\nsynchronous_commit = off\nfull_page_writes = off\n\
     shared_buffers = 128MB\nmax_connections = 300\nwal_level = logical\nautovacuum_naptime = 5\n";
 
-/// The server's programs, installed where they are missing and that is possible.
-///
-/// # Errors
-///
-/// When they are missing and cannot be installed.
+/// Returns the folder of PostgreSQL's binaries, installing them first if they are missing.
 pub fn install() -> Result<PathBuf, Box<dyn std::error::Error>> {
     let otherwise = "run the tests that need it elsewhere (`RELAYBUS_TEST_POSTGRES_URL` names a server for most of them)";
     programs::ensure("postgresql", otherwise, cluster::programs)
 }
 
-/// The pooler's program, installed where it is missing and that is possible.
-///
-/// # Errors
-///
-/// When it is missing and cannot be installed.
+/// Returns the path of PgBouncer, installing it first if it is missing.
 pub fn install_pooler() -> Result<PathBuf, Box<dyn std::error::Error>> {
     programs::ensure(
         "pgbouncer",
@@ -75,11 +66,7 @@ pub fn with_settings(settings: &str) -> io::Result<Started> {
     start(programs, Folder::new("postgres")?, settings)
 }
 
-/// Starts a server of these programs.
-///
-/// # Errors
-///
-/// When they fail.
+/// Starts a server from the binaries in the folder `programs`.
 pub fn start(programs: PathBuf, folder: Folder, settings: &str) -> io::Result<Started> {
     let cluster = Cluster::create(programs, folder.path(), settings)?;
     let keeper = cluster.keeper()?;

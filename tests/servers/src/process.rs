@@ -1,7 +1,7 @@
-//! A server's process, with all that it starts: killed, frozen and started again at will.
+//! A server's process and its children, which a test can kill, freeze and restart.
 //!
-//! It is a process group of its own. Beside it a shell reads a pipe until this process closes its
-//! end, which happens in every death, and then kills the group.
+//! The server has its own process group. A watchdog shell waits for a pipe from this process to close, which happens
+//! however this process ends, and then kills the group.
 
 use std::fs::{self, File};
 use std::io::{Error, Result};
@@ -30,10 +30,7 @@ struct Group {
 }
 
 impl Process {
-    /// Starts `command` in `folder`, which is made, and where the file `output` gets what it prints.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Creates `folder` and starts `command` in it. The command's output goes to the file `output` there.
     pub fn start(mut command: Command, folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
         let output = folder.join("output");
@@ -49,10 +46,7 @@ impl Process {
         Ok(process)
     }
 
-    /// Kills it if it runs, and starts the same command again.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Kills the process if it is running, and starts the same command again.
     pub fn restart(&mut self) -> Result<()> {
         self.kill();
         let mut leader = apart(&mut self.command)
@@ -75,10 +69,10 @@ impl Process {
         self.group.as_ref().map(|group| group.leader.id())
     }
 
-    /// Asks `ready` until it says yes.
+    /// Polls `ready` until it returns `true`.
     ///
     /// # Errors
-    /// With the end of the output, when the process ends first or minutes have passed.
+    /// When the process exits first or the wait times out. The error contains the end of the process's output.
     pub fn wait_until(&mut self, mut ready: impl FnMut() -> bool) -> Result<()> {
         if !eventually(|| !self.is_running() || ready()) {
             return Err(self.failure("does not get ready"));
@@ -90,7 +84,7 @@ impl Process {
         }
     }
 
-    /// The first link that it prints, at the end of a line.
+    /// Waits until the process prints a line that ends with an HTTP URL, and returns the URL.
     ///
     /// # Errors
     /// As [`Self::wait_until`].
@@ -104,27 +98,27 @@ impl Process {
         Ok(link().unwrap_or_default())
     }
 
-    /// Whether it has not ended; a frozen one has not.
+    /// Whether the process is still alive. A frozen process counts as alive.
     pub fn is_running(&mut self) -> bool {
         self.group
             .as_mut()
             .is_some_and(|group| matches!(group.leader.try_wait(), Ok(None)))
     }
 
-    /// Ends it by `SIGKILL`.
+    /// Kills the process group with `SIGKILL`.
     pub fn kill(&mut self) {
         if let Some(mut group) = self.group.take() {
-            // Waiting closes the pipe. These fail only for a process that is gone.
+            // `wait` closes the watchdog's pipe. These calls fail only if the process has already exited.
             let _ = group.keeper.wait();
             let _ = group.leader.kill();
             let _ = group.leader.wait();
         }
     }
 
-    /// Ends it by `SIGTERM`, and waits for that.
+    /// Sends `SIGTERM`, and waits for the process to exit.
     ///
     /// # Errors
-    /// When it does not run, or does not end.
+    /// When the process is not running, or does not exit in time.
     pub fn stop(&mut self) -> Result<()> {
         self.signal("TERM")?;
         let ended = eventually(|| !self.is_running());
@@ -136,23 +130,17 @@ impl Process {
         }
     }
 
-    /// Halts it by `SIGSTOP`: its connections stay open, and nothing is answered.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Freezes the process with `SIGSTOP`. Its connections stay open, but it does not respond.
     pub fn freeze(&self) -> Result<()> {
         self.signal("STOP")
     }
 
-    /// Lets a frozen one go on.
-    ///
-    /// # Errors
-    /// When it does not run.
+    /// Resumes a frozen process.
     pub fn thaw(&self) -> Result<()> {
         self.signal("CONT")
     }
 
-    /// What it has printed, in all its lives.
+    /// Everything that the process has printed, including before restarts.
     pub fn output(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.output).unwrap_or_default()).into_owned()
     }
@@ -189,7 +177,7 @@ pub(crate) fn apart(command: &mut Command) -> &mut Command {
     command
 }
 
-/// Whether `condition` comes to hold within [`PATIENCE`].
+/// Polls `condition`, and returns whether it became true before the timeout [`PATIENCE`].
 pub(crate) fn eventually(mut condition: impl FnMut() -> bool) -> bool {
     let wait = Wait::at_most(PATIENCE).every(Duration::from_millis(50));
     wait.blocking(|| condition().then_some(()).ok_or(()))
@@ -209,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_started_is_frozen_and_ends_with_it() {
+    fn child_processes_are_frozen_and_killed_with_their_server() {
         let folder = Folder::new("process").unwrap();
         let process = shell("tail -f /dev/null & echo $!; wait", &folder);
         assert!(eventually(|| process.output().ends_with('\n')));
@@ -228,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_ends_at_its_start_is_quoted() {
+    fn a_startup_failure_includes_the_servers_output() {
         let folder = Folder::new("process").unwrap();
         let error = shell("echo no room >&2", &folder)
             .wait_until(|| false)

@@ -1,7 +1,7 @@
-//! Programs that the distribution has: found, or installed where that is possible.
+//! Finds programs from the distribution's packages, and installs missing ones if possible.
 //!
-//! On a machine of one's own nothing is installed without being asked: only root installs, which is
-//! who runs in a container or on a build server. Everybody else is told what to type.
+//! Packages are installed only when the tests run as root, as in a container or on a build server. Other users get an
+//! error that names the command to run.
 
 use std::error::Error;
 use std::fs;
@@ -9,11 +9,10 @@ use std::process::{Command, Stdio};
 
 use crate::machine::{is_root, lock};
 
-/// What `find` finds, after installing `package` when it finds nothing.
+/// Returns the result of `find`, installing `package` first if `find` returns `None`.
 ///
 /// # Errors
-///
-/// When it is not there and cannot be installed; `otherwise` tells what else can be done.
+/// When the package is missing and cannot be installed. The error suggests `otherwise` as an alternative.
 pub fn ensure<T>(
     package: &str,
     otherwise: &str,
@@ -26,7 +25,7 @@ pub fn ensure<T>(
     if !is_root() {
         return Err(format!("`{package}` is not installed: {advice}").into());
     }
-    // apt refuses to run twice at a time.
+    // Only one instance of apt can run at a time.
     let _lock = lock(&std::env::temp_dir().join("relaybus-apt.lock"))?;
     println!("installing `{package}` by apt-get");
     install(package)
@@ -44,7 +43,7 @@ fn install(package: &str) -> Result<(), Box<dyn Error>> {
     installed
 }
 
-/// Debian's packages of PostgreSQL start a server of their own, which nobody here wants.
+/// While this guard exists, installing Debian's PostgreSQL packages does not create and start a default server.
 struct NoCluster {
     made: bool,
 }
@@ -53,7 +52,7 @@ impl NoCluster {
     const FOLDER: &str = "/etc/postgresql-common/createcluster.d";
     const FILE: &str = "/etc/postgresql-common/createcluster.d/zz-relaybus-tests.conf";
 
-    /// Without it the packages install too, with one more server: a failure here is none.
+    /// Ignores errors, because the packages also install without the configuration file.
     fn new() -> Self {
         let made = fs::create_dir_all(Self::FOLDER).and_then(|()| {
             fs::write(
@@ -68,8 +67,7 @@ impl NoCluster {
 impl Drop for NoCluster {
     fn drop(&mut self) {
         if self.made {
-            // Left behind it would only keep later clusters from being made, which
-            // its name explains.
+            // A leftover file would only stop later installations from creating a default server.
             let _ = fs::remove_file(Self::FILE);
         }
     }
@@ -100,7 +98,7 @@ mod tests {
     use crate::machine::is_root;
 
     #[test]
-    fn what_is_there_is_not_installed() {
+    fn an_existing_program_is_not_installed_again() {
         assert_eq!(
             ensure("no-such-package", "do without", || Some(3)).unwrap(),
             3
@@ -108,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_root_is_told_what_to_do() {
+    fn a_user_who_is_not_root_gets_installation_instructions() {
         if is_root() {
             return;
         }

@@ -19,7 +19,7 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts one that scrapes `targets`, each a host and port, and evaluates a file of rules.
+    /// Starts a server that scrapes `targets`, each a host and port, and evaluates a file of rules.
     ///
     /// # Errors
     /// When it cannot be installed or started.
@@ -40,10 +40,10 @@ impl Prometheus {
         })
     }
 
-    /// Waits until the answer to `query` has a series.
+    /// Waits until `query` returns at least one series.
     ///
     /// # Errors
-    /// With the last answer, when minutes have passed.
+    /// When the wait times out. The error contains the last response.
     pub fn wait_for(&mut self, query: &str) -> Result<()> {
         let mut answer = String::new();
         let waited = self.process.wait_until(|| {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A proxy on a port of this machine. It has threads of its own, and ends with the value.
+/// A proxy on a local port. It runs on its own threads, and stops on drop.
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
@@ -72,10 +72,7 @@ struct Connection {
 }
 
 impl Proxy {
-    /// Starts one in front of `server`, a `host:port` on which nothing needs to listen yet.
-    ///
-    /// # Errors
-    /// When there is no port.
+    /// Starts a proxy in front of `server`, a `host:port` on which nothing needs to listen yet.
     pub fn start(server: &str) -> Result<Self> {
         Self::listen(server, Shared::default())
     }
@@ -83,7 +80,7 @@ impl Proxy {
     /// Starts a proxy that delays each request by `latency`. The delays of pipelined requests overlap.
     ///
     /// # Errors
-    /// When there is no port.
+    /// When no local port is free.
     pub fn with_latency(server: &str, latency: Duration) -> Result<Self> {
         Self::listen(
             server,
@@ -97,7 +94,7 @@ impl Proxy {
     /// Starts a proxy that marks each connection whose client sends `marker`, for [`Self::refuse_marked`].
     ///
     /// # Errors
-    /// When there is no port.
+    /// When no local port is free.
     pub fn with_marker(server: &str, marker: &'static [u8]) -> Result<Self> {
         let shared = Shared {
             marker: Some(marker),
@@ -108,11 +105,11 @@ impl Proxy {
 
     /// Starts a proxy that parses the requests of PostgreSQL clients, which must not use TLS.
     ///
-    /// `loses_response` receives the body of each message. If it returns `true`, the server still gets the
-    /// message, but the proxy closes the connection instead of forwarding the response.
+    /// `loses_response` receives the body of each message. If it returns `true`, the server still gets the message, but
+    /// the proxy closes the connection instead of forwarding the response.
     ///
     /// # Errors
-    /// When there is no port.
+    /// When no local port is free.
     pub fn for_postgres(
         server: &str,
         loses_response: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
@@ -140,7 +137,7 @@ impl Proxy {
                 .incoming()
                 .take_while(|_| shared.state().mode != Mode::Ended);
             for client in clients.flatten() {
-                // A server that is away shows as a connection that is closed.
+                // If the server is unavailable, the client sees its connection close.
                 let _ = shared.join(client);
             }
         });
@@ -168,12 +165,12 @@ impl Proxy {
         self.shared.postgres_queries.load(SeqCst)
     }
 
-    /// Closes the connections that there are. What was kept back is lost.
+    /// Closes all open connections, and discards any bytes that were held back.
     pub fn cut(&self) {
         self.shared.close(|_| true);
     }
 
-    /// Closes the connections that there are, and every new one until [`Self::resume`].
+    /// Closes all open connections, and every new one until [`Self::resume`].
     pub fn refuse(&self) {
         self.close_in(Mode::Refusing);
     }
@@ -189,17 +186,17 @@ impl Proxy {
         self.shared.state().server = server.to_owned();
     }
 
-    /// Keeps back what either side sends. Connections stay open.
+    /// Holds back the bytes of both directions. Connections stay open.
     pub fn stall(&self) {
         self.set(Mode::Stalled);
     }
 
-    /// Keeps back what the server sends: it does what it is asked, and nobody learns of it.
+    /// Holds back the server's responses, so that requests take effect without the client knowing.
     pub fn stall_answers(&self) {
         self.set(Mode::AnswersStalled);
     }
 
-    /// Passes everything on again, beginning with what was kept back.
+    /// Resumes forwarding, starting with the bytes that were held back.
     pub fn resume(&self) {
         self.set(Mode::Passing);
     }
@@ -218,7 +215,7 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.close_in(Mode::Ended);
-        // Wakes the thread that accepts.
+        // Wake the thread that is blocked accepting connections.
         let _ = TcpStream::connect(("127.0.0.1", self.port));
     }
 }
@@ -330,7 +327,7 @@ impl Shared {
         let mut buffer = vec![0; 65_536];
         loop {
             let count = from.read(&mut buffer).unwrap_or(0);
-            // The end of a connection is kept back like its bytes.
+            // A stall also delays the closing of a connection.
             drop(self.changed.wait_while(self.state(), |state| {
                 let passes = matches!(state.mode, Mode::Passing | Mode::RefusingMarked)
                     || (state.mode == Mode::AnswersStalled && !answers);
@@ -345,7 +342,7 @@ impl Shared {
     fn close(&self, which: impl Fn(&Connection) -> bool) {
         for (_, connection) in self.state().open.extract_if(|_, open| which(open)) {
             for side in [&connection.client, &connection.server] {
-                // It fails for a side that is closed already.
+                // This fails if the socket is already closed.
                 let _ = side.shutdown(Shutdown::Both);
             }
         }
@@ -370,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_kept_back_arrives_later_or_is_lost_with_its_connection() {
+    fn stalled_bytes_arrive_after_a_resume_and_are_lost_if_the_connection_closes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Proxy::start(&listener.local_addr().unwrap().to_string()).unwrap();
         let connect = || TcpStream::connect(("127.0.0.1", proxy.port())).unwrap();

@@ -1,10 +1,10 @@
-//! The servers that tests share, for one run or until somebody stops them.
+//! The servers that tests share, either for one test run or until they are stopped explicitly.
 //!
-//! Each has a variable that tests read. One that is set always wins, so that the same tests run
-//! against the containers of `compose.yaml` or a server of one's own.
+//! Each server has an environment variable for its address. If the variable is set, it takes precedence, so the same
+//! tests can run against the containers of `compose.yaml` or your own server.
 //!
-//! A server ends with the process that started it. So [`Service::up`] leaves a process behind, which
-//! holds a lock on the file `alive` for its life, and its server while the file `address` is there.
+//! A server stops with the process that started it, so [`Service::up`] starts a background *holder* process. The holder
+//! locks the file `alive`, and keeps its server running while the file `address` exists.
 
 use std::any::Any;
 use std::fs::{self, File};
@@ -22,13 +22,13 @@ use crate::process::{apart, eventually};
 pub struct Service {
     /// Its name, here and in `compose.yaml`.
     pub name: &'static str,
-    /// The variable that tells tests where it is.
+    /// The environment variable that contains the server's address.
     pub variable: &'static str,
-    /// Installs it if need be, starts one, and returns when that answers.
+    /// Installs the server if necessary, starts it, and waits until it responds.
     pub start: fn() -> Result<Started>,
 }
 
-/// A server of any kind, which ends with the value.
+/// A running server of any kind, which stops on drop.
 pub struct Started {
     address: String,
     process: Option<u32>,
@@ -36,7 +36,7 @@ pub struct Started {
 }
 
 impl Started {
-    /// `address` is the value of the variable; dropping `server` stops it.
+    /// Wraps a server that listens at `address`. Dropping `server` must stop it.
     pub fn new(address: impl Into<String>, server: impl Any + Send) -> Self {
         Self {
             address: address.into(),
@@ -50,7 +50,7 @@ impl Started {
         Self { process, ..self }
     }
 
-    /// The value of the variable.
+    /// The server's address, in the format of its environment variable.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -60,10 +60,10 @@ impl Started {
 pub struct Running(Vec<(Service, Started)>);
 
 impl Running {
-    /// Starts, side by side, those of `services` that the environment does not name.
+    /// Starts in parallel the services whose environment variable is not set.
     ///
     /// # Errors
-    /// When one does not start. The others are stopped.
+    /// When a server does not start. The others are then stopped.
     pub fn start(services: &[Service]) -> Result<Self> {
         std::thread::scope(|threads| {
             let starts: Vec<_> = services
@@ -141,22 +141,22 @@ impl Service {
         }
     }
 
-    /// The address of a server that outlives this process. If there is none yet, `holder` is
-    /// started: a program that calls [`Self::hold`].
+    /// The address of a server that outlives this process. If there is none yet, `holder` is started: a program that
+    /// calls [`Self::hold`].
     ///
     /// # Errors
-    /// What the holder said, when it ends.
+    /// When the holder exits. The error contains its output.
     pub fn up(&self, holder: &mut Command) -> Result<String> {
         let _turn = lock(&self.file("turn")?)?;
         if let Some(address) = self.status()? {
             return Ok(address);
         }
-        // A holder that was killed has left its address.
+        // Remove the address file that a killed holder may have left.
         let _ = fs::remove_file(self.file("address")?);
         let said = self.file("output")?;
         apart(holder).stdin(Stdio::null()).stdout(Stdio::null());
         let mut holder = holder.stderr(File::create(&said)?).spawn()?;
-        // Without a limit: a download takes as long as it takes.
+        // There is no timeout, because the holder may have to download the server first.
         while !eventually(|| !matches!((holder.try_wait(), self.status()), (Ok(None), Ok(None)))) {}
         self.status()?
             .ok_or_else(|| Error::other(fs::read_to_string(said).unwrap_or_default()))
@@ -177,7 +177,7 @@ impl Service {
         Ok(())
     }
 
-    /// The address of the server that [`Self::up`] left.
+    /// The address of the server that [`Self::up`] started, if it is running.
     ///
     /// # Errors
     /// When the temporary folder cannot be written.
@@ -187,7 +187,7 @@ impl Service {
         Ok(address.filter(|_| alive.try_lock_shared().is_err()))
     }
 
-    /// Stops that server and forgets its data. `false` when there was none.
+    /// Stops the server that [`Self::up`] started, and deletes its data. Returns `false` if there was none.
     ///
     /// # Errors
     /// When the temporary folder cannot be written.
@@ -201,8 +201,8 @@ impl Service {
         Ok(runs)
     }
 
-    /// The folder has the user's name, so that several people on one machine do not meet.
-    /// The test of `examples/shop`, which does not depend on this crate, reads `postgres.address` too.
+    /// The folder has the user's name, so that several people on one machine do not share servers. The test of
+    /// `examples/shop`, which does not depend on this crate, reads `postgres.address` too.
     fn file(&self, name: &str) -> Result<PathBuf> {
         let user = variable("USER").or_else(|| variable("LOGNAME"));
         let folder = std::env::temp_dir().join(format!(
@@ -219,7 +219,7 @@ mod tests {
     use super::{File, Service, Started, fs, variable};
     use crate::machine::free_port;
 
-    /// Each start has another address.
+    /// A fake service that gets a new address each time it starts.
     fn service(name: &str, variable: &'static str) -> Service {
         Service {
             name: format!("{name}-{}", std::process::id()).leak(),

@@ -1,7 +1,7 @@
 //! Programs that are downloaded once, into `target/tools`. Nothing is installed on the machine.
 //!
-//! A tool is used only when it is whole: one caller at a time installs it, and a mark is written
-//! last. A folder without the mark is what an interrupted installation left, and is made again.
+//! One caller at a time installs a tool, and writes a marker file last. A folder without the marker is left from an
+//! interrupted installation, so the tool is installed again.
 
 use std::fs;
 use std::io::{Error, Result};
@@ -10,10 +10,7 @@ use std::process::Command;
 
 use crate::machine::{lock, run, variable};
 
-/// The folder of all tools.
-///
-/// # Errors
-/// When it cannot be made.
+/// Returns the folder that contains all tools, creating it if necessary.
 pub fn folder() -> Result<PathBuf> {
     let target = variable("CARGO_TARGET_DIR").unwrap_or_else(|| "target".to_owned());
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -22,10 +19,7 @@ pub fn folder() -> Result<PathBuf> {
     tools.canonicalize()
 }
 
-/// The folder of the tool `name`. The first time, `install` has to create and fill it.
-///
-/// # Errors
-/// Those of `install`.
+/// Returns the folder of the tool `name`. On first use, calls `install` to create and fill it.
 pub fn once(name: &str, install: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
     once_in(&folder()?, name, install)
 }
@@ -33,7 +27,7 @@ pub fn once(name: &str, install: impl FnOnce(&Path) -> Result<()>) -> Result<Pat
 fn once_in(tools: &Path, name: &str, install: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
     let _lock = lock(&tools.join(format!("{name}.lock")))?;
     let tool = tools.join(name);
-    // Programs of conda-forge have their path built in: one that was moved is installed again.
+    // Programs from conda-forge embed their path, so reinstall a tool whose folder has moved.
     let (mark, path) = (tool.join(".installed"), tool.display().to_string());
     if fs::read_to_string(&mark).ok().as_ref() != Some(&path) {
         if tool.exists() {
@@ -46,18 +40,15 @@ fn once_in(tools: &Path, name: &str, install: impl FnOnce(&Path) -> Result<()>) 
     Ok(tool)
 }
 
-/// The folder in whose `bin` the programs of this package of conda-forge are.
+/// Installs a conda-forge package if necessary, and returns its prefix. The programs are in its `bin` folder.
 ///
 /// # Errors
-/// When it is not there yet, and `micromamba` is missing or fails.
+/// When the package is not installed yet, and `micromamba` is missing or fails.
 pub fn conda(package: &str, version: &str) -> Result<PathBuf> {
     conda_with(package, &[], version)
 }
 
-/// As [`conda`], with additional packages of the same version in the same folder.
-///
-/// # Errors
-/// Those of [`conda`].
+/// Like [`conda`], with additional packages of the same version in the same folder.
 pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<PathBuf> {
     once(&format!("{package}-{version}"), |prefix| {
         let micromamba = on_path("micromamba").ok_or_else(|| {
@@ -65,7 +56,7 @@ pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<
                 "`micromamba`, which would download `{package}`, is not installed"
             ))
         })?;
-        // All its installations share one cache of packages.
+        // All micromamba installations share one package cache.
         let _lock = lock(&prefix.with_file_name("micromamba.lock"))?;
         run(Command::new(micromamba)
             .args([
@@ -83,7 +74,7 @@ pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<
     })
 }
 
-/// A program that `PATH` leads to.
+/// Finds a program on `PATH`.
 pub fn on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)
         .map(|folder| folder.join(program))
@@ -98,7 +89,7 @@ mod tests {
     use crate::machine::Folder;
 
     #[test]
-    fn an_interrupted_installation_is_made_again_by_one_of_many() {
+    fn concurrent_callers_redo_an_interrupted_installation_exactly_once() {
         let tools = Folder::new("tools").unwrap();
         let half = once_in(tools.path(), "tool", |tool| {
             fs::create_dir_all(tool.join("half"))?;

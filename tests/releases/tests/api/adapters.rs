@@ -1,4 +1,4 @@
-//! The behaviour of what was added so that programs and custom stores of release 0.1.0 keep working.
+//! Tests the compatibility adapters that keep programs and custom stores of release 0.1.0 working.
 #![allow(deprecated, reason = "the deprecated names are under test")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,7 +58,7 @@ impl EventStore for OldStore {
 }
 
 #[tokio::test]
-async fn isolation_levels_permits_every_level() -> Result {
+async fn the_old_isolation_levels_capability_permits_every_level() -> Result {
     for isolation_levels in [true, false] {
         let bus = RelayBus::builder(OldStore {
             isolation_levels,
@@ -106,7 +106,7 @@ async fn a_store_without_list_events_becomes_ready_again_after_an_outage() -> Re
 }
 
 #[tokio::test]
-async fn a_receipt_stands_in_for_its_event_id() -> Result {
+async fn a_publish_receipt_can_be_used_as_its_event_id() -> Result {
     let bus = RelayBus::builder(MemoryStore::new()).build()?;
     let receipt = bus.publish_detached(Ping {}).id("e-1").await?;
     let id = EventId::new("e-1")?;

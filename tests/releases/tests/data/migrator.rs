@@ -15,7 +15,7 @@ use crate::scenario;
 
 const RELEASE: &str = "0.3.0";
 
-/// The advice of the manual.
+/// The manual recommends this order: run the migrator, and then the store's setup.
 #[tokio::test]
 async fn a_setup_after_the_migrator_builds_every_index() {
     let server = relaybus_servers::postgres::SERVICE.shared().unwrap();

@@ -1,4 +1,4 @@
-//! MongoDB documents and indexes.
+//! Upgrades the MongoDB documents and indexes that each earlier release wrote.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,32 +12,32 @@ use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use crate::{assert_same_schema, features, read, scenario, timers};
 
 #[tokio::test]
-async fn data_of_0_2_0() {
+async fn data_of_0_2_0_survives_the_upgrade() {
     check("0.2.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_3_0() {
+async fn data_of_0_3_0_survives_the_upgrade() {
     check("0.3.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_4_0() {
+async fn data_of_0_4_0_survives_the_upgrade() {
     check("0.4.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_5_0() {
+async fn data_of_0_5_0_survives_the_upgrade() {
     check("0.5.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_6_0() {
+async fn data_of_0_6_0_survives_the_upgrade() {
     check("0.6.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_7_0() {
+async fn data_of_0_7_0_survives_the_upgrade() {
     check("0.7.0").await;
 }
 

@@ -1,4 +1,4 @@
-//! PostgreSQL dumps.
+//! Upgrades the PostgreSQL dump of each earlier release.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,37 +25,37 @@ const SCHEMA: &str = "
     UNION ALL SELECT format('%s = %s', name, value) FROM relaybus_meta WHERE name IN ('version', 'revision')";
 
 #[tokio::test]
-async fn data_of_0_1_0() {
+async fn data_of_0_1_0_survives_the_upgrade() {
     check("0.1.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_2_0() {
+async fn data_of_0_2_0_survives_the_upgrade() {
     check("0.2.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_3_0() {
+async fn data_of_0_3_0_survives_the_upgrade() {
     check("0.3.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_4_0() {
+async fn data_of_0_4_0_survives_the_upgrade() {
     check("0.4.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_5_0() {
+async fn data_of_0_5_0_survives_the_upgrade() {
     check("0.5.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_6_0() {
+async fn data_of_0_6_0_survives_the_upgrade() {
     check("0.6.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_7_0() {
+async fn data_of_0_7_0_survives_the_upgrade() {
     check("0.7.0").await;
 }
 

@@ -1,4 +1,4 @@
-//! Catalog snapshots of format 1.
+//! Catalog snapshots in format 1, which release 0.1.0 wrote, can still be compared.
 
 #[path = "../../0.1.0/data/catalog.rs"]
 mod original;

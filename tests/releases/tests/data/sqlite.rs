@@ -1,4 +1,4 @@
-//! SQLite dumps.
+//! Upgrades the SQLite dump of each earlier release.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,37 +19,37 @@ const SCHEMA: &str = r#"
     UNION ALL SELECT name || ' = ' || value FROM relaybus_meta WHERE name IN ('schema_version', 'revision')"#;
 
 #[tokio::test]
-async fn data_of_0_1_0() {
+async fn data_of_0_1_0_survives_the_upgrade() {
     check("0.1.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_2_0() {
+async fn data_of_0_2_0_survives_the_upgrade() {
     check("0.2.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_3_0() {
+async fn data_of_0_3_0_survives_the_upgrade() {
     check("0.3.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_4_0() {
+async fn data_of_0_4_0_survives_the_upgrade() {
     check("0.4.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_5_0() {
+async fn data_of_0_5_0_survives_the_upgrade() {
     check("0.5.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_6_0() {
+async fn data_of_0_6_0_survives_the_upgrade() {
     check("0.6.0").await;
 }
 
 #[tokio::test]
-async fn data_of_0_7_0() {
+async fn data_of_0_7_0_survives_the_upgrade() {
     check("0.7.0").await;
 }
 

@@ -34,7 +34,7 @@ pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_nam
     assert_eq!(Vec::from_iter(left), ["later", "debounced"]);
     check_fired(store).await;
 
-    // `max_wait` counts from the release's set, so this set publishes at once.
+    // `max_wait` counts from when the earlier release set the timer, so setting it again publishes immediately.
     let again = firing
         .publish_detached(Changed {})
         .delay("1s")

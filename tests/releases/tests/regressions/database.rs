@@ -29,7 +29,7 @@ pub(crate) enum Database {
     Mongodb(Client, Mongodb),
 }
 
-/// A store leaves out what it cannot observe.
+/// The database's counters. Those that a store cannot provide are left empty.
 #[derive(Default)]
 pub(crate) struct Counters {
     /// Totals that grow with the work, by name.

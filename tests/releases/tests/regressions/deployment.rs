@@ -18,7 +18,7 @@ pub(crate) struct Deployment {
     program: PathBuf,
     /// The store, and the service's options.
     pub(crate) arguments: Vec<String>,
-    /// The publisher is the first.
+    /// The running processes. The first one is the publisher.
     processes: Vec<ChildProcess>,
     /// The working directory of the processes.
     pub(crate) folder: TempDir,

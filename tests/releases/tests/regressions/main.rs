@@ -89,22 +89,22 @@ struct Intended {
 }
 
 #[tokio::test]
-async fn nothing_is_worse_on_postgres() {
+async fn nothing_is_worse_than_in_earlier_releases_on_postgres() {
     compare("PostgreSQL").await;
 }
 
 #[tokio::test]
-async fn nothing_is_worse_on_mongodb() {
+async fn nothing_is_worse_than_in_earlier_releases_on_mongodb() {
     compare("MongoDB").await;
 }
 
 #[tokio::test]
-async fn nothing_is_worse_on_sqlite() {
+async fn nothing_is_worse_than_in_earlier_releases_on_sqlite() {
     compare("SQLite").await;
 }
 
 async fn compare(store: &str) {
-    // Starting a server blocks this thread, so no scenario may have begun.
+    // Starting a server blocks this thread, so start all servers before any scenario begins.
     let mut runs = Vec::new();
     for (_, program) in BUILDS.iter() {
         runs.push(scenario::run(program, Database::create(store).await, false));

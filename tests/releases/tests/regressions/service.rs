@@ -122,7 +122,8 @@ async fn run<S: EventStore>(
         store.setup().await?;
         exit();
     }
-    // A lease renewal also redistributes lanes, and would hide a wait for a poll. So none falls into the scenario.
+    // A lease renewal also redistributes lanes, and would hide a wait for a poll. The long lease avoids renewals during
+    // the scenario.
     let options = DispatcherOptions::default().poll_interval(POLL).lease("1h");
     let mut builder = RelayBus::builder(store)
         .setup_store(false)

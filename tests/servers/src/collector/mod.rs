@@ -1,7 +1,7 @@
-//! What takes OTLP over HTTP, built once from the Go modules of the OpenTelemetry Collector.
+//! A receiver of OTLP over HTTP, built once from the Go modules of the OpenTelemetry Collector.
 //!
-//! With `RELAYBUS_TEST_COLLECTOR=whole` it is the collector itself, with its OTLP receiver and
-//! pipelines. That takes minutes to build, so the default is its decoder behind a plain server.
+//! With `RELAYBUS_TEST_COLLECTOR=whole` it is the collector itself, with its OTLP receiver and pipelines. That takes
+//! minutes to build, so the default is its decoder behind a plain server.
 
 use std::fs;
 use std::io::Result;
@@ -12,7 +12,7 @@ use crate::machine::{Folder, free_port, listens, run, variable};
 use crate::process::Process;
 use crate::tools;
 
-/// As in `go.mod`.
+/// The collector's version, as in `go.mod`.
 const VERSION: &str = "0.165";
 const GO: &str = "1.26";
 
@@ -25,7 +25,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Starts one, and returns when it listens.
+    /// Starts a collector, and waits until it listens.
     ///
     /// # Errors
     /// When it cannot be built or does not start.
@@ -53,7 +53,7 @@ impl Collector {
         format!("http://127.0.0.1:{}/v1/{signal}", self.port)
     }
 
-    /// What it has acknowledged: a line of OTLP's JSON for each batch.
+    /// The data that the collector has acknowledged, as one line of OTLP JSON per batch.
     pub fn received(&self) -> String {
         self.process.output()
     }
@@ -77,7 +77,7 @@ fn build(program: &str) -> Result<PathBuf> {
         fs::create_dir(tool)?;
         run(Command::new(go)
             .args(["build", "-C"]).arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/collector"))
-            // It has little to do: all of this is for a short build.
+            // These options shorten the build. The collector's own speed does not matter.
             .envs([("CGO_ENABLED", "0"), ("GOGC", "400")])
             .args(["-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-o"])
             .arg(tool)

@@ -14,14 +14,14 @@ use crate::process::{Process, eventually};
 use crate::service::{Service, Started};
 use crate::tools;
 
-/// The variable that asks for another version of conda-forge's.
+/// The environment variable that selects another MongoDB version from conda-forge.
 pub const VERSION_VARIABLE: &str = "RELAYBUS_TEST_MONGODB_VERSION";
 /// conda-forge's 8.0.23 is a debug build: too slow for every run, and useless for a benchmark.
 const VERSION: &str = "7.0.34";
 const SET: &str = "rs0";
 const WRITABLE: &str = "isWritablePrimary";
 
-/// A replica set of one.
+/// The shared MongoDB server: a replica set with one member.
 pub const SERVICE: Service = Service {
     name: "mongodb",
     variable: "RELAYBUS_TEST_MONGODB_URL",
@@ -33,10 +33,7 @@ pub const SERVICE: Service = Service {
     },
 };
 
-/// The program: conda-forge's, or else the one on `PATH` unless a version was asked for.
-///
-/// # Errors
-/// When there is none.
+/// The path of `mongod` from conda-forge. Falls back to `PATH`, unless a specific version was requested.
 pub fn program() -> Result<PathBuf> {
     let asked = variable(VERSION_VARIABLE);
     match tools::conda("mongodb", asked.as_deref().unwrap_or(VERSION)) {
@@ -47,7 +44,7 @@ pub fn program() -> Result<PathBuf> {
     }
 }
 
-/// One or several servers and their data, which end with the value. Members count from 0.
+/// One or more servers, which are stopped and deleted on drop. Members are numbered from 0.
 #[derive(Debug)]
 pub struct Mongodb {
     members: Vec<Member>,
@@ -62,7 +59,7 @@ struct Member {
 }
 
 impl Mongodb {
-    /// Starts a server that is no replica set, and so has no transactions.
+    /// Starts a standalone server, which does not support transactions.
     ///
     /// # Errors
     /// When the program is missing or fails.
@@ -78,7 +75,7 @@ impl Mongodb {
         Self::replica_set_with(members, &[])
     }
 
-    /// The same with more arguments of `mongod`.
+    /// Like [`Self::replica_set`], with further arguments for `mongod`.
     ///
     /// # Errors
     /// When the program is missing or fails.
@@ -104,7 +101,7 @@ impl Mongodb {
             .document("settings", &settings);
         let first = set.port(0);
         set.process(0).wait_until(|| {
-            // Refused while a member still starts, and once it is done.
+            // The command is rejected while a member is starting, and after the set has been initiated.
             let _ = ask(
                 first,
                 Fields::default().document("replSetInitiate", &config),
@@ -152,15 +149,12 @@ impl Mongodb {
         self.members[member].port
     }
 
-    /// The process of a member, to harm it.
+    /// The process of a member, for injecting faults.
     pub fn process(&mut self, member: usize) -> &mut Process {
         &mut self.members[member].process
     }
 
-    /// Waits for a member that takes writes.
-    ///
-    /// # Errors
-    /// When none is elected.
+    /// Waits until a primary is elected, and returns its index.
     pub fn primary(&self) -> Result<usize> {
         let mut found = None;
         eventually(|| {
@@ -180,7 +174,7 @@ impl Mongodb {
     pub fn step_down(&mut self, member: usize) -> Result<()> {
         let port = self.port(member);
         self.process(member).wait_until(|| {
-            // Refused until another has caught up.
+            // The command is rejected until a secondary has caught up.
             let command = Fields::default().number("replSetStepDown", 3);
             let _ = ask(port, command.number("secondaryCatchUpPeriodSecs", 1));
             says(port, "secondary")

@@ -16,7 +16,7 @@ pub const SHARDS: [&str; 2] = ["first", "second"];
 /// A chunk can return to a shard only after its earlier copy there has been deleted.
 const SHARD_ARGUMENTS: [&str; 2] = ["--shardsvr", "--setParameter=orphanCleanupDelaySecs=0"];
 
-/// A running cluster. It ends with the value.
+/// A running cluster, which stops on drop.
 #[derive(Debug)]
 pub struct Sharded {
     port: u16,
@@ -27,7 +27,7 @@ pub struct Sharded {
 }
 
 impl Sharded {
-    /// Starts one, and returns when it has both shards.
+    /// Starts a cluster, and waits until it has both shards.
     ///
     /// # Errors
     /// When the programs are missing or fail.
@@ -152,7 +152,8 @@ pub struct Migrations {
 }
 
 impl Migrations {
-    /// Ends them, and returns how many commands succeeded. About half of those found their chunk in place.
+    /// Stops the migrations, and returns how many commands succeeded. In about half of those, the chunk was already on
+    /// the target shard.
     pub fn stop(self) -> usize {
         drop(self.running);
         self.thread.join().unwrap_or(0)

@@ -1,4 +1,4 @@
-//! Just enough of MongoDB's protocol to found a replica set: the server comes without a shell.
+//! Just enough of MongoDB's wire protocol to initiate a replica set, because the server's package has no shell.
 
 use std::io::{Read, Result, Write};
 use std::net::TcpStream;
@@ -63,7 +63,7 @@ fn length(bytes: usize) -> [u8; 4] {
     u32::try_from(bytes).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-/// Runs a command of the database `admin`, and answers the bytes of the reply.
+/// Runs a command on the database `admin`, and returns the raw reply.
 pub(super) fn ask(port: u16, command: Fields) -> Result<Vec<u8>> {
     ask_within(Duration::from_secs(2), port, command)
 }
@@ -78,7 +78,7 @@ pub(super) fn succeeds(port: u16, command: Fields) -> bool {
 fn ask_within(limit: Duration, port: u16, command: Fields) -> Result<Vec<u8>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(limit))?;
-    // Two numbers of messages, the kind, flags, and the one section.
+    // The message consists of the request id, the response id, the opcode, the flags and one section.
     let body = command.text("$db", "admin").bytes();
     let message = [&[0; 8][..], &OP_MSG.to_le_bytes(), &[0; 5], &body].concat();
     stream.write_all(&[&length(message.len() + 4), &message[..]].concat())?;
@@ -90,7 +90,7 @@ fn ask_within(limit: Duration, port: u16, command: Fields) -> Result<Vec<u8>> {
     Ok(reply)
 }
 
-/// Whether the server's answer to `hello` has this field, as true.
+/// Whether `flag` is true in the server's response to `hello`.
 pub(super) fn says(port: u16, flag: &str) -> bool {
     let field = Fields::default().flag(flag).0;
     ask(port, Fields::default().number("hello", 1))

@@ -14,13 +14,13 @@ use crate::{CANDIDATE, show};
 const ALONE_POLLS: u32 = 20;
 /// The other events are spread over this time.
 const PUBLISHING_POLLS: u32 = 10;
-/// The rest of two minutes.
+/// The remaining time of the two-minute scenario.
 const WATCHED_POLLS: u32 = 90;
 
 #[tokio::test]
 async fn a_busy_worker_takes_the_retries_on_every_store() {
     let _shared = MACHINE.read().await;
-    // Starting a server blocks this thread, so no scenario may have begun.
+    // Starting a server blocks this thread, so start all servers before any scenario begins.
     let (mut databases, mut runs) = (Vec::new(), Vec::new());
     for store in STORES {
         let database = Database::create(store).await;

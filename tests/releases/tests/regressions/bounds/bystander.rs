@@ -24,7 +24,7 @@ const PROMPT_POLLS: f64 = 2.0;
 const MAX_POLLS: f64 = 5.0;
 
 struct Outcome {
-    /// Of all invoices. The other fields cover only the measured ones.
+    /// How many of all invoices were handled. The other fields cover only the measured invoices.
     handled: usize,
     prompt: usize,
     longest_wait: f64,

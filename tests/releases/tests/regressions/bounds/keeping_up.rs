@@ -16,7 +16,7 @@ const WATCHED_POLLS: u32 = 30;
 #[tokio::test]
 async fn mail_waits_under_two_polls_at_p95_on_every_store() {
     let _shared = MACHINE.read().await;
-    // Starting a server blocks this thread, so no scenario may have begun.
+    // Starting a server blocks this thread, so start all servers before any scenario begins.
     let mut runs = Vec::new();
     for store in STORES {
         runs.push(keeps_up(store, Database::create(store).await));
