@@ -164,9 +164,6 @@ impl Drop for TestDatabase {
 }
 
 /// Opens the store with this [`TestDatabase::address`] and [`TestDatabase::name`], for example in a child process.
-///
-/// # Errors
-/// The store's error.
 #[cfg_attr(
     not(any(feature = "postgres", feature = "mongodb")),
     allow(unused_variables, reason = "SQLite needs no name")

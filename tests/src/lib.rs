@@ -1,14 +1,12 @@
-//! Shared helpers of the tests of the whole bus.
+//! Shared helpers for the end-to-end tests of the bus.
 //!
-//! - `crash` runs workers and publishers as processes on one SQLite file, kills them at random, and
-//!   checks the same.
+//! - `crash` runs workers and publishers as processes on one database, kills them at random, and checks the guarantees.
 //! - [`database`] gives a test an empty database on any store.
 //! - `deployment` is a service with an API process and two versions of a worker.
-//! - `exchange` lets two services talk through a broker that is harmed.
-//! - `pages` has the examples of the texts for readers.
+//! - `exchange` connects two services through a broker, and injects faults.
+//! - `pages` turns the manual's examples into doc tests.
 //! - `takeover` measures how long the deliveries of a killed worker wait.
-//! - [`sim`] runs several buses over one store under virtual time, by seed, and checks what
-//!   the bus promises.
+//! - [`sim`] simulates several buses on one store in virtual time, and checks the guarantees.
 #![allow(
     clippy::disallowed_methods,
     reason = "these helpers own time, chance and tasks: they drive the buses under test with their own"

@@ -1,8 +1,7 @@
-//! How long the deliveries of a worker that was killed wait, with default options except for a long lease.
+//! Measures how long the deliveries of a killed worker wait, with default options except for a long lease.
 //!
-//! Workers are processes of the program `takeover-worker`. They write to one journal when a
-//! handler starts and ends; the test kills, stops and starts them, publishes, and reads what
-//! the journal says.
+//! Workers are processes of the program `takeover-worker`. They write to one journal when a handler starts and ends;
+//! the test kills, freezes and starts them, publishes, and reads the journal.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::crash::Journal;
 use crate::database::{StoreOptions, TestDatabase, open};
 
-/// What a worker takes long for, the first time.
+/// An event whose first attempt can be slow.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("takeover.job.v1", key = key)]
 struct Job {
@@ -29,13 +28,13 @@ struct Job {
     first_ms: u64,
 }
 
-/// How often the test looks into the journal.
+/// How often the test reads the journal.
 const LOOK: Duration = Duration::from_millis(10);
-/// Everything that is waited for has happened by then, or never will.
+/// The timeout for every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(45);
 /// Far longer than a test waits, so only the detection of a dead worker can end its session in time.
 const LEASE: Duration = Duration::from_secs(600);
-/// Slots of a worker.
+/// The number of handler calls that a worker runs concurrently.
 const SLOTS: usize = 10;
 
 fn bus(
@@ -66,11 +65,8 @@ fn bus(
     Ok(bus.build()?)
 }
 
-/// The program of a worker: `<address> <schema> <journal> <name>`. It ends when its standard
-/// input does, so that nothing outlives the test.
-///
-/// # Errors
-/// What its work ended with.
+/// The entry point of a worker: `<address> <schema> <journal> <name>`. The process exits when its standard input
+/// closes, so it never outlives the test.
 pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
     let [address, schema, journal, name] = arguments else {
         return Err("usage: takeover-worker <address> <schema> <journal> <name>".into());
@@ -105,7 +101,7 @@ impl Worker {
         kill_process(process, signal).expect("the worker is there");
     }
 
-    /// `kill -9`.
+    /// Kills the worker with `SIGKILL`, and returns the time of the kill.
     pub fn kill(mut self) -> Instant {
         self.signal(Signal::KILL);
         let killed = Instant::now();
@@ -113,12 +109,12 @@ impl Worker {
         killed
     }
 
-    /// Stands still until [`Worker::go_on`].
+    /// Freezes the worker until [`Worker::go_on`].
     pub fn stop(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Goes on.
+    /// Resumes a frozen worker.
     pub fn go_on(&self) {
         self.signal(Signal::CONT);
     }
@@ -137,17 +133,14 @@ pub struct Stage {
 /// How long deliveries waited.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Waited {
-    /// Fresh events whose lanes had nothing in flight.
+    /// The longest wait of new events in lanes that had no delivery in flight.
     pub idle: Duration,
-    /// What was in flight, and what stood behind it.
+    /// The longest wait of the interrupted deliveries, and of new events in their lanes.
     pub busy: Duration,
 }
 
 impl Stage {
-    /// Sets the store up.
-    ///
-    /// # Errors
-    /// When it cannot be reached.
+    /// Sets up the store, and starts the publishing bus.
     pub async fn new(program: PathBuf, database: TestDatabase) -> Result<Self, BoxError> {
         let journal = database.folder().join("journal");
         let store = database.open_with(StoreOptions::default()).await;
@@ -161,10 +154,7 @@ impl Stage {
         })
     }
 
-    /// Starts a worker, and returns when it works.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Starts a worker, and waits until its bus is running.
     pub async fn worker(&self, name: &str) -> Result<Worker, BoxError> {
         let mut command = Command::new(&self.program);
         command
@@ -198,10 +188,10 @@ impl Stage {
         Ok(())
     }
 
-    /// Gives a worker as many jobs as it has slots, and waits until it is at all of them.
+    /// Fills every slot of a worker with a slow job, and waits until all have started.
     ///
     /// # Errors
-    /// When it does not start them.
+    /// When the wait times out.
     pub async fn occupy(&self, worker: &Worker, first: Duration) -> Result<(), BoxError> {
         self.publish(slow(), first).await?;
         self.until(|lines| {
@@ -210,11 +200,10 @@ impl Stage {
         .await
     }
 
-    /// From now on, fresh events of 200 keys and what was in flight: how long they take,
-    /// counted from `since`.
+    /// Publishes events for 200 new keys, and measures how long after `since` they and the interrupted jobs finish.
     ///
     /// # Errors
-    /// When they do not end.
+    /// When the wait times out.
     pub async fn measure(&self, since: Instant) -> Result<Waited, BoxError> {
         let fresh = || (0..200).map(|number| format!("fresh-{number}"));
         self.publish(fresh(), Duration::ZERO).await?;
@@ -247,10 +236,10 @@ impl Stage {
         Ok(waited)
     }
 
-    /// Waits until all slow jobs have ended, and tells how often each was started.
+    /// Waits until all slow jobs have ended, and returns how often each was started.
     ///
     /// # Errors
-    /// When they do not end.
+    /// When the wait times out.
     pub async fn starts(&self) -> Result<Vec<usize>, BoxError> {
         let has = |lines: &[String], what: &str, name: &str| {
             lines
@@ -288,7 +277,7 @@ fn slow() -> impl Iterator<Item = String> {
     (0..SLOTS).map(|number| format!("slow-{number}"))
 }
 
-/// A PostgreSQL server of a test's own, which ends with it.
+/// A dedicated PostgreSQL server, which stops when its test ends.
 #[cfg(feature = "postgres")]
 #[derive(Debug)]
 pub struct Server {
@@ -296,15 +285,15 @@ pub struct Server {
     _keeper: relaybus_servers::cluster::Keeper,
 }
 
-/// What happens to a server.
+/// A way to restart the server.
 #[cfg(feature = "postgres")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It is stopped in order, and started.
+    /// A clean shutdown, followed by a start.
     Fast,
-    /// It is stopped as if it were killed, and started.
+    /// An immediate shutdown, which is like a crash, followed by a start.
     Immediate,
-    /// One of its processes is killed, for which it ends all others.
+    /// One backend is killed, which makes the server terminate all others.
     Backend,
 }
 
@@ -322,7 +311,7 @@ impl Server {
             "fsync = off\nfull_page_writes = off\nshared_buffers = 32MB\nmax_connections = 100\n";
         let programs =
             programs().ok_or("no PostgreSQL is installed: run `cargo xtask services up` first")?;
-        // The server's user looks into it.
+        // The server's user needs access to this folder.
         std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755))?;
         let cluster = Cluster::create(programs, &folder.join("server"), SETTINGS)?;
         let server = Self {
@@ -339,10 +328,10 @@ impl Server {
         TestDatabase::postgres_schema_on(&self.cluster.url())
     }
 
-    /// Does this to it, and tells how long it was away.
+    /// Injects the fault, and returns how long the server was unavailable.
     ///
     /// # Errors
-    /// When it is not there afterwards.
+    /// When the server cannot be stopped or restarted.
     pub async fn harm(&self, fault: Fault) -> Result<Duration, BoxError> {
         use sqlx::{ConnectOptions as _, Row as _};
         let options: sqlx::postgres::PgConnectOptions = self.cluster.url().parse()?;

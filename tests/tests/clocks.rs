@@ -1,6 +1,6 @@
-//! Wall clocks are set while buses work, by an hour and by 20 ms, forwards and back: every event
-//! comes within a poll interval, and nobody who lives loses a lease. On the stores of one machine;
-//! those with a clock of their own have the same among their tests.
+//! The wall clock jumps forward and back, by an hour and by 20 ms, while buses run. Every event must still arrive
+//! within a poll interval, and no live worker may lose its lease. This file covers the in-memory and SQLite stores.
+//! Stores with a server clock have their own tests.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -28,10 +28,10 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 const HOUR: i64 = 3_600_000_000;
 const STEPS: [i64; 4] = [HOUR, -HOUR, 20_000, -20_000];
 const POLL: Duration = Duration::from_millis(500);
-/// What a busy machine may add to a poll interval; far below every step that would show.
+/// The extra delay allowed on a busy machine. It is far shorter than the one-hour jump.
 const SLOW: Duration = Duration::from_secs(15);
 
-/// A wall clock that is set: so many microseconds ahead of the machine's. Clones are the same.
+/// A wall clock with an adjustable offset in microseconds. Clones share the offset.
 #[derive(Clone, Default)]
 struct WallClock(SystemClock, Arc<AtomicI64>);
 
@@ -59,7 +59,7 @@ struct Ticked {
     takes: u64,
 }
 
-/// A bus by this clock, with a handler that tells when it begins and when it ends.
+/// A bus that uses `clock`, with a handler that reports when it starts and ends.
 fn bus<S: EventStore>(
     store: S,
     clock: &WallClock,
@@ -87,7 +87,7 @@ fn tick(number: u32) -> Ticked {
     Ticked { number, takes: 0 }
 }
 
-/// One clock for everybody, as on one machine, and one for each.
+/// Checks that clock jumps delay no event, whether or not the publisher and the worker share a clock.
 async fn events_wait_for_no_clock<S: EventStore>(open: impl AsyncFn() -> [S; 2]) {
     for step in STEPS {
         for is_shared in [true, false] {
@@ -101,7 +101,7 @@ async fn events_wait_for_no_clock<S: EventStore>(open: impl AsyncFn() -> [S; 2])
             let [first, second] = open().await;
             let (publishes, works) = (bus(first, &clock, &told), bus(second, &other, &told));
             publishes.store().setup().await.unwrap();
-            // Stored before anybody works, and before the step.
+            // These events are stored before the clock jumps and before the worker starts.
             publishes.publish_detached(tick(0)).key("k").await.unwrap();
             publishes.publish_detached(tick(1)).key("k").await.unwrap();
             clock.step(step);
@@ -120,7 +120,7 @@ async fn events_wait_for_no_clock<S: EventStore>(open: impl AsyncFn() -> [S; 2])
                 assert_eq!(number, heard, "after {step} us");
                 heard += 1;
                 if heard == next && next < 5 {
-                    // While somebody works: there, and back again.
+                    // The clock also jumps in both directions while the worker runs.
                     clock.step(if next == 3 { -step } else { step });
                     publishes
                         .publish_detached(tick(next))
@@ -136,8 +136,7 @@ async fn events_wait_for_no_clock<S: EventStore>(open: impl AsyncFn() -> [S; 2])
     }
 }
 
-/// A handler runs for longer than the lease while clocks are set, beside a worker that
-/// would take it over.
+/// Checks that a clock jump does not let a second worker take over a handler that runs for longer than the lease.
 async fn leases_wait_for_no_clock<S: EventStore>(open: impl AsyncFn() -> [S; 2]) {
     for step in [HOUR, -HOUR] {
         let (told, mut hears) = unbounded_channel();
@@ -156,7 +155,7 @@ async fn leases_wait_for_no_clock<S: EventStore>(open: impl AsyncFn() -> [S; 2])
             Some((7, false))
         );
         clock.step(step);
-        // It has just started: it knows nothing of the step.
+        // This worker starts after the jump, so it cannot have observed it.
         other.start().await.unwrap();
         let next = tokio::time::timeout(SLOW, hears.recv()).await.unwrap();
         assert_eq!(
@@ -185,21 +184,21 @@ async fn sqlite() -> [SqliteStore; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_in_memory_wait_for_no_clock() {
+async fn clock_jumps_do_not_delay_events_in_memory() {
     events_wait_for_no_clock(memory).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_on_sqlite_wait_for_no_clock() {
+async fn clock_jumps_do_not_delay_events_on_sqlite() {
     events_wait_for_no_clock(sqlite).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_in_memory_wait_for_no_clock() {
+async fn clock_jumps_do_not_expire_leases_in_memory() {
     leases_wait_for_no_clock(memory).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_on_sqlite_wait_for_no_clock() {
+async fn clock_jumps_do_not_expire_leases_on_sqlite() {
     leases_wait_for_no_clock(sqlite).await;
 }

@@ -1,4 +1,4 @@
-//! Two services exchange events through each broker, while it and they are harmed.
+//! Two services exchange events through each broker, while faults are injected into the broker and the services.
 #![cfg(unix)]
 
 #[cfg(feature = "mongodb")]

@@ -1,4 +1,5 @@
-//! Text from events stays text in the output of `tracing_subscriber::fmt`. `cargo xtask tidy` checks the other log sites.
+//! Control characters from events are escaped in the output of `tracing_subscriber::fmt`. `cargo xtask tidy` checks the
+//! other log sites.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 #![allow(clippy::disallowed_methods, reason = "the test sleeps in virtual time")]
 

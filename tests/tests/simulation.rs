@@ -1,7 +1,6 @@
-//! The whole bus under virtual time, by seed: what it promises holds whatever goes wrong.
+//! Runs the deterministic simulation, which checks the bus's guarantees under random faults.
 //!
-//! `RELAYBUS_SIM_SEEDS=n` runs more seeds, `RELAYBUS_SIM_SEED=x` runs one and prints
-//! all of its story.
+//! `RELAYBUS_SIM_SEEDS=n` runs more seeds. `RELAYBUS_SIM_SEED=x` runs one seed and prints its whole trace.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -12,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use relaybus_tests::sim::{Mutation, bystander, simulate};
 
-/// Seeds without a wish.
+/// The default number of seeds.
 const SEEDS: u64 = 100;
 /// Threads that share the seeds.
 const THREADS: usize = 2;
@@ -26,7 +25,7 @@ fn wish(variable: &str) -> Option<u64> {
     )
 }
 
-/// The first of `seeds` for which `look` has something to say, whatever the threads' order.
+/// Runs `look` on the seeds in parallel, and returns the result of the lowest seed that gives `Some`.
 fn first<T: Send>(
     seeds: std::ops::Range<u64>,
     look: impl Fn(u64) -> Option<T> + Sync,
@@ -55,7 +54,7 @@ fn first<T: Send>(
 }
 
 #[test]
-fn the_guarantees_hold() {
+fn the_delivery_guarantees_hold_under_random_faults() {
     let one = wish("RELAYBUS_SIM_SEED");
     let seeds = one.map_or(0..wish("RELAYBUS_SIM_SEEDS").unwrap_or(SEEDS), |seed| {
         seed..seed + 1
@@ -76,7 +75,7 @@ fn the_guarantees_hold() {
 }
 
 #[test]
-fn the_guarantees_include_a_bystanders_wait() {
+fn the_bus_guarantees_a_healthy_handler_a_short_wait_beside_slow_or_failing_ones() {
     let all = 0..wish("RELAYBUS_SIM_SEEDS").unwrap_or(SEEDS) / 5;
     let seeds = wish("RELAYBUS_SIM_SEED").map_or(all, |seed| seed..seed + 1);
     if let Some(violation) = first(seeds, bystander::simulate) {
@@ -84,11 +83,11 @@ fn the_guarantees_include_a_bystanders_wait() {
     }
 }
 
-/// Seeds within which each planted fault is noticed.
+/// Each planted bug must be detected within this many seeds.
 const SEEDS_OF_A_MUTATION: u64 = 60;
 
 #[test]
-fn planted_faults_are_noticed() {
+fn each_deliberately_planted_bug_is_detected() {
     for mutation in Mutation::ALL {
         let noticed = first(0..SEEDS_OF_A_MUTATION, |seed| {
             simulate(seed, mutation)
@@ -103,7 +102,7 @@ fn planted_faults_are_noticed() {
 }
 
 #[test]
-fn a_seed_tells_the_same_story_again() {
+fn the_same_seed_produces_the_same_trace() {
     for seed in 0..6 {
         let (one, other) = (
             simulate(seed, Mutation::None),

@@ -1,4 +1,4 @@
-//! A worker of the takeover tests. They start it, kill it and stop it.
+//! The worker process that the takeover tests start, kill and freeze.
 
 #[cfg(unix)]
 fn main() -> Result<(), relaybus::BoxError> {

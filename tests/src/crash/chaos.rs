@@ -1,4 +1,4 @@
-//! The run: harm by a seed, then peace until everything is done, then the verdict.
+//! One run of the crash test: injects random faults, lets the backlog drain, and then checks the guarantees.
 
 use std::fmt;
 use std::path::Path;
@@ -14,18 +14,18 @@ use super::verdict::{self, Figures};
 use super::{Base, Features, Settings, bus, combined, features, timers};
 
 const PUBLISHERS: u32 = 2;
-/// How often the parent looks at its processes.
+/// How often the parent checks its child processes.
 const LOOK: Duration = Duration::from_millis(20);
-/// After the last harm, the backlog must shrink this often. Far more than it takes: it tells
-/// "stuck" from "slow".
+/// After the last fault, the backlog must shrink within this time. It is generous, so a slow run does not count as
+/// stuck.
 const DRAIN: Duration = Duration::from_secs(120);
-/// Bytes of the journal between two harms, some fifty runs of handlers. On a slow machine nothing
-/// would be done otherwise. Waiting for them makes a run at most twice as long.
+/// The journal must grow by this many bytes (about fifty handler calls) between two faults, so that a slow machine
+/// makes progress. Waiting for that at most doubles the length of a run.
 const WORK: u64 = 8_000;
-/// Faults that a story tells.
+/// The maximum number of violations or stuck deliveries that a failure report lists.
 const TOLD: usize = 8;
 
-/// What a run showed.
+/// The statistics of a successful run.
 #[derive(Debug)]
 pub struct Report {
     features: Features,
@@ -63,10 +63,10 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs it.
+/// Runs the crash test.
 ///
 /// # Errors
-/// A story: the seed, what went wrong, and what led to it.
+/// A report with the seed, the violations, and the journal lines that led to them.
 pub fn run<B: Base>(settings: &Settings) -> Result<Report, BoxError> {
     let folder = tempfile::Builder::new()
         .prefix(&format!("relaybus-{}-crash-", B::NAME))
@@ -159,7 +159,7 @@ fn harm<B: Base>(
     let mut must_deploy: bool = features(settings.seed).backfill;
     let deploy_at: Instant = Instant::now() + settings.duration / 4;
     let mut next = Instant::now() + Duration::from_millis(700);
-    // A few times in a run.
+    // The server restarts a few times in each run.
     let mut restart = Instant::now() + settings.duration / 4;
     let (mut written, mut spare) = (0, settings.duration);
     // Faults are chosen at random, and a run that killed no worker would prove nothing.
@@ -187,7 +187,7 @@ fn harm<B: Base>(
         if Instant::now() >= restart && fleet.nobody_was_asked_to_end() {
             let began = Instant::now();
             fleet.restart::<B>(server, &mut rng)?;
-            // However long the server takes, the processes get their time.
+            // The server's downtime does not count toward the length of the run.
             end += began.elapsed();
             restart = Instant::now() + settings.duration / 4;
         } else {
@@ -220,13 +220,13 @@ fn act<B: Base>(fleet: &mut Fleet, rng: &mut fastrand::Rng) {
     };
     match deed {
         0 => fleet.kill(victim),
-        // Below SQLite's own patience with a stopped process that has the write lock.
+        // The freeze is shorter than SQLite's busy timeout, because the frozen process may hold the write lock.
         1 => fleet.stop(victim, B::LEASE + Duration::from_millis(rng.u64(200..1800))),
         _ => fleet.terminate(victim),
     }
 }
 
-/// Ends the publishers, waits until nothing is left to do, ends the workers.
+/// Stops the publishers, waits until the backlog is empty, and then stops the workers.
 async fn drain<B: Base>(
     fleet: &mut Fleet,
     operator: &Operator,
@@ -298,7 +298,7 @@ pub(super) async fn observer<B: Base>(folder: &Path, seed: u64) -> Result<RelayB
             features: features(seed),
         })
         .build()?;
-    // The first harm may have come before any process set the store up.
+    // The first fault may have come before any process set the store up.
     bus.store().setup().await?;
     Ok(bus)
 }

@@ -1,7 +1,6 @@
-//! The wall clock of the machine of a run, which is set while processes work: a file says how far
-//! it is ahead of the real one.
+//! A simulated wall clock that jumps while the processes work. A file holds its offset from the real clock.
 //!
-//! The journal goes by the real clock, and so do the processes' timers.
+//! The journal and the processes' timers use the real clock.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 
 const FILE: &str = "clock";
-/// How far it is set, in milliseconds.
+/// The sizes of the clock's jumps, in milliseconds.
 const STEPS: [i64; 4] = [20, 900, 30_000, 3_600_000];
 
 /// The clock as a process reads it.
@@ -44,7 +43,7 @@ fn ahead(file: &Path) -> i64 {
         .unwrap_or(0)
 }
 
-/// Who sets it.
+/// The parent's control of the simulated clock.
 pub(super) struct Hand {
     folder: PathBuf,
     most: i64,
@@ -60,7 +59,7 @@ impl Hand {
         Ok(hand)
     }
 
-    /// Sets it forwards or back.
+    /// Makes the clock jump forward or back.
     pub(super) fn step(&mut self, rng: &mut fastrand::Rng) -> std::io::Result<()> {
         let millis = STEPS[rng.usize(..STEPS.len())] * if rng.bool() { 1 } else { -1 };
         let ahead = ahead(&self.folder.join(FILE)) + millis * 1_000;
@@ -68,13 +67,12 @@ impl Hand {
         self.set(ahead)
     }
 
-    /// Sets it to where it was at its latest: what was delayed by then is due by
-    /// the clock as it is.
+    /// Restores the clock's largest offset, so that deliveries that were delayed under that offset become due.
     pub(super) fn rest(&self) -> std::io::Result<()> {
         self.set(self.most)
     }
 
-    /// Whoever reads finds the old time or the new one.
+    /// Writes the offset atomically, so that a reader never sees a partial file.
     fn set(&self, micros: i64) -> std::io::Result<()> {
         let new = self.folder.join("clock.new");
         std::fs::write(&new, micros.to_string())?;

@@ -1,15 +1,15 @@
-//! The events of the crash test. A name says which publisher, transaction and place an event is of.
+//! The events of the crash test. An event's name consists of its publisher, its transaction and its index there.
 
 use relaybus::{AnyTransaction, Event, RelayBus, Result};
 use serde::{Deserialize, Serialize};
 
-/// What publishers publish.
+/// The ordinary event that the publishers publish.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("crash.moved.v1", key = key)]
 pub(super) struct Moved {
     pub(super) name: String,
     pub(super) key: Option<String>,
-    /// One handler refuses it for good.
+    /// Whether the handler `refuse` fails permanently on this event.
     pub(super) refused: bool,
 }
 
@@ -20,7 +20,7 @@ pub(super) struct ScheduledMoved {
     pub(super) name: String,
 }
 
-/// What the transactional handler publishes for each.
+/// The event that the transactional handler publishes for each event that it handles.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("crash.booked.v1", key = key)]
 pub(super) struct Booked {
@@ -28,7 +28,7 @@ pub(super) struct Booked {
     pub(super) key: Option<String>,
 }
 
-/// What the handlers with `batch` publish for each. Its name is that of the handler, a slash, and that of the event.
+/// The event that handlers with `batch` publish for each event that they handle. Its name is `<handler>/<event name>`.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("crash.tallied.v1")]
 pub(super) struct Tallied {
@@ -43,7 +43,7 @@ impl Tallied {
     }
 }
 
-/// An event whose handler may end the process.
+/// An event whose handler may crash the process.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("crash.poison.v1", key = key)]
 pub(super) struct Poison {
@@ -52,7 +52,7 @@ pub(super) struct Poison {
     pub(super) deadly: bool,
 }
 
-/// What the operator publishes. Its handler often fails permanently, so that there is something to requeue.
+/// The event that the operator publishes. Its handler often fails permanently, so that there is something to requeue.
 #[derive(Event, Clone, Debug, Serialize, Deserialize)]
 #[event("crash.chore.v1", key = key)]
 pub(super) struct Chore {

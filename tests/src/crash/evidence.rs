@@ -1,4 +1,5 @@
-//! What a run left behind: the journal, the answers, and the database.
+//! Collects the records of a finished run: the journal, the publishers' transaction outcomes, and the database's
+//! contents.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -31,17 +32,16 @@ pub(super) struct Dead {
     pub(super) code: String,
 }
 
-/// Everything.
+/// All records of a run, from which the guarantees are checked.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) features: Features,
     pub(super) workers: usize,
     pub(super) journal: Vec<Line>,
     pub(super) transactions: Vec<Transaction>,
-    /// Names in the application's table, in the order of their commits for each key,
-    /// with their keys.
+    /// The event name and key of each row in the application's table, in commit order per key.
     pub(super) rows: Vec<(String, Option<String>)>,
-    /// Names with an effect, in the same order.
+    /// The event name and key of each effect of the transactional handler, in commit order per key.
     pub(super) effects: Vec<(String, Option<String>)>,
     /// Events that the store has: event type and name.
     pub(super) stored: Vec<(String, String)>,
@@ -58,13 +58,13 @@ pub(super) struct Evidence {
     pub(super) plaintext: Vec<String>,
     /// Dead letters by handler and event.
     pub(super) dead: HashMap<(String, String), Dead>,
-    /// Names by event.
+    /// The name of each event, by event id.
     pub(super) names: HashMap<String, String>,
-    /// Rows that should be gone, by table.
+    /// The number of leftover rows in each table that should be empty.
     pub(super) left: Vec<(String, i64)>,
     /// `ok`, or what is wrong with the database.
     pub(super) integrity: String,
-    /// How long a takeover may take in peace, where that is judged.
+    /// The time limit for a takeover that no other fault delays, or `None` if it is not checked.
     pub(super) longest_takeover: Option<Duration>,
     /// See [`Base::CONFLICTS`].
     pub(super) conflicts: bool,
@@ -82,8 +82,7 @@ impl Evidence {
             ..Self::default()
         };
         for line in lines(&folder.join("journal")) {
-            // A torn line may have been completed by the dot of none: it does not parse, and
-            // nothing was done after it.
+            // Skip lines that do not parse. A kill can truncate a line just after a dot, so that it appears complete.
             evidence.journal.extend(Line::parse(&line));
         }
         for publisher in 0..publishers {
@@ -220,8 +219,8 @@ impl Evidence {
             })
     }
 
-    /// The names that are committed: as the application's table says, and the answers of
-    /// transactions without rows there.
+    /// The names of the committed events: those with a row in the application's table, and the stored events of
+    /// detached publishes.
     pub(super) fn committed(&self) -> HashSet<&str> {
         let rows = self.rows.iter().map(|(name, _)| name.as_str());
         let published = self.stored.iter().filter(|(kind, _)| kind != BOOKED);
@@ -237,7 +236,7 @@ impl Evidence {
             .collect()
     }
 
-    /// The lines of the journal about an event or a process of `around`, as a story.
+    /// Formats the last 40 journal lines that match `concerns`, for a failure report.
     pub(super) fn story(&self, concerns: impl Fn(usize, &Line) -> bool) -> String {
         let told = self
             .journal

@@ -1,4 +1,4 @@
-//! The processes of a run, from the parent's side.
+//! Starts, signals and monitors the child processes of a run.
 
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt as _;
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::journal::{Journal, What};
 use super::{Base, Settings};
 
-/// What a process is for.
+/// Whether a process is a worker or a publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Worker,
@@ -27,7 +27,7 @@ impl Role {
     }
 }
 
-/// What the parent did to a process last.
+/// The state of a child process, as the parent knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mood {
     Running,
@@ -37,7 +37,7 @@ enum Mood {
     Gone { back_at: Instant },
 }
 
-/// A place that a process fills, and another one after it.
+/// A position in the fleet. When its process ends, a new process replaces it.
 #[derive(Debug)]
 struct Place {
     role: Role,
@@ -56,12 +56,12 @@ pub(super) struct Fleet {
     journal: Journal,
     places: Vec<Place>,
     started: u32,
-    /// What a process did that it should not have done.
+    /// Descriptions of unexpected exits and shutdown timeouts.
     pub(super) faults: Vec<String>,
     pub(super) counts: Counts,
 }
 
-/// What was done.
+/// How often each kind of fault occurred.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
     pub(super) killed_workers: u32,
@@ -72,7 +72,7 @@ pub(super) struct Counts {
     pub(super) restarted: u32,
 }
 
-/// A graceful stop may take this long.
+/// The timeout for a graceful shutdown.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 impl Fleet {
@@ -81,7 +81,7 @@ impl Fleet {
         folder: &Path,
         store: &'static str,
     ) -> std::io::Result<Self> {
-        // A build during the run replaces the program.
+        // Copy the program, because a build during the run would replace it.
         let program = folder.join("program");
         std::fs::copy(&settings.program, &program)?;
         Ok(Self {
@@ -142,7 +142,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Places of a role whose process runs unharmed.
+    /// The indexes of the processes with this role that are running normally.
     pub(super) fn running(&self, role: Role) -> Vec<usize> {
         let runs = |place: &Place| place.role == role && place.mood == Mood::Running;
         (0..self.places.len())
@@ -205,19 +205,19 @@ impl Fleet {
 
     fn signal(&self, index: usize, signal: Signal, what: &What) {
         let place = &self.places[index];
-        // Written first: what follows from it in the journal comes after it.
+        // Record the signal first, so that its consequences follow it in the journal.
         self.journal.enter(place.process, what);
         let pid = place
             .child
             .as_ref()
             .and_then(|child| Pid::from_raw(i32::try_from(child.id()).ok()?));
         if let Some(pid) = pid {
-            // It fails when the process has just ended by itself, which the next look notices.
+            // This fails if the process has just exited, which the next check notices.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Whether no process is on its graceful way out, which needs the server.
+    /// Whether no graceful shutdown is in progress. A shutdown needs the server to be available.
     pub(super) fn nobody_was_asked_to_end(&self) -> bool {
         !self
             .places
@@ -237,7 +237,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Lets stopped processes go on when their time has come, or at once.
+    /// Resumes the frozen processes whose freeze is over, or all of them if `at_once` is set.
     pub(super) fn let_go_on(&mut self, at_once: bool) {
         let now = Instant::now();
         for index in 0..self.places.len() {
@@ -250,7 +250,7 @@ impl Fleet {
         }
     }
 
-    /// Notices who has ended.
+    /// Records the processes that have exited, and kills those whose shutdown has timed out.
     pub(super) fn look(&mut self, pause: Duration) -> std::io::Result<()> {
         for index in 0..self.places.len() {
             let place = &mut self.places[index];
@@ -279,13 +279,13 @@ impl Fleet {
         let aborted = status.signal() == Some(Signal::ABORT.as_raw());
         let expected = match place.mood {
             Mood::Killed => status.signal() == Some(Signal::KILL.as_raw()),
-            // It may not have come as far as listening for the signal.
+            // The process may not have installed its signal handler yet.
             Mood::Terminated { .. } => {
                 status.success() || status.signal() == Some(Signal::TERM.as_raw())
             }
             _ => false,
         };
-        // A poison event may also meet a process that was asked to end.
+        // A poison message can also crash a worker that is shutting down.
         let by_poison = aborted && place.role == Role::Worker;
         self.counts.aborted += u32::from(by_poison);
         if !expected && !by_poison {
@@ -302,7 +302,7 @@ impl Fleet {
         };
     }
 
-    /// Starts successors of those of a role that are gone.
+    /// Starts replacements for the exited processes of this role.
     pub(super) fn replace(&mut self, role: Role) -> std::io::Result<()> {
         let now = Instant::now();
         for index in 0..self.places.len() {

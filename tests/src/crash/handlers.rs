@@ -14,7 +14,7 @@ use super::events::{Booked, Chore, Moved, Poison, Tallied};
 use super::journal::{DEADLOCK, Journal, Start, What};
 use crate::sim::features::{Features, request_to_wait};
 
-/// What the handlers of a process share.
+/// The state that the handlers of a process share.
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) journal: Journal,
@@ -81,7 +81,7 @@ impl World {
         Ok(())
     }
 
-    /// Most runs are quick; some take a while, so that a kill finds them half-way.
+    /// Sometimes sleeps, so that a kill can interrupt a handler in the middle of a call.
     pub(super) async fn takes_a_while(&self) {
         if self.one_in(10) {
             let millis = self
@@ -94,7 +94,7 @@ impl World {
     }
 }
 
-/// Writes an effect and publishes what follows from it, in its transaction.
+/// Writes an effect and publishes a follow-up event, both in the handler's transaction.
 async fn ledger<B: Base>(
     event: &Moved,
     tx: &mut Connection<B>,
@@ -180,7 +180,7 @@ pub(super) async fn chore(
     }
 }
 
-/// Sees what the transactional handler published.
+/// Handles the events that the transactional handler publishes.
 #[consumer(Booked, id = "audit")]
 pub(super) async fn audit(event: &Booked, world: State<World>, context: &HandlerContext) -> Result {
     world.starts(context, &event.name);
@@ -188,7 +188,7 @@ pub(super) async fn audit(event: &Booked, world: State<World>, context: &Handler
     Ok(())
 }
 
-/// Plain: its only trace is the journal.
+/// A non-transactional handler that only writes to the journal.
 #[consumer(Moved, id = "note")]
 pub(super) async fn note(event: &Moved, world: State<World>, context: &HandlerContext) -> Result {
     world.starts(context, &event.name);
@@ -197,7 +197,7 @@ pub(super) async fn note(event: &Moved, world: State<World>, context: &HandlerCo
     Ok(())
 }
 
-/// Fails by chance, in an error or a panic.
+/// Fails at random, with an error or a panic.
 #[consumer(Moved, id = "flaky")]
 pub(super) async fn flaky(
     event: &Moved,
@@ -214,7 +214,7 @@ pub(super) async fn flaky(
     Ok(())
 }
 
-/// Refuses some for good.
+/// Fails permanently on the events that are marked as `refused`.
 #[consumer(Moved, id = "refuse", concurrency = 3)]
 pub(super) async fn refuse(
     event: Envelope<Moved>,
@@ -229,7 +229,7 @@ pub(super) async fn refuse(
     Ok(())
 }
 
-/// Goes on in a run before the completion of the one before is durable.
+/// Starts a key's next event before the previous completion is durable.
 #[consumer(Moved, id = "replay", order = "replay")]
 pub(super) async fn replay(event: &Moved, world: State<World>, context: &HandlerContext) -> Result {
     world.starts(context, &event.name);
@@ -238,10 +238,10 @@ pub(super) async fn replay(event: &Moved, world: State<World>, context: &Handler
     Ok(())
 }
 
-/// Starts of the handler that ends its process: its attempts, and one that is alone.
+/// How often a poison message may start: three attempts, and a last one in isolation.
 pub(super) const POISON_STARTS: u32 = 4;
 
-/// Ends the process that runs it.
+/// Aborts the process if the event is marked as `deadly`.
 #[consumer(Poison, id = "poison", retry(attempts = 3))]
 pub(super) async fn poison(
     event: &Poison,

@@ -1,32 +1,31 @@
-//! What was done to the processes, read from the journal: the reasons for which a
-//! delivery may run again.
+//! Reads the injected faults from the journal. They are the valid reasons for a delivery to run again.
 
 use std::collections::HashMap;
 use std::ops::Range;
 
 use super::journal::{DEADLOCK, Line, What};
 
-/// What cost a process what it held, from one line of the journal to another.
+/// The range of journal lines during which a fault may have cost a process its claims.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deed {
     pub(super) from: usize,
     to: usize,
 }
 
-/// What was done to whom.
+/// An index of the faults that affected each process.
 #[derive(Debug, Default)]
 pub(super) struct Harm {
     deeds: HashMap<u32, Vec<Deed>>,
-    /// Processes that noticed that they lost a lease, and those that were asked to end.
+    /// The processes that reported a lost lease. `asked` has those that were asked to shut down.
     lost: Vec<u32>,
     asked: Vec<u32>,
-    /// Ends of runs with an error, by process, handler and event.
+    /// The journal lines of failed attempts, by process, handler and event.
     failed: HashMap<(u32, String, String), Vec<usize>>,
     /// Lines at which the server aborted a run to resolve a deadlock.
     deadlocks: Vec<usize>,
-    /// Lines at which processes were stopped or went on, and how many are stopped from there on.
+    /// Each journal line at which a process froze or resumed, with the number of frozen processes after it.
     stops: Vec<(usize, i32)>,
-    /// Lines from which to which the database's server was away.
+    /// The ranges of journal lines during which the database server was unavailable.
     restarts: Vec<(usize, usize)>,
 }
 
@@ -35,8 +34,7 @@ impl Harm {
         let mut harm = Self::default();
         for (number, line) in journal.iter().enumerate() {
             match &line.what {
-                // A process may still write lines between the parent's line and its end, and
-                // none after that.
+                // A process may still write lines between the parent's record of the kill and its actual exit.
                 What::Kill | What::Abort => harm.begin(line.process, number),
                 What::Terminate => {
                     harm.begin(line.process, number);
@@ -68,7 +66,7 @@ impl Harm {
                         .or_default()
                         .push(number);
                 }
-                // Nobody does anything without the server: that is as if all were stopped.
+                // A server outage blocks every process, so it counts as a freeze.
                 What::ServerStops => {
                     harm.stopped(number, 1);
                     harm.restarts.push((number, usize::MAX));
@@ -101,7 +99,7 @@ impl Harm {
         self.stops.push((number, before + change));
     }
 
-    /// What was done to a process between two lines.
+    /// The first fault that affected `process` between two journal lines.
     pub(super) fn between(&self, process: u32, from: usize, to: usize) -> Option<Deed> {
         self.deeds
             .get(&process)?
@@ -146,8 +144,8 @@ impl Harm {
         self.lost.contains(&process)
     }
 
-    /// Whether a process may have lost its lease between two lines, and was ended before it could report that.
-    /// A stopped process can hold a lock that keeps the others from renewing.
+    /// Whether a process may have lost its lease between two lines, and was ended before it could report that. A frozen
+    /// process can hold a lock that keeps the others from renewing.
     pub(super) fn lost_unnoticed(
         &self,
         journal: &[Line],
@@ -170,12 +168,12 @@ impl Harm {
             && !journal.iter().skip(to).any(works)
     }
 
-    /// Whether a process was asked to end.
+    /// Whether a process was asked to shut down.
     pub(super) fn asked(&self, process: u32) -> bool {
         self.asked.contains(&process)
     }
 
-    /// How many processes were harmed between two lines.
+    /// How many process faults began between two journal lines.
     pub(super) fn count(&self, from: usize, to: usize) -> u32 {
         let all = self
             .deeds
@@ -185,14 +183,14 @@ impl Harm {
         u32::try_from(all.count()).unwrap_or(u32::MAX)
     }
 
-    /// Whether the server was away at some time between two lines.
+    /// Whether the server was unavailable at any time between two journal lines.
     pub(super) fn restarted(&self, from: usize, to: usize) -> bool {
         self.restarts
             .iter()
             .any(|&(stopped, started)| stopped < to && started >= from)
     }
 
-    /// Whether a process was stopped at some time between two lines.
+    /// Whether any process was frozen between two journal lines.
     pub(super) fn anybody_stopped(&self, from: usize, to: usize) -> bool {
         let before = self.stops.partition_point(|(at, _)| *at <= from);
         let then = before

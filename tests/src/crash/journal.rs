@@ -1,8 +1,8 @@
-//! Files that processes append whole lines to, and what a line says.
+//! The append-only files in which processes record their actions, and the format of their lines.
 //!
-//! A line is one `write` to a file opened for appending, so lines of several processes have one
-//! order and none is lost when its writer is killed. A kill in the middle of a write may leave a
-//! part: a line begins with a line break and ends with a dot, and what has no dot is not a line.
+//! Each line is a single `write` in append mode, so the lines of all processes have one order and survive a kill. A
+//! kill during a write may truncate a line. Each line therefore starts with a line break and ends with a dot, and
+//! readers ignore lines without the dot.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The code of a run that PostgreSQL aborted to resolve a deadlock.
+/// The error code with which PostgreSQL aborts a transaction to resolve a deadlock.
 pub(crate) const DEADLOCK: &str = "40P01";
 
 /// A file to append to.
@@ -37,7 +37,7 @@ impl Journal {
         );
     }
 
-    /// Appends an entry of the journal.
+    /// Appends an entry with the current time and the process's number.
     pub(super) fn enter(&self, process: u32, what: &What) {
         self.write(&format_args!("{} {process} {what}", now_micros()));
     }
@@ -49,7 +49,7 @@ fn now_micros() -> u128 {
         .map_or(0, |since| since.as_micros())
 }
 
-/// The whole lines of a file.
+/// Reads a file's lines, skipping truncated ones.
 pub(crate) fn lines(path: &Path) -> Vec<String> {
     let bytes = std::fs::read(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
@@ -59,7 +59,7 @@ pub(crate) fn lines(path: &Path) -> Vec<String> {
         .collect()
 }
 
-/// The run of a handler that a line is about.
+/// The details of a handler call that has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Start {
     pub(super) handler: String,
@@ -70,7 +70,7 @@ pub(super) struct Start {
     pub(super) attempt: u32,
 }
 
-/// What a line of the journal says.
+/// The content of a journal entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum What {
     /// A handler starts.
@@ -80,7 +80,7 @@ pub(super) enum What {
         handler: String,
         event: String,
     },
-    /// A run ended with an error.
+    /// A handler call failed.
     Failed {
         handler: String,
         event: String,
@@ -103,13 +103,13 @@ pub(super) enum What {
     },
     /// The process kills itself.
     Abort,
-    /// The parent kills it, stops it, lets it go on, asks it to end; it has ended.
+    /// The parent kills the process. The next variants record a freeze, a resume, a shutdown request and the exit.
     Kill,
     Stop,
     Continue,
     Terminate,
     Exit,
-    /// The database's server is stopped, and answers again.
+    /// An outage of the database server begins. It lasts until `ServerStarted`.
     ServerStops,
     ServerStarted,
 }
@@ -173,7 +173,7 @@ impl fmt::Display for Line {
 }
 
 impl Line {
-    /// `None` for what is not a line.
+    /// Returns `None` if the text is not a valid journal line.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let micros = words.next()?.parse().ok()?;
@@ -186,7 +186,7 @@ impl Line {
         })
     }
 
-    /// The event that it tells of.
+    /// The id of the event that this line refers to.
     pub(super) fn event(&self) -> Option<&str> {
         match &self.what {
             What::Start(start) => Some(&start.event),
@@ -197,7 +197,8 @@ impl Line {
         }
     }
 
-    /// Whether it tells of a handler's runs of a key, or of what became of a process.
+    /// Whether this line is relevant to a report about the handler's key: a start for that key, or a change in a
+    /// process.
     pub(super) fn concerns_key(&self, handler: &str, key: &str) -> bool {
         match &self.what {
             What::Start(start) => start.handler == handler && start.key.as_deref() == Some(key),
@@ -256,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_torn_lines_are_not() {
+    fn complete_journal_lines_are_read_back_and_truncated_ones_are_skipped() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("journal");
         let journal = Journal::open(&path).unwrap();

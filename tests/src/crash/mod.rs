@@ -1,23 +1,20 @@
-//! Crashes of real processes: workers and publishers on one database, killed and stopped at random,
-//! and its server restarted.
+//! The crash test: real worker and publisher processes share one database, and are killed and frozen at random. The
+//! database server is restarted too.
 //!
-//! [`run`] is the parent. It starts processes of the `crash-worker` program
-//! ([`main_of_process`]), harms them by a seed, lets the rest of the work drain, and compares
-//! what happened with what was promised. The seed also selects a subset of the optional features.
+//! [`run`] is the parent. It starts processes of the `crash-worker` program ([`main_of_process`]), injects faults
+//! chosen by a seed, lets the backlog drain, and checks the guarantees. The seed also selects a subset of the optional
+//! features.
 //!
-//! # What is known apart from the database
+//! # Evidence that is independent of the database
 //!
-//! - *The plan*: every transaction of a publisher is a pure function of the seed, the publisher and
-//!   a number, so the parent knows what each would have written.
-//! - *The answers*: a publisher notes a transaction in a file of its own before it begins it and
-//!   when it was answered. A killed process loses nothing that it has written to a file, so the
-//!   disk need not be waited for.
-//! - *The journal*: one file to which all processes append whole lines, so that the lines have one
-//!   order. Workers write when a handler starts and ends, the parent writes what it does to whom,
-//!   before it does it.
+//! - *The plan*: each transaction is a pure function of the seed, the publisher and a number, so the parent knows what
+//!   it would have written.
+//! - *The answers*: each publisher records in its own file when it begins a transaction, and then the outcome. Writes
+//!   to a file survive a kill, so they need no `fsync`.
+//! - *The journal*: one file to which all processes append lines, which therefore have one order. Workers record when a
+//!   handler starts and ends. The parent records each fault before it injects it.
 //!
-//! Only the order of commits is taken from the database: from a table of the
-//! application, not of the bus.
+//! Only the order of commits is taken from the database, and from a table of the application rather than of the bus.
 
 mod base;
 mod chaos;
@@ -53,16 +50,16 @@ const LEASE: Duration = Duration::from_secs(2);
 /// Poll interval of a worker.
 const POLL: Duration = Duration::from_millis(300);
 
-/// What a run looks like.
+/// The settings of one crash test run.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The program of the processes: see [`main_of_process`].
+    /// The executable of the child processes: see [`main_of_process`].
     pub program: PathBuf,
-    /// Drives the plans and the harm.
+    /// The seed for the publishers' plans and the injected faults.
     pub seed: u64,
-    /// How long processes are harmed.
+    /// How long faults are injected.
     pub duration: Duration,
-    /// Processes that work.
+    /// The number of worker processes.
     pub workers: u32,
     /// Members of the replica set, for a database that has one.
     pub servers: usize,
@@ -73,11 +70,11 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// What `RELAYBUS_CRASH_SEED`, `RELAYBUS_CRASH_SECONDS` and `RELAYBUS_CRASH_KEEP` say: without
-    /// them a seed by chance, and `seconds`.
+    /// Reads `RELAYBUS_CRASH_SEED`, `RELAYBUS_CRASH_SECONDS` and `RELAYBUS_CRASH_KEEP`. The defaults are a random seed
+    /// and `seconds`.
     ///
     /// # Errors
-    /// A variable is no whole number.
+    /// When the seed or the duration is not an integer.
     pub fn from_environment(
         program: PathBuf,
         seconds: u64,
@@ -116,7 +113,7 @@ fn features(seed: u64) -> Features {
     Features::draw(seed, 67)
 }
 
-/// A bus that runs nothing. It has every handler, so that a publisher knows whom an event is for.
+/// A builder for a bus without a dispatcher. It registers every handler, so that publishing creates their deliveries.
 async fn bus<B: Base>(folder: &Path, seed: u64) -> Result<RelayBusBuilder<B>, BoxError> {
     let builder: RelayBusBuilder<B> = B::ledger(bus_without_handlers(folder, seed).await?);
     Ok(
@@ -149,11 +146,8 @@ async fn bus_without_handlers<B: Base>(
     Ok(features(seed).configure(builder))
 }
 
-/// The program of a process: `<store> worker|publisher <folder> <slot> <process> <seed>`. It ends
-/// when its standard input does, so that nothing outlives the parent.
-///
-/// # Errors
-/// What its work ended with.
+/// The entry point of a child process: `<store> worker|publisher <folder> <slot> <process> <seed>`. The process exits
+/// when its standard input closes, so it never outlives the parent.
 pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
     let [store, role, folder, slot, process, seed] = arguments else {
         return Err(
@@ -194,10 +188,10 @@ fn work_as<B: Base>(role: &str, me: &Process) -> Result<(), BoxError> {
     }
 }
 
-/// How long the start of a bus is tried: a fail-over just then takes long on a busy machine.
+/// How long to keep trying to start a bus. A failover during startup takes long on a busy machine.
 const STARTING: Duration = Duration::from_secs(200);
 
-/// The bus that `make` makes, started.
+/// Builds a bus with `make` and starts it, retrying if the start fails.
 async fn started<B: Base>(
     make: impl AsyncFn() -> Result<RelayBus<B>, BoxError>,
 ) -> Result<RelayBus<B>, BoxError> {
@@ -217,19 +211,19 @@ fn sessions_of(process: u32) -> u8 {
     1 + u8::from(process.is_multiple_of(2))
 }
 
-/// Who a process is.
+/// The identity of a child process.
 #[derive(Clone, Debug)]
 struct Process {
     folder: PathBuf,
-    /// The place it fills; its successor gets the same.
+    /// The process's position in the fleet, which its replacement inherits.
     slot: u32,
-    /// The number of this start.
+    /// A number that is unique to this process.
     number: u32,
     seed: u64,
 }
 
 impl Process {
-    /// Chance of this start.
+    /// A random number generator that is seeded for this process.
     fn chance(&self) -> fastrand::Rng {
         fastrand::Rng::with_seed(self.seed ^ (u64::from(self.number) << 32))
     }

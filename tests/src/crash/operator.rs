@@ -1,8 +1,9 @@
-//! An operator who requeues, pauses, runs and gives up retries, and purges while processes are harmed.
+//! An operator who requeues, pauses, runs and gives up retries, and purges while faults are injected.
 //!
-//! The operator works on events of its own, so that the verdict on all others stays strict. It stores them with a
-//! date 40 days ago, and purges what is older than 30 days. A purge that overlooks a pending or dead delivery thus
-//! loses an event. Some of its actions are cut off and continued later. **Each chore has its effect exactly once.**
+//! The operator works on its own events, called *chores*, so that the checks of all other events stay strict. It stores
+//! them with a date 40 days ago, and purges what is older than 30 days. A purge that overlooks a pending or dead
+//! delivery thus loses an event. Some of its actions are interrupted and continued later. **Each chore has its effect
+//! exactly once.**
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,7 @@ const BETWEEN_ACTIONS: Duration = Duration::from_millis(100);
 /// What the operator has done.
 #[derive(Debug, Default)]
 pub(super) struct Deeds {
-    /// The chores whose publishing was answered.
+    /// The operator's events whose publish was acknowledged.
     answered: Vec<String>,
     /// The changed rows of each kind of action, from the audit log.
     pub(super) changed: BTreeMap<&'static str, u64>,
@@ -61,7 +62,7 @@ impl Operator {
         }
     }
 
-    /// Makes it stop publishing and mend what is left. Returns whether it has done so.
+    /// Asks the operator to stop publishing and to resolve its remaining deliveries. Returns whether it has finished.
     pub(super) fn finish(&self) -> bool {
         self.must_finish.store(true, Ordering::SeqCst);
         self.thread.is_finished()
@@ -110,7 +111,7 @@ async fn work<B: Base>(
         Deeds::default(),
     );
     let features: Features = features(seed);
-    // The server restarts and stopped processes hold locks, so errors are expected until the end.
+    // The server restarts and frozen processes hold locks, so errors are expected until the end.
     for number in (0_u32..).take_while(|_| !must_finish.load(Ordering::SeqCst)) {
         let (name, key) = (
             number.to_string(),
@@ -209,7 +210,8 @@ async fn mend(admin: &Admin) -> Result<bool> {
     act(admin, Action::Resume(whole_handler())).await?;
     act(admin, Action::requeue(DeadLetters::of(HANDLER))).await?;
     act(admin, Action::run_retries(Retries::of(HANDLER))).await?;
-    // A delivery that failed by a clock that has since been set back looks as if it had failed after the plan.
+    // If the clock has jumped back, a failure can appear newer than the plan, which then skips it. Run such deliveries
+    // individually.
     let mut query = relaybus::admin::Deliveries::default();
     query.handler = Some(HANDLER);
     let unfinished = admin.deliveries(&query, 20).await?.items;
@@ -230,7 +232,7 @@ async fn mend(admin: &Admin) -> Result<bool> {
     Ok(is_done && admin.deliveries(&query, 1).await?.items.is_empty())
 }
 
-/// The faults that concern the operator's events.
+/// Returns the violations among the operator's events.
 pub(super) fn judge(deeds: &Deeds, evidence: &Evidence) -> Vec<String> {
     let mut effects: BTreeMap<&str, usize> = deeds
         .answered

@@ -1,5 +1,4 @@
-//! What a publisher does: a pure function of the seed, so that the parent knows it
-//! without asking anybody.
+//! Generates a publisher's transactions as a pure function of the seed, so that the parent can compute them too.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,16 +7,16 @@ use std::time::Duration;
 const HOT_KEYS: u32 = 10;
 /// Keys that few events share.
 const COLD_KEYS: u32 = 1_000;
-/// One transaction in so many is poison, from the first of them on.
+/// The number of transactions from one poison message to the next.
 const POISON_EVERY: u32 = 250;
 const FIRST_POISON: u32 = 30;
 
-/// How a transaction goes.
+/// How a transaction publishes its events and how it ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Event by event, committed.
+    /// Publishes the events one by one, and commits.
     Commit,
-    /// All events in one call, committed.
+    /// Publishes all events in one call, and commits.
     Batch,
     /// Without a transaction of the application; no event has a key.
     Detached,
@@ -27,9 +26,9 @@ pub(super) enum Kind {
     Dropped,
     /// These events are within a savepoint that is rolled back; the rest is committed.
     Savepoint(Range<usize>),
-    /// With ids of the application: repeated until answered, and sometimes once more.
+    /// Publishes with explicit ids, and retries until it succeeds. With `again`, it then publishes a duplicate.
     Idempotent { again: bool },
-    /// A deadly event and two behind it, of one key.
+    /// Publishes a poison message, followed by two healthy events with the same key.
     Poison,
 }
 
@@ -42,12 +41,12 @@ pub(super) struct PlannedEvent {
     pub(super) refused: bool,
 }
 
-/// A transaction.
+/// The plan of one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) kind: Kind,
     pub(super) events: Vec<PlannedEvent>,
-    /// The pause after it.
+    /// How long the publisher sleeps after the transaction.
     pub(super) pause: Duration,
 }
 
@@ -86,7 +85,7 @@ impl Plan {
             }
             other => other,
         };
-        // One call has one delay.
+        // All events of a batch share one delay.
         let delayed = kind == Kind::Batch && rng.u32(0..10) == 0;
         let events = (0..count)
             .map(|place| {
@@ -116,7 +115,7 @@ impl Plan {
         }
     }
 
-    /// The events that are there when it commits.
+    /// The events that must be stored if the transaction runs as planned.
     pub(super) fn kept(&self) -> impl Iterator<Item = &PlannedEvent> {
         let gone = match &self.kind {
             Kind::Savepoint(range) => range.clone(),
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plans_repeat_and_have_every_kind() {
+    fn plans_are_deterministic_and_include_rollbacks_duplicates_and_poison_messages() {
         let plans: Vec<Plan> = (0..1000).map(|number| Plan::of(7, 1, number)).collect();
         assert!((0..1000).all(|number| plans[number as usize] == Plan::of(7, 1, number)));
         let has =

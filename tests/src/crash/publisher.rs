@@ -1,9 +1,8 @@
-//! A publisher: carries out its plan, transaction by transaction, and notes in a file of its own
-//! what it was answered.
+//! The publisher process. It runs its planned transactions, and records each outcome in its own *answers* file.
 //!
-//! Lines of that file: `begin <number>`, then one of `committed`, `rolled-back`, `doubt <number>
-//! <error>`. A successor of a killed publisher goes on behind the last number; what was begun and
-//! not answered is in doubt, and is done again where its events have ids of their own.
+//! The file has a line `begin <number>`, followed by `committed`, `rolled-back` or `doubt <number> <error>`. The
+//! replacement of a killed publisher continues after the last number. A transaction without an outcome is in doubt, and
+//! is repeated if its events have explicit ids.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -18,10 +17,10 @@ use super::journal::{Journal, lines};
 use super::plan::{Kind, Plan, PlannedEvent};
 use super::{Base, Features, Process, bus, bus_without_handlers, features, started, timers};
 
-/// Pending deliveries above which a publisher waits.
+/// A publisher waits while more than this many deliveries are pending.
 const MOST_PENDING: u64 = 3_000;
 
-/// The file with the answers of the publisher of a slot.
+/// The file in which this slot's publisher records its transaction outcomes.
 pub(super) fn answers(folder: &std::path::Path, slot: u32) -> std::path::PathBuf {
     folder.join(format!("answers-{slot}"))
 }
@@ -34,7 +33,7 @@ pub(super) enum Answer {
     Doubt,
 }
 
-/// The answers in a file, by the number of the transaction.
+/// Reads the recorded outcomes, indexed by transaction number.
 pub(super) fn read_answers(path: &std::path::Path) -> Vec<Answer> {
     let mut answers = Vec::new();
     for line in lines(path) {
@@ -62,7 +61,7 @@ struct Publisher<B: Base> {
     features: Features,
 }
 
-/// Publishes until it is asked to end.
+/// Publishes until the process receives `SIGTERM`.
 pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
     let mut asked = signal(SignalKind::terminate())?;
     let path = answers(&me.folder, me.slot);
@@ -102,7 +101,7 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
         let plan = Plan::of(me.seed, me.slot, number);
         publisher.carry_out(number, &plan).await?;
         if features.timers && number % 2 == 0 {
-            // The change records its own result, so an error needs no line in the answers.
+            // The change records its own result, so an error needs no line in the outcomes file.
             drop(timers::change(&publisher.bus, me, number).await);
         }
         // A rate limit or a backfill can keep the backlog large for long, so a request to end interrupts this wait too.
@@ -136,7 +135,8 @@ impl<B: Base> Publisher<B> {
                 Ok(Answer::Committed) => self.answers.write(&format_args!("committed {number}")),
                 Ok(Answer::RolledBack) => self.answers.write(&format_args!("rolled-back {number}")),
                 Ok(Answer::Doubt) => {}
-                // That says that nothing was stored: if something was, it is there twice in the end.
+                // A conflict means that nothing was stored. If that is wrong, the final check finds the retry's
+                // duplicate.
                 Err(error) if B::CONFLICTS && is_conflict(&error) => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     continue;
@@ -259,8 +259,8 @@ impl<B: Base> Publisher<B> {
         Ok(())
     }
 
-    /// Events and rows one by one. Each row follows its event: from there on the key is this
-    /// transaction's until its commit.
+    /// Publishes each event and then inserts its row. Publishing locks the key until the commit, so the rows are in
+    /// commit order.
     async fn write_all(
         &self,
         tx: &mut Connection<B>,
@@ -296,8 +296,7 @@ fn is_conflict(error: &BoxError) -> bool {
     )
 }
 
-/// A row of the application: its number is the place of the event in the order of
-/// its key's commits.
+/// Inserts the application's row for an event. The row's number records the commit order within the key.
 async fn row<B: Base>(tx: &mut Connection<B>, event: &PlannedEvent) -> Result<(), Error> {
     B::business(tx, &event.name, event.key.as_deref())
         .await

@@ -62,7 +62,7 @@ pub(super) async fn change<B: Base>(
     Ok(())
 }
 
-/// Returns the faults that the records show, and what became of the sets.
+/// Returns the violations in the records, and how many timers were published, replaced and cancelled.
 pub(super) fn judge(records: &[String]) -> (Vec<String>, Ends) {
     let mut changes: BTreeMap<&str, BTreeMap<u32, (&str, bool)>> = BTreeMap::new();
     let mut firings: BTreeMap<(&str, u32), usize> = BTreeMap::new();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn each_violation_of_the_invariant_is_a_fault() {
+    fn lost_duplicated_and_wrongly_fired_timers_are_detected() {
         assert_eq!(
             faults("1 set false, 2 set true, 3 cancel true, 4 set false, 4 fired, 10 cancel false"),
             0

@@ -1,8 +1,7 @@
-//! The comparison of what happened with what was promised.
+//! Checks the records of a run against the bus's guarantees.
 //!
-//! A *late start* is one under a claim that was already superseded: its process was stopped between
-//! the look at its lease and the handler's first line. It is counted, and must have had no effect;
-//! order and attempts are judged without it.
+//! A *late start* is a start under a superseded claim: the process froze between checking its lease and calling the
+//! handler. Late starts are counted and must have no effect. The checks of order and attempts ignore them.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -20,9 +19,9 @@ use super::publisher::Answer;
 pub(super) const BOOKED: &str = "crash.booked.v1";
 /// The type of the events that the handlers with `batch` publish.
 pub(super) const TALLIED: &str = "crash.tallied.v1";
-/// Handlers of `Moved` that leave traces in the journal alone.
+/// The handlers of `Moved` that write only to the journal.
 const PLAIN: [&str; 4] = ["note", "flaky", "refuse", "replay"];
-/// Every handler, and whether the next of a key starts only when the one before is durable.
+/// Each handler, and whether it waits for a completion to be durable before it starts the key's next event.
 const HANDLERS: [(&str, bool); 7] = [
     ("ledger", true),
     ("audit", true),
@@ -33,7 +32,7 @@ const HANDLERS: [(&str, bool); 7] = [
     ("replay", false),
 ];
 
-/// Numbers of a run.
+/// The statistics of a run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Figures {
     transactions: usize,
@@ -44,7 +43,7 @@ pub(super) struct Figures {
     late: usize,
     dead: usize,
     errors: usize,
-    /// Milliseconds from the end of a process to the next start of what it had begun, sorted.
+    /// The sorted times in milliseconds from a worker's death to the restart of its interrupted deliveries.
     takeovers: Vec<u64>,
 }
 
@@ -80,7 +79,7 @@ impl fmt::Display for Figures {
     }
 }
 
-/// The faults, and the numbers.
+/// Runs every check, and returns the violations and the statistics.
 pub(super) fn judge(evidence: &Evidence) -> (Vec<String>, Figures) {
     let mut judge = Judge::new(evidence);
     judge.file();
@@ -111,8 +110,8 @@ struct Judge<'a> {
     faults: Vec<String>,
     figures: Figures,
     committed: HashSet<&'a str>,
-    /// Events by what they are: every name of a committed plain event, and of a poison one with
-    /// whether it is deadly.
+    /// The names of the committed ordinary events. `poison` has the poison events, each with whether it crashes its
+    /// worker.
     moved: Vec<&'a str>,
     poison: Vec<(&'a str, bool)>,
     refused: HashSet<&'a str>,
@@ -190,20 +189,19 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Whether a takeover by `process` between two lines waited for something else than the
-    /// end of the lease.
+    /// Whether another fault between two journal lines may have delayed a takeover by `process`.
     fn delayed(&self, from: usize, to: usize, process: u32) -> bool {
         match self.evidence.longest_takeover {
             Some(_) => {
                 self.harm.restarted(from, to) || self.harm.between(process, from, to).is_some()
             }
-            // A stopped process may have the file's write lock, and then nobody does anything.
+            // A frozen process may hold SQLite's write lock, which blocks all others.
             None => self.harm.anybody_stopped(from, to),
         }
     }
 
-    /// Half of them in time: of the rest, whoever took over may have ended, or have had much to do,
-    /// before it began.
+    /// Checks only the median takeover time, because a new owner may itself be killed or busy before it starts a
+    /// delivery.
     fn takeovers(&mut self) {
         let takeovers = &self.figures.takeovers;
         let most = takeovers
@@ -218,8 +216,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// What was answered is there, what was rolled back is not, and what is in doubt is there as a
-    /// whole or not at all.
+    /// Checks that acknowledged transactions are stored, rolled-back ones are not, and those in doubt are stored
+    /// completely or not at all.
     fn transactions(&mut self) {
         let mut stored: HashMap<&str, usize> = HashMap::new();
         for (_, name) in self
@@ -285,7 +283,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Each transactional effect exactly once, and with it the event that it published.
+    /// Checks that each transactional effect, and the event published with it, exists exactly once.
     fn effects(&mut self) {
         let mut effects: HashMap<&str, usize> = HashMap::new();
         for (name, _) in &self.evidence.effects {
@@ -392,7 +390,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// What was planned to die did, for its reason and with its attempts, and nothing else.
+    /// Checks that exactly the planned deliveries were dead-lettered, with the expected error code and attempt count.
     fn dead_letters(&mut self) {
         let mut last: HashMap<(&str, &str), u32> = HashMap::new();
         let mut runs: HashMap<(&str, &str), u32> = HashMap::new();
@@ -424,8 +422,8 @@ impl<'a> Judge<'a> {
                     "RELAYBUS_NON_RETRYABLE",
                     last.get(&id).copied().unwrap_or(0),
                 )),
-                // A session that ends between the claim that finds it exhausted and the burial
-                // charges it once more.
+                // If a session ends after claiming an exhausted delivery but before dead-lettering it, one more attempt
+                // is counted.
                 _ => Some((
                     "RELAYBUS_ATTEMPTS_EXHAUSTED",
                     dead.attempts.clamp(POISON_STARTS, POISON_STARTS + 3),
@@ -481,8 +479,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// First starts in the order of the commits, for each key; with strict order also all
-    /// others, without a gap.
+    /// Checks that each key's events first start in commit order. With `strict`, every start must be of the same event
+    /// as the previous start, or of the next.
     fn order(&mut self, handler: &'static str, strict: bool) {
         let list = if handler == "audit" {
             &self.evidence.effects
@@ -506,7 +504,7 @@ impl<'a> Judge<'a> {
             places.insert(name, (key, *place));
             *place += 1;
         }
-        // Of each key: the place of the last start, and of the furthest.
+        // For each key, the position of the event that started last, and the highest position that has started.
         let mut at: HashMap<&str, (usize, usize)> = HashMap::new();
         let mut claims: HashMap<&str, i64> = HashMap::new();
         let mut wrong = Vec::new();
@@ -545,7 +543,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Each run of a delivery after the first has a reason and a claim of its own, and is charged.
+    /// Checks that each repeat of a delivery has a cause and a new claim, and counts toward the attempt limit.
     fn claims(&mut self, handler: &'static str, strict: bool) {
         let evidence = self.evidence;
         let mut before: HashMap<&str, (usize, &Line, &Start)> = HashMap::new();
@@ -581,7 +579,7 @@ impl<'a> Judge<'a> {
         let (last_number, last_line, last) = last;
         let (number, line, start) = now;
         let process = last_line.process;
-        // After a conflict a transaction is run again within its attempt, and then given back free.
+        // After a conflict, the transaction is retried within its attempt, and finally released without counting one.
         let journal = &self.evidence.journal;
         let deadlocked = self
             .harm
@@ -636,8 +634,8 @@ impl<'a> Judge<'a> {
         }
         let charged = start.attempt.saturating_sub(last.attempt);
         let claims = start.claims - last.claims;
-        // A stop hands back without a charge; a commit that the server did not answer, and a
-        // cancellation for want of the store's answers, are no failures of the handler.
+        // A graceful shutdown, a lost commit response and a lost lease are not failures of the handler, so they need
+        // not count as attempts.
         let free = (conflicts && failed)
             || self.harm.asked(process)
             || self.harm.restarted(last_number, number)

@@ -1,4 +1,4 @@
-//! Tests of the verdict: it must find each fault that is planted in the evidence of a correct run.
+//! Tests the crash test's own checks: they must detect each violation that is planted in the records of a correct run.
 
 use super::Features;
 use super::combined::{LIMITED, batched};
@@ -8,7 +8,7 @@ use super::plan::{Kind, Plan};
 use super::publisher::Answer;
 use super::verdict::judge;
 
-/// The evidence of a run with one publisher in which nothing happened.
+/// The records of a run with one publisher and no injected faults.
 fn well() -> Evidence {
     let mut evidence = Evidence {
         integrity: "ok".to_owned(),
@@ -158,7 +158,7 @@ fn start_at(evidence: &Evidence, handler: &str, nth: usize) -> usize {
     number
 }
 
-/// Starts the delivery of the start at `at` once more, at once.
+/// Inserts a second start of the same delivery directly after journal line `at`.
 fn again(evidence: &mut Evidence, at: usize, process: u32, claims: i64, attempt: u32) {
     let mut line = evidence.journal[at].clone();
     let What::Start(start) = &mut line.what else {
@@ -187,7 +187,7 @@ fn expect(what: &str, plant: impl FnOnce(&mut Evidence)) {
     );
 }
 
-/// The label of the first transaction of a kind, and a name of its events.
+/// The index of the first matching transaction, and the name of its first event.
 fn of_kind(evidence: &Evidence, wanted: fn(&Transaction) -> bool) -> (usize, String) {
     let found = evidence.transactions.iter().position(wanted).unwrap();
     (
@@ -197,7 +197,7 @@ fn of_kind(evidence: &Evidence, wanted: fn(&Transaction) -> bool) -> (usize, Str
 }
 
 #[test]
-fn a_correct_run_has_no_fault() {
+fn a_correct_run_reports_no_violation() {
     let (faults, figures) = judge(&well());
     assert!(faults.is_empty(), "{faults:#?}");
     assert!(
@@ -214,7 +214,7 @@ fn a_duplicate_after_an_injected_fault_is_accepted() {
     harm(&mut evidence, at);
     let (faults, figures) = judge(&evidence);
     assert!(faults.is_empty(), "{faults:#?}");
-    // Three more are those of the poison event.
+    // The other three repeats belong to the poison message.
     assert!(
         figures.to_string().contains("4 repeated after harm"),
         "{figures}"
@@ -283,14 +283,14 @@ fn effects_and_deliveries_that_are_missing_or_doubled_are_found() {
 }
 
 #[test]
-fn a_wrong_order_is_found() {
+fn events_handled_out_of_key_order_are_detected() {
     for handler in ["ledger", "audit", "note", "replay", LIMITED] {
         expect("of the key starts after", |e| {
             let (first, second) = (start_at(e, handler, 4), start_at(e, handler, 5));
             e.journal.swap(first, second);
         });
     }
-    // Strict order has no way back, for whatever reason.
+    // With strict order, an earlier event must never run again after a later one, even after a kill.
     expect("of the key starts after", |e| {
         let (early, late) = (start_at(e, "note", 2), start_at(e, "note", 4));
         let What::Start(before) = e.journal[early].what.clone() else {
@@ -402,7 +402,7 @@ fn dead_letters_that_are_missing_or_not_planned_are_found() {
 }
 
 #[test]
-fn faults_of_the_optional_features_are_found() {
+fn violations_in_optional_features_are_detected() {
     let dead_letter = |code: &'static str, attempts: u32| {
         move |e: &mut Evidence| {
             let event: String = id(LIMITED, &e.effects[0].0);

@@ -1,4 +1,4 @@
-//! A worker: dispatches until it is asked to end, or killed.
+//! The worker process, which handles events until it is shut down or killed.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,7 +13,7 @@ use super::handlers::World;
 use super::journal::{Journal, What};
 use super::{Base, Process, bus, features, sessions_of, started};
 
-/// Writes what the handlers cannot see into the journal.
+/// Writes failed attempts, lost leases and bus errors to the journal.
 struct Reporter {
     journal: Journal,
     process: u32,
@@ -62,7 +62,7 @@ fn names(attempt: AttemptInfo<'_>) -> (String, String) {
     )
 }
 
-/// Works until it is asked to end.
+/// Handles events until the process receives `SIGTERM`.
 pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
     let mut asked = signal(SignalKind::terminate())?;
     let mut chance = me.chance();

@@ -1,4 +1,4 @@
-//! What the exchange needs of a broker.
+//! The interface through which the exchange test controls a broker.
 
 use std::sync::Arc;
 
@@ -8,52 +8,52 @@ use relaybus_servers::{Process, Proxy};
 
 pub(super) type Result<T = ()> = std::result::Result<T, BoxError>;
 
-/// A broker of the run's own, behind a proxy. Its methods fail when its programs do.
+/// A dedicated broker for one test run, behind a proxy.
 pub trait Broker: Sized {
-    /// Tells the processes of the services which one it is.
+    /// The broker's name on the command line of the service processes.
     const NAME: &'static str;
     /// Whether its transport promises the order of a key.
     const KEEPS_ORDER: bool;
 
-    /// Starts one that is ready for both services.
+    /// Starts a broker and prepares it for both services.
     fn start() -> impl Future<Output = Result<Self>>;
 
-    /// A transport of this service that is quick to notice and to retry.
+    /// Creates this service's transport, with short timeouts and retry delays.
     fn transport(address: &str, service: &str) -> Result<Arc<dyn Transport>>;
 
-    /// Where transports connect.
+    /// The address that transports connect to.
     fn address(&self) -> String;
 
-    /// What their connections go through.
+    /// The proxy between the transports and the broker.
     fn proxy(&self) -> &Proxy;
 
-    /// Its process.
+    /// The broker's process.
     fn process(&mut self) -> &mut Process;
 
-    /// Starts it again after a kill.
+    /// Restarts the broker after a kill.
     fn restart(&mut self) -> Result;
 
-    /// Makes it take no messages.
+    /// Makes the broker stop accepting messages.
     fn raise_alarm(&self) -> Result;
 
-    /// Lets it take messages again.
+    /// Makes the broker accept messages again.
     fn clear_alarm(&self) -> Result;
 
-    /// Takes the right to send away from the services.
+    /// Revokes the services' permission to send.
     fn forbid(&self) -> Result;
 
-    /// Gives it back.
+    /// Restores the services' permission to send.
     fn allow(&self) -> Result;
 
     /// Deletes the topic or queue that this service receives from.
     fn delete(&self, service: &str) -> impl Future<Output = Result>;
 
-    /// Makes it again, unless the transport does that.
+    /// Recreates the deleted topic or queue, unless the transport does so itself.
     fn recreate(&self, service: &str) -> impl Future<Output = Result>;
 
-    /// Sends this service a message that is no event.
+    /// Sends this service a message that cannot be decoded as an event.
     fn put_junk(&self, service: &str, body: &str) -> impl Future<Output = Result>;
 
-    /// The bodies of this service's dead letters. Those that were given before may be left out.
+    /// The bodies of this service's dead letters at the broker. May omit those that an earlier call returned.
     fn dead_letters(&self, service: &str) -> impl Future<Output = Result<Vec<String>>>;
 }

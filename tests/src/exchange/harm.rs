@@ -1,4 +1,4 @@
-//! What is done to the broker and the services. More events are published while it lasts.
+//! The faults that are injected into the broker and the services. Publishing continues during each fault.
 
 use std::time::{Duration, Instant};
 
@@ -6,21 +6,21 @@ use super::broker::{Broker, Result};
 use super::plan::{LEDGER, PAYMENTS};
 use super::run::{PATIENCE, Run, pause};
 
-/// Longer than a send waits, and than a member may be silent.
+/// An outage outlasts both the send timeout and a consumer's session timeout.
 const OUTAGE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Harm {
-    /// The broker takes what is sent, and the connections are cut before anybody learns of it.
+    /// The broker accepts messages, but the connections are cut before its acknowledgements arrive.
     AnswersLost,
     KilledBeforeItsAcknowledgement(&'static str),
     Alarm,
-    /// Both members of a service stop, one after the other, and others join.
+    /// A rolling deployment replaces both processes of a service.
     Deployed(&'static str),
-    /// Each member is killed and comes back, seconds after the other.
+    /// The processes are killed and restarted one by one, seconds apart.
     Rebalances,
     Forbidden,
-    /// With nothing in it: what a deleted topic or queue had is lost.
+    /// The topic or queue is deleted. It is drained first, because its messages would be lost.
     DestinationDeleted(&'static str),
     BrokerFrozen,
     BrokerKilled,
@@ -84,7 +84,7 @@ impl<B: Broker> Run<B> {
             Harm::DestinationDeleted(service) => {
                 self.until_settled().await?;
                 self.broker.delete(service).await?;
-                // Its consumers and producers hear of it meanwhile.
+                // Give the consumers and producers time to notice the deletion.
                 pause(OUTAGE / 2).await;
                 self.publish(portion).await?;
                 pause(OUTAGE / 2).await;

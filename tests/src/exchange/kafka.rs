@@ -1,4 +1,4 @@
-//! The exchange's Kafka. It knows no alarms: in their place it cannot be reached.
+//! Kafka for the exchange test. Kafka has no resource alarms, so that fault makes the broker unreachable instead.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,13 @@
-//! Two services exchange events through a real broker, while it and they are harmed.
+//! Two services exchange events through a real broker, while faults are injected into all three.
 //!
-//! `payments` (PostgreSQL) and `ledger` (SQLite) send each other numbered events, and a transactional
-//! handler notes what comes. Each service is two processes. In the end both must have noted every number
-//! once, in the order of its key and with its trace, but for those that are too large for the broker. These
-//! are the only dead letters of the services, and a message of junk with each harm is the only one at the broker.
-//! RabbitMQ is also used without `ordered`, where a consumer holds whole batches and order is not promised.
+//! `payments` (PostgreSQL) and `ledger` (SQLite) send each other numbered events, which a transactional handler
+//! records. Each service has two processes. In the end, both must have recorded every number once, in key order and
+//! with its trace context. The exceptions are events that are too large for the broker, which must be the services'
+//! only dead letters. One undecodable message is sent with each fault, and these must be the broker's only dead
+//! letters. RabbitMQ is also tested without `ordered`, where a consumer holds whole batches and order is not
+//! guaranteed.
 //!
-//! `RELAYBUS_EXCHANGE_EVENTS` is how many events cross the broker. More of them bring more rounds of harm.
+//! `RELAYBUS_EXCHANGE_EVENTS` sets the number of events. More events also mean more rounds of faults.
 
 mod broker;
 mod harm;

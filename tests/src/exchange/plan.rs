@@ -1,4 +1,4 @@
-//! What is sent, the same in both directions. Everything about an event follows from its number.
+//! The events that both services send. An event's key, size and trace are derived from its number.
 
 use std::ops::Range;
 
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 /// The names of the services, which are also their groups and the destinations that they receive from.
 pub(super) const PAYMENTS: &str = "payments";
 pub(super) const LEDGER: &str = "ledger";
-/// The bytes that the broker takes. No transport is told.
+/// The broker's message size limit in bytes. The transports are not configured with it.
 pub(super) const SIZE_LIMIT: usize = 100_000;
 /// The span that an event is published in, and the one that its route sends it in.
 const PUBLISH_SPAN: &str = "00000000000000aa";
 pub(super) const SEND_SPAN: &str = "00000000000000bb";
 const EVENTS_A_TRACE: i64 = 50;
 
-/// What `payments` sends.
+/// The event that `payments` sends.
 #[derive(Event, Serialize, Deserialize)]
 #[event("exchange.paid.v1", key = key)]
 pub(super) struct Paid {
@@ -25,7 +25,7 @@ pub(super) struct Paid {
     padding: String,
 }
 
-/// What `ledger` sends.
+/// The event that `ledger` sends.
 #[derive(Event, Serialize, Deserialize)]
 #[event("exchange.booked.v1", key = key)]
 pub(super) struct Booked {
@@ -50,7 +50,7 @@ pub(super) fn booked(number: i64) -> Booked {
     }
 }
 
-/// An event that is too large has its number as its id, by which its dead letter is known.
+/// Publishes the events with these numbers. An oversized event uses its number as its id, to identify its dead letter.
 pub(super) async fn publish<E: Event>(
     bus: &RelayBus,
     numbers: Range<i64>,

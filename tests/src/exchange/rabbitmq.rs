@@ -1,4 +1,4 @@
-//! The exchange's RabbitMQ. Its alarm is the one of memory.
+//! RabbitMQ for the exchange test. The test blocks publishers by raising the memory alarm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use relaybus_transports::rabbitmq::{RabbitMqTransport, lapin};
 use super::broker::{Broker, Result};
 use super::plan::SIZE_LIMIT;
 
-/// A node of RabbitMQ with queues that are ordered, or as they are by default.
+/// A RabbitMQ node, used with or without the transport's `ordered` option.
 #[derive(Debug)]
 pub struct OnRabbitMq<const ORDERED: bool> {
     node: RabbitMq,
@@ -29,7 +29,7 @@ impl<const ORDERED: bool> OnRabbitMq<ORDERED> {
     fn may_write(&self, pattern: &str) -> Result {
         self.node
             .control(&["set_permissions", "guest", ".*", pattern, ".*"])?;
-        // A channel remembers what it was allowed.
+        // A channel caches its permissions, so force a reconnect.
         self.proxy.cut();
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! One run: each harm strikes while events are on their way, and more are published while it lasts.
+//! One run of the exchange test. Each fault begins while events are in transit, and publishing continues during it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,14 +17,14 @@ use super::verdict::{Note, faults};
 
 const DEFAULT_EVENTS: i64 = 500;
 const EVENTS_A_ROUND: i64 = 25_000;
-/// How long nothing may be handled, on a busy machine.
+/// The test fails after this long without progress.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 const MEMBERS: [&str; 4] = [LEDGER, PAYMENTS, LEDGER, PAYMENTS];
 
-/// Runs the exchange with `program` as the processes of the services, and tells how it went.
+/// Runs the exchange with `program` as the processes of the services, and returns a summary.
 ///
 /// # Errors
-/// What was not as promised, or what kept the run from its end.
+/// When a guarantee is violated, or the run cannot finish.
 ///
 /// # Cancel safety
 /// Dropping the future ends all processes.
@@ -40,7 +40,7 @@ pub async fn run<B: Broker>(program: &Path) -> Result<String> {
     };
     let mut run = Run::start(program, site, broker).await?;
     let harms = ROUND.repeat((events / EVENTS_A_ROUND).max(1).try_into()?);
-    // Two portions a harm, in both directions.
+    // For each fault, two portions of events are published in each direction.
     let portion = events / (4 * i64::try_from(harms.len())?) + 10;
     let began = Instant::now();
     for harm in harms {
@@ -59,11 +59,12 @@ pub(super) struct Run<B> {
     pub(super) members: Vec<(&'static str, Process)>,
     pub(super) broker: B,
     pub(super) site: Site,
-    /// These two are never started: they publish and look.
+    /// These two buses are never started. The test uses them to publish and to query.
     payments: RelayBus<PostgresStore>,
     ledger: RelayBus<SqliteStore>,
     published: i64,
-    /// The services that were sent junk, with its bodies; and the same of the broker's dead letters.
+    /// The service and body of each undecodable message that was sent. `buried` has those that the broker
+    /// dead-lettered.
     junk: BTreeSet<(&'static str, String)>,
     buried: BTreeSet<(&'static str, String)>,
 }
@@ -120,7 +121,7 @@ impl<B: Broker> Run<B> {
         Ok(())
     }
 
-    /// Waits until nothing is on its way.
+    /// Waits until no event or undecodable message is in transit.
     pub(super) async fn until_settled(&mut self) -> Result {
         self.until_all_are_noted().await?;
         let began = Instant::now();
@@ -146,7 +147,8 @@ impl<B: Broker> Run<B> {
         self.until_noted(PAYMENTS, self.published).await
     }
 
-    /// Waits until the service has as many notes as the first `events` give.
+    /// Waits until the service has recorded as many events as expected from the first `events`, excluding oversized
+    /// ones.
     async fn until_noted(&self, service: &str, events: i64) -> Result {
         const COUNT: &str = "SELECT count(*) FROM noted";
         let wanted = i64::try_from((0..events).filter(|number| !is_too_large(*number)).count())?;
@@ -178,7 +180,7 @@ impl<B: Broker> Run<B> {
     }
 
     async fn judge(&mut self) -> Result<String> {
-        // What is repeated stands before these in its queue or partition: it has arrived when they have.
+        // Any duplicates are ahead of these events in their queue or partition, so they arrive first.
         self.publish(200).await?;
         self.until_settled().await?;
         let outputs = self.members.iter().map(|(_, member)| member.output());
@@ -267,7 +269,7 @@ impl<B: Broker> Run<B> {
     }
 }
 
-/// The ids of their events.
+/// The event ids of the bus's dead letters.
 async fn dead_letters(bus: &RelayBus) -> Result<BTreeSet<String>> {
     let (mut query, mut ids) = (
         DeliveryQuery::all().status(DeliveryStatus::Dead),
@@ -288,6 +290,6 @@ async fn dead_letters(bus: &RelayBus) -> Result<BTreeSet<String>> {
 }
 
 pub(super) async fn pause(duration: Duration) {
-    // sleep: other processes suffer and recover in real time.
+    // sleep: the other processes fail and recover in real time.
     tokio::time::sleep(duration).await;
 }

@@ -1,4 +1,4 @@
-//! The two services, and a process of one.
+//! The two services of the exchange test, and the entry point of their processes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,7 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::broker::{Broker, Result};
 use super::plan::{Booked, LEDGER, PAYMENTS, Paid, SEND_SPAN};
 
-/// What a process prints for each message that its inbox knew already.
+/// The line that a process prints when its inbox receives a duplicate.
 pub(super) const REPEATED: &str = "repeated";
 const NOTE: &str = "INSERT INTO noted (number, trace) VALUES ($1, $2)";
 
@@ -32,7 +32,7 @@ const NOTE: &str = "INSERT INTO noted (number, trace) VALUES ($1, $2)";
 /// When the arguments are not those that the run gives, or a store cannot be opened.
 ///
 /// # Cancel safety
-/// It is all that its process does.
+/// This is the process's main future, so it is never cancelled.
 pub async fn member<B: Broker>(arguments: &[String]) -> Result {
     let [service, broker, postgres, folder] = arguments else {
         return Err("this program is started by the test of the exchange".into());
@@ -50,7 +50,7 @@ pub async fn member<B: Broker>(arguments: &[String]) -> Result {
     let working = async {
         while let Err(error) = bus.start().await {
             eprintln!("cannot start yet: {error}");
-            // sleep: the broker is being harmed, for some real time.
+            // sleep: the broker's outage lasts for some real time.
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         std::future::pending().await
@@ -60,7 +60,7 @@ pub async fn member<B: Broker>(arguments: &[String]) -> Result {
     Ok(())
 }
 
-/// Where everything of a run is.
+/// The server addresses and the folder of one run.
 pub(super) struct Site {
     pub(super) broker: String,
     pub(super) postgres: String,
@@ -147,7 +147,7 @@ async fn settle(event: Envelope<Booked>, tx: &mut PgConnection) -> Result {
     Ok(())
 }
 
-/// It is called between the inbox's commit and the acknowledgement.
+/// An observer that can kill the process between the inbox's commit and the acknowledgement to the broker.
 struct Trap(PathBuf);
 
 impl Observer for Trap {

@@ -1,4 +1,4 @@
-//! Compares what a service has noted with what was sent.
+//! Compares the events that a service has recorded with those that were sent.
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,7 +8,8 @@ use super::plan::{SEND_SPAN, is_too_large, key, traceparent};
 /// A number, and the trace context that came with it.
 pub(super) type Note = (i64, Option<String>);
 
-/// What is wrong with these notes, in the order of their making, after so many events were sent.
+/// Finds lost, duplicated, reordered and wrongly traced events. `notes` are in handling order, and `sent` is the number
+/// of events.
 pub(super) fn faults<B: Broker>(notes: &[Note], sent: i64) -> Vec<String> {
     let (mut faults, mut seen, mut latest) = (Vec::new(), HashSet::new(), HashMap::new());
     for (number, trace) in notes {
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_fault_is_found() {
+    fn lost_duplicated_reordered_and_untraced_events_are_detected() {
         let mut notes =
             [10, 0, 1, 1, 3].map(|number| (number, Some(traceparent(number, SEND_SPAN))));
         notes[4].1 = None;

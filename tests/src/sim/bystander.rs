@@ -42,7 +42,7 @@ struct Report {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trouble {
-    /// It handles the bystander's events too.
+    /// A slow handler that receives the same events as the bystander.
     Slow,
     Backlogged,
     Scheduled,
@@ -91,7 +91,7 @@ impl Plan {
         }
     }
 
-    /// How long a slot can be occupied. A run for batches holds four of them.
+    /// How long a slot can be occupied. A run of a handler with `batch` contains four batches.
     fn longest_run(&self) -> Duration {
         let run = |one: &Neighbour| match one.is_transactional && one.has_batch {
             true => one.call * BATCH * 4 * BATCH,

@@ -1,4 +1,4 @@
-//! What goes wrong with one store call.
+//! Injects faults into individual store calls.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,22 +7,22 @@ use relaybus::Error;
 
 use super::process::Process;
 
-/// The fate of one call, drawn before it is sent.
+/// The faults of one call, chosen at random before it is sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fate {
-    /// Milliseconds before the statement reaches the store, and before its answer arrives.
+    /// The request's latency in milliseconds. `after` is the response's latency.
     before: u64,
     after: u64,
-    /// It never reaches the store.
+    /// The call never reaches the store.
     refused: bool,
-    /// It takes effect and its answer is lost.
+    /// The call takes effect, but its response is lost.
     lost: bool,
     /// The process dies before or after the effect.
     dies_before: bool,
     dies_after: bool,
 }
 
-/// How a call that went wrong looks to its caller.
+/// The error that the caller of a failed store call receives.
 pub(crate) fn unreachable(what: &str) -> Error {
     Error::store_retryable(
         format!("simulated: the store did not answer `{what}`"),
@@ -30,14 +30,15 @@ pub(crate) fn unreachable(what: &str) -> Error {
     )
 }
 
-/// Most store calls of one process within one millisecond that are still no busy loop.
+/// More store calls than this from one process within a millisecond count as a busy loop.
 const MOST_CALLS_AT_ONCE: u64 = 2000;
 
-/// Most store calls of one process in a whole simulation.
+/// The maximum number of store calls of one process in a whole simulation.
 const MOST_CALLS: u64 = 200_000;
 
 impl Process {
-    /// Sends a call: waits for the gate and the way to the store. `Err` when it never arrives.
+    /// Simulates sending a request: waits while the process is frozen, and then for the latency. Fails if the request
+    /// is lost.
     pub(crate) async fn send(&self, what: &str) -> Result<Fate, Error> {
         self.gate.open().await;
         self.count_call();
@@ -53,7 +54,7 @@ impl Process {
         Ok(fate)
     }
 
-    /// Receives the answer of a call that had its effect. `Err` when the answer is lost.
+    /// Simulates receiving the response to a call that has taken effect. Fails if the response is lost.
     pub(crate) async fn receive(&self, what: &str, fate: Fate) -> Result<(), Error> {
         if fate.dies_after {
             self.die(format_args!("dies after `{what}` had its effect"));
@@ -144,7 +145,8 @@ impl Process {
         fate
     }
 
-    /// Whether a planned crash is due in this call; `true` for after its effect.
+    /// Returns `Some` if the process must crash in this call: `true` to crash after the call's effect, and `false`
+    /// before it.
     fn dies_in_this_call(&self) -> Option<bool> {
         let mut crash = super::world::lock(&self.crash_in_call);
         let (calls, after) = (*crash)?;

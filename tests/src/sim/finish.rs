@@ -1,4 +1,4 @@
-//! The end of a simulation: everything comes to rest, and what must hold then is checked.
+//! The end of a simulation: waits for all work to finish, and runs the final checks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use super::plan::Batching;
 use super::process::millis;
 use super::world::World;
 
-/// Waits until every delivery has ended. One that does not is stuck.
+/// Waits until every delivery has ended, and reports a violation if one is stuck.
 pub(super) async fn until_quiet(world: &Arc<World>) {
     let plan = &world.plan;
     // Each crash by a poison message costs a lease, and an interrupted backfill is continued after 20 seconds.
@@ -101,7 +101,7 @@ async fn is_backfilled(world: &World) -> bool {
         && admin.pauses().await.is_ok_and(|pauses| pauses.is_empty())
 }
 
-/// An event of a calm time is handled within the poll interval, whether or not a wake-up arrives.
+/// Checks that, without faults, an event is handled within the poll interval even if no wake-up arrives.
 pub(super) async fn check_prompt(world: &Arc<World>) {
     let plan = &world.plan;
     let lives: Vec<_> = world
@@ -118,7 +118,7 @@ pub(super) async fn check_prompt(world: &Arc<World>) {
         .map(|handler| handler.slow)
         .max()
         .unwrap_or(0);
-    // Its claim, the handler, and its completion, each with the way to the store and back.
+    // Allow time for the claim, the handler and the completion, including their round trips to the store.
     let bound = plan.poll + slowest * 2 + plan.window + plan.faults.latency * 14 + 60;
     tokio::time::sleep(millis(bound)).await;
     let late = world.model(|model| {
@@ -141,12 +141,12 @@ pub(super) async fn check_idle(world: &Arc<World>) {
         .into_iter()
         .filter(|process| process.gate.is_open())
         .collect();
-    // Leases of dead sessions end, and what was woken comes to rest.
+    // Wait until the leases of dead sessions have expired and the workers are idle.
     tokio::time::sleep(millis(plan.lease * 2 + plan.poll * 2 + 1000)).await;
     let before: Vec<u64> = lives.iter().map(|process| process.calls()).collect();
     let polls = 30;
     tokio::time::sleep(millis(plan.poll * polls)).await;
-    // Where the lease is not much longer than the poll interval, its renewals come between.
+    // If the lease is not much longer than the poll interval, renewals add calls between the polls.
     let renewals = if plan.lease / 6 < plan.poll {
         plan.poll * polls * 3 / plan.lease
     } else {
@@ -168,7 +168,7 @@ pub(super) async fn check_idle(world: &Arc<World>) {
     }
 }
 
-/// What must hold when everything has stopped.
+/// Checks the invariants that hold after all processes have stopped.
 pub(super) async fn check(world: &Arc<World>) {
     check_deliveries(world);
     check_store(world).await;
@@ -195,8 +195,7 @@ fn check_deliveries(world: &World) {
             world.model(|model| model.broke("one terminal outcome", name, text));
         }
         let replayed = plan.order == relaybus::registry::Order::Replay && !plan.transactional;
-        // What used up its attempts by crashes runs once more, unless it was
-        // promised a single start.
+        // A delivery whose attempts were used up by crashes gets one more, unless its limit is a single attempt.
         let most = plan.attempts + u32::from(plan.attempts > 1) + delivery.uncharged;
         // A handler with `batch` can be called several times within one attempt.
         if !replayed && plan.batching == Batching::None && delivery.starts > most {
@@ -274,7 +273,7 @@ async fn check_store(world: &World) {
     }
 }
 
-/// A business row is there exactly when its event is.
+/// Checks that every committed business row has its event.
 async fn check_publishing(world: &World) {
     let (business, events) = world.model(|model| (model.business.clone(), model.events.clone()));
     let missing = business.keys().find(|id| !events.contains_key(*id));

@@ -1,8 +1,8 @@
-//! A gate in front of everything a simulated process does: closed for a while it is a pause, closed
-//! for good a crash.
+//! A gate that freezes or crashes a simulated process. Closing it temporarily is a freeze, and closing it permanently
+//! is a crash.
 //!
-//! Timers, store calls, handlers and wake-ups of a process pass its gate, so that behind a closed
-//! gate nothing of the process has an effect, and nothing of it moves.
+//! The process's timers, store calls, handlers and wake-ups all wait for the gate, so the process makes no progress
+//! while it is closed.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -23,7 +23,7 @@ pub(crate) struct Gate {
     resumed_at: AtomicU64,
 }
 
-/// A process that was paused stops what it must not run any more within this time.
+/// After a freeze, a process has this long to cancel the handlers whose leases have expired.
 const GRACE: Duration = Duration::from_millis(5);
 
 impl Gate {
@@ -50,7 +50,7 @@ impl Gate {
         self.dead.store(true, Ordering::SeqCst);
     }
 
-    /// How often it was paused.
+    /// How often the process has been frozen.
     pub(crate) fn pauses(&self) -> u64 {
         self.pauses.load(Ordering::SeqCst)
     }

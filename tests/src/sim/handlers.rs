@@ -1,4 +1,4 @@
-//! Handlers that succeed, fail, panic, hang and take their time, by seed.
+//! Simulated handlers that succeed, fail, panic, hang or run slowly, as the seed decides.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ impl Input {
     }
 }
 
-/// What a run is going to do.
+/// Chooses the outcome and the duration of a handler call.
 mod acts {
     use super::*;
 
@@ -96,7 +96,7 @@ mod acts {
         Fail,
         Refuse,
         Panic,
-        /// Never ends by itself; only where there is a timeout.
+        /// Never returns. Chosen only for handlers that have a timeout.
         Hang,
         /// Postpones the delivery or reports a rate limit.
         Wait,
@@ -174,7 +174,7 @@ mod acts {
     }
 }
 
-/// A run under way. Dropping it is its end.
+/// A handler call in progress for one event. Dropping it records the end of the call.
 struct Run {
     process: Arc<Process>,
     name: Name,
@@ -336,7 +336,7 @@ async fn perform(process: &Process, runs: &mut [Run], act: Act) -> Result<(), Bo
         End::Succeed => Ok(()),
         End::Fail => Err("simulated failure".into()),
         End::Refuse => Err(Error::non_retryable("simulated refusal").into()),
-        // Without the panic hook, which would print it.
+        // `resume_unwind` skips the panic hook, which would print the panic.
         End::Panic => std::panic::resume_unwind(Box::new("simulated panic")),
         End::Hang => std::future::pending().await,
         End::Misread(event_type) => Err(Box::new(Error::EventValidation {
@@ -383,7 +383,7 @@ async fn write(
     Ok(())
 }
 
-/// The subscription of a planned handler.
+/// Builds the handler that `plan` describes.
 pub(crate) fn subscribe(process: &Arc<Process>, plan: &HandlerPlan) -> Handler {
     let mut subscribe: Handler = match (plan.beta, plan.is_scheduled) {
         (true, _) => closure::<Beta>(process, plan),

@@ -1,14 +1,14 @@
 //! A deterministic simulation of the whole bus, by seed, under virtual time.
 //!
-//! Several processes share one store. Each is a [`RelayBus`](relaybus::RelayBus) with handlers and
-//! publishers; its store calls fail, hang and lose their answers, it pauses, crashes and is started
-//! again. After a while everything heals, and when nothing is left to do the guarantees are
-//! checked. Many are checked while it runs, as soon as they break.
+//! Several processes share one store. Each is a [`RelayBus`](relaybus::RelayBus) with handlers and publishers; its
+//! store calls fail, hang and lose their responses, and it freezes, crashes and restarts. After a while the faults
+//! stop, and when nothing is left to do the guarantees are checked. Many are checked while it runs, as soon as they
+//! break.
 //!
 //! Each seed enables a random subset of the optional features, and some seeds publish poison messages. In others, one
 //! worker is broken: see `sickness`. [`bystander`] checks how long healthy events wait.
 //!
-//! The same seed gives the same story, byte for byte.
+//! The same seed gives the same trace (the *story*), byte for byte.
 
 mod batch_handlers;
 pub mod bystander;
@@ -40,26 +40,26 @@ use plan::{MishapKind, Plan};
 use process::{Process, millis};
 use world::World;
 
-/// A fault that is planted between the bus and its store, to show that the simulation notices.
+/// A deliberate bug between the bus and its store, which shows that the simulation detects violations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// None.
+    /// No bug is planted.
     None,
-    /// Completions are answered and not written.
+    /// Completions are acknowledged but not written.
     DropCompletions,
-    /// Failures are answered and not written.
+    /// Failures are acknowledged but not written.
     DropSettlements,
-    /// The deliveries of a run are handed out as runs of their own.
+    /// A claim splits each run into single deliveries, which can then run out of order.
     ClaimWithoutOrder,
     /// A handler's transaction commits without completing its delivery.
     UnfencedTransactions,
     /// Live sessions are taken over.
     StealEarly,
-    /// Renewals are answered and not written.
+    /// Renewals are acknowledged but not written.
     ForgetRenewals,
-    /// Failed attempts are not charged.
+    /// Failed attempts do not count toward the attempt limit.
     ChargeNothing,
-    /// Publishing answers and stores nothing.
+    /// Publishing reports success but stores nothing.
     DropPublishes,
     /// A rollback commits.
     RollbackCommits,
@@ -95,24 +95,23 @@ impl Mutation {
     ];
 }
 
-/// What a simulation came to.
+/// The result of a simulation.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The plan, as text.
     pub plan: String,
-    /// What happened, a line a step.
+    /// The trace of the simulation, with one line per step.
     pub story: Vec<String>,
     /// The guarantee that did not hold: its name and what was seen.
     pub violation: Option<(String, String)>,
-    /// Words whose lines of the story tell about the violation.
+    /// Search terms that select the trace lines relevant to the violation.
     about: Vec<String>,
-    /// Handler runs.
+    /// The number of handler starts.
     pub runs: usize,
 }
 
 impl Outcome {
-    /// The story for a person: the plan, the steps that concern the violation (all of them when
-    /// `whole`), the violation.
+    /// Formats a report with the plan, the relevant trace lines (all lines if `whole`), and the violation.
     #[must_use]
     pub fn tell(&self, whole: bool) -> String {
         let concerns = |line: &&String| {
@@ -226,7 +225,7 @@ async fn erase_regularly(world: Arc<World>) {
     }
 }
 
-/// The lives of the processes in one slot: each is started again when it ended.
+/// Runs the process of one slot, and restarts it whenever it ends.
 async fn live(world: Arc<World>, slot: usize) {
     let mut mishaps = world.plan.mishaps.clone();
     mishaps.retain(|mishap| mishap.slot == slot);
@@ -291,7 +290,7 @@ async fn befall(process: &Arc<Process>, kind: MishapKind) {
                 return;
             }
             drop(tokio::spawn(async move {
-                // A bus that is still starting refuses to stop; an operator tries again.
+                // A bus cannot be stopped while it is starting, so wait until it has started.
                 while !process.is_started() {
                     process.clock_sleep(millis(50)).await;
                 }

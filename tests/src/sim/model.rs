@@ -1,8 +1,7 @@
-//! The model: what the store's answers say has happened, and the guarantees that must hold of it.
+//! A reference model that tracks the store's state and checks the guarantees.
 //!
-//! It is fed by the store wrapper in the moment a statement takes effect, whether or not its
-//! answer arrives, and by the handlers when they begin and end. It knows nothing of how the bus
-//! or the store work.
+//! The store wrapper updates the model when a statement takes effect, even if the response is lost. Handlers update it
+//! when they start and end. The model is independent of the implementation of the bus and the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +22,7 @@ pub(crate) type Name = (String, String);
 pub(crate) struct Violation {
     pub(crate) rule: &'static str,
     pub(crate) text: String,
-    /// Words whose lines of the story a reader wants to see.
+    /// Search terms that select the trace lines relevant to the violation.
     pub(crate) about: Vec<String>,
 }
 
@@ -48,20 +47,20 @@ pub(crate) struct Hold {
 pub(crate) struct Delivery {
     pub(crate) key: Option<String>,
     pub(crate) order: i64,
-    /// Since when it may be claimed, in steps: its commit or its requeueing.
+    /// The model step at which the delivery was committed or requeued.
     pub(crate) since: u64,
     pub(crate) status: Status,
     pub(crate) attempts: u32,
     pub(crate) starts: u32,
-    /// Starts that ended without a charge, as they should.
+    /// The number of starts that rightly did not count toward the attempt limit.
     pub(crate) uncharged: u32,
     pub(crate) effects: u32,
-    /// The processes and tokens under which runs of it succeeded.
+    /// The process and the fencing token of each successful attempt.
     pub(crate) succeeded: Vec<(String, LeaseToken)>,
     pub(crate) reports: u32,
-    /// How often an operator gave it a new life.
+    /// How often an operator has requeued the delivery.
     pub(crate) requeues: u32,
-    /// The process whose call ended it.
+    /// The process that completed or dead-lettered the delivery.
     pub(crate) ended_by: Option<String>,
 }
 
@@ -69,7 +68,7 @@ pub(crate) struct Delivery {
 pub(crate) struct Session {
     pub(crate) process: String,
     pub(crate) expires_at: Timestamp,
-    /// How it ended.
+    /// How the session ended: `closed` or `taken over`.
     pub(crate) ended: Option<&'static str>,
 }
 
@@ -91,7 +90,7 @@ pub(crate) struct StoredEvent {
     pub(crate) is_erased: bool,
 }
 
-/// What is known of everything.
+/// The expected state of all events, deliveries and sessions.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     pub(crate) handlers: BTreeMap<String, HandlerPlan>,
@@ -109,11 +108,11 @@ pub(crate) struct Model {
     /// The token of each process's latest claim of a delivery. A batch handler is given only its first event's token.
     pub(crate) tokens: BTreeMap<(String, Name), LeaseToken>,
     pub(crate) sessions: Vec<Session>,
-    /// Runs under way, by handler and key (or event).
+    /// The handler calls in progress, by handler and key. An event without a key is listed under its id.
     pub(crate) active: BTreeMap<Name, Vec<Active>>,
-    /// What `on_commit` of publishers wrote, by event.
+    /// The number of business rows that publishers have committed, by event id.
     pub(crate) business: BTreeMap<String, u32>,
-    /// Most runs of a process.
+    /// The maximum number of concurrent handler calls in a process.
     pub(crate) concurrency: usize,
     pub(crate) has_broken_worker: bool,
     pub(super) step: u64,
@@ -134,7 +133,7 @@ impl Model {
             .get_or_insert(Violation { rule, text, about });
     }
 
-    /// Events of a transaction that committed.
+    /// Records the events of a committed transaction.
     pub(crate) fn appended(&mut self, events: &[NewEvent]) {
         for event in events {
             self.step += 1;
@@ -174,8 +173,8 @@ impl Model {
             .insert(name.clone(), Delivery::new(key, order, self.step));
     }
 
-    /// The store took over what had expired at `steady`: what may have run there is
-    /// charged an attempt.
+    /// Records the takeover of the sessions that had expired at `steady`, and counts an attempt for deliveries that may
+    /// have started.
     pub(crate) fn took_over(&mut self, own: usize, slot: usize, steady: Timestamp) {
         self.step += 1;
         let expired: Vec<usize> = (0..self.sessions.len())
@@ -189,7 +188,7 @@ impl Model {
         }
     }
 
-    /// The session gave back all it held.
+    /// Records that a session has closed and released all its deliveries.
     pub(crate) fn closed(&mut self, session: usize) {
         self.step += 1;
         self.end_session(session, "closed", None);
@@ -205,7 +204,7 @@ impl Model {
             .filter(|(_, d)| held(d))
             .map(|(name, _)| name.clone())
             .collect();
-        // Only the first unfinished one of a key may have started.
+        // Only a key's first unfinished delivery can have started.
         if how == "closed" {
             self.check_closed(session, &names);
         }
@@ -225,7 +224,7 @@ impl Model {
         }
     }
 
-    /// A stop in order writes what succeeded.
+    /// Checks that a graceful shutdown has completed every delivery whose handler succeeded.
     fn check_closed(&mut self, session: usize, names: &[Name]) {
         for name in names {
             let plain = self
@@ -428,7 +427,7 @@ impl Model {
         }
     }
 
-    /// Only an attempt that ran is charged, and never one that a stop cut.
+    /// Checks that an attempt is counted only if it started and was not cancelled by a shutdown.
     fn check_verdict(&mut self, name: &Name, verdict: &Verdict) {
         let (error, charge) = match verdict {
             Verdict::Reschedule { error, .. } => (error, true),
@@ -471,7 +470,7 @@ impl Model {
         }
     }
 
-    /// What the session holds behind a delivery in its run is pending again.
+    /// Releases the deliveries that follow this one in its run.
     fn drop_behind(&mut self, name: &Name, lease: &Lease) {
         let Some(key) = self
             .deliveries
@@ -495,7 +494,7 @@ impl Model {
         }
     }
 
-    /// A claim ended without a verdict.
+    /// Makes a claimed delivery pending again, and adds `charge` to its attempts.
     pub(crate) fn release(&mut self, name: &Name, charge: u32) {
         if let Some(delivery) = self.deliveries.get_mut(name) {
             let started = matches!(&delivery.status, Status::Held(hold) if hold.started);
@@ -570,7 +569,7 @@ pub(crate) fn name_of(lease: &Lease) -> Name {
     (lease.handler.to_string(), lease.event_id.to_string())
 }
 
-/// Milliseconds with three decimals, as the story writes time.
+/// Formats a time for the trace, as milliseconds with three decimals.
 pub(crate) fn at(time: Duration) -> String {
     format!("{:>10.3}", time.as_secs_f64() * 1000.0)
 }

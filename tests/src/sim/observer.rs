@@ -1,4 +1,4 @@
-//! What the bus reports: written into the story, and compared with what the store says.
+//! An observer that writes the bus's reports to the trace, and checks them against the model.
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use relaybus::registry::Order;
 
 use super::features::Features;
 
-/// What a seed decides. Times are milliseconds of the simulation.
+/// The parameters that are derived from a seed. Times are in simulated milliseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     pub(crate) run_length: usize,
     /// Whether the store keeps completed deliveries.
     pub(crate) history: bool,
-    /// Of 100 wake-ups, how many arrive.
+    /// The percentage of wake-up notifications that arrive.
     pub(crate) wakes: u32,
     pub(crate) keys: u32,
     /// Events that each publisher writes, and the longest wait between two of them.
@@ -64,7 +64,7 @@ impl Sickness {
     }
 }
 
-/// How often store calls go wrong, in 1000.
+/// The rate of each fault, per 1,000 store calls.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Faults {
     pub(crate) refused: u32,
@@ -95,11 +95,11 @@ pub(crate) struct HandlerPlan {
     pub(crate) concurrency: Option<usize>,
     pub(crate) timeout: Option<u64>,
     pub(crate) attempts: u32,
-    /// Of 100 runs, how many do not succeed.
+    /// The percentage of calls that do not succeed.
     pub(crate) failing: u32,
-    /// Its usual longest run.
+    /// The maximum duration of an ordinary call.
     pub(crate) slow: u64,
-    /// The processes that have it.
+    /// For each process slot, whether that process registers the handler.
     pub(crate) on: Vec<bool>,
     pub(crate) batching: Batching,
     pub(crate) parks: bool,
@@ -118,7 +118,7 @@ pub(crate) enum Batching {
     OneCall,
 }
 
-/// Something that happens to a process.
+/// A scheduled fault or operator action at one process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mishap {
     pub(crate) at: u64,
@@ -128,17 +128,17 @@ pub(crate) struct Mishap {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum MishapKind {
-    /// Dies at that time.
+    /// The process crashes immediately.
     Crash,
-    /// Dies in the call that comes so many calls later, before or after it had its effect.
+    /// The process crashes `calls` store calls later, before or after that call takes effect.
     CrashInCall { calls: u64, after: bool },
-    /// Does nothing for a while.
+    /// The process freezes.
     Pause { millis: u64 },
-    /// Stops in order and is started again.
+    /// The process shuts down gracefully and restarts.
     Stop,
-    /// An operator requeues what is dead.
+    /// An operator requeues the dead letters.
     Requeue,
-    /// The wall clock of the machine is set, so many milliseconds forwards or back.
+    /// The wall clock jumps forward or back.
     Clock { millis: i64 },
 }
 
@@ -308,7 +308,7 @@ fn handler(rng: &mut Rng, number: usize, plan: &Plan) -> HandlerPlan {
         attempts: pick(rng, &[1, 2, 2, 3, 6]),
         failing: pick(rng, &[0, 10, 40]),
         slow: pick(rng, &[0, 10, 100]),
-        // The first process has them all, so that nothing is left for nobody.
+        // The first process has every handler, so every delivery has a worker.
         on: (0..plan.slots())
             .map(|slot| slot == 0 || rng.u32(..4) > 0)
             .collect(),

@@ -41,7 +41,7 @@ pub(crate) struct Process {
     graceful: AtomicBool,
 }
 
-/// Store calls, and timers set, of a process.
+/// Counts a process's store calls and timers, to detect busy loops.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     pub(super) calls: u64,
@@ -51,11 +51,11 @@ pub(super) struct Meter {
     timers: u64,
 }
 
-/// Most timers that a process sets within one millisecond.
+/// More timers than this from one process within a millisecond count as a busy loop.
 const MOST_TIMERS_AT_ONCE: u64 = 20_000;
 
 impl Process {
-    /// A process in `slot`, the `life`-th one there.
+    /// Creates a process in `slot`. `life` is the number of earlier processes in that slot.
     pub(crate) fn new(world: &Arc<World>, slot: usize, life: u32) -> Arc<Self> {
         let process = Arc::new(Self {
             name: format!("p{slot}.{life}"),
@@ -85,7 +85,7 @@ impl Process {
         lock(&self.bus).clone()
     }
 
-    /// Forgets the bus, which its handlers reach through this process.
+    /// Drops the bus, to break the reference cycle between its handlers and this process.
     pub(crate) fn forget_bus(&self) {
         drop(lock(&self.bus).take());
     }
@@ -99,7 +99,7 @@ impl Process {
             .collect()
     }
 
-    /// Dies: nothing of it has an effect from now on.
+    /// Crashes the process, so that it has no further effects.
     pub(crate) fn die(&self, how: fmt::Arguments<'_>) {
         if self.gate.is_dead() {
             return;
@@ -163,7 +163,7 @@ impl Process {
         builder.build().expect("the options are valid")
     }
 
-    /// Builds and starts the bus, as often as the store's faults make it necessary.
+    /// Builds and starts the bus, retrying after store faults.
     pub(crate) async fn start(self: &Arc<Self>) {
         let bus: RelayBus<SimStore> = self.build_bus();
         *lock(&self.bus) = Some(bus.clone());
@@ -207,17 +207,17 @@ impl Process {
         self.started.load(Ordering::SeqCst)
     }
 
-    /// Whether nobody is stopping it yet.
+    /// Marks the process as stopping. Returns `false` if it already was.
     pub(crate) fn begin_stop(&self) -> bool {
         !self.stopping.swap(true, Ordering::SeqCst)
     }
 
-    /// Publishes what this slot has to publish, once in its lives.
+    /// Starts one publisher task. Only the first process in a slot does this.
     pub(crate) fn publish(self: &Arc<Self>, writer: usize) {
         drop(tokio::spawn(publisher::run(self.clone(), writer)));
     }
 
-    /// Stops the bus in order and checks how that went.
+    /// Shuts the bus down gracefully, and checks the duration and the result.
     pub(crate) async fn stop(self: &Arc<Self>) {
         let Some(bus) = self.bus() else { return };
         self.gate.open().await;
@@ -246,7 +246,7 @@ impl Process {
         }
         self.check_stopped(result);
         self.graceful.store(result.graceful, Ordering::SeqCst);
-        // What is left of it is nothing that may have an effect.
+        // The process has exited, so its remaining tasks must have no effect.
         self.gate.kill();
         self.world.model(|model| model.died(&self.name));
         self.forget_bus();
@@ -273,7 +273,7 @@ impl Process {
         }
     }
 
-    /// Whether it ended by a stop that gave nothing up, and was never paused.
+    /// Whether the process shut down gracefully and was never frozen.
     pub(crate) fn stopped_in_order(&self) -> bool {
         self.graceful.load(Ordering::SeqCst) && self.gate.pauses() == 0
     }
@@ -307,7 +307,7 @@ impl Process {
         }
     }
 
-    /// An operator at this process requeues what is dead.
+    /// Requeues the dead letters through this process's bus, as an operator would.
     pub(crate) async fn requeue(&self) {
         let Some(bus) = self.bus() else { return };
         let query = DeliveryQuery::all().status(DeliveryStatus::Dead);
@@ -332,7 +332,7 @@ impl Process {
     }
 }
 
-/// The clock of a process: a timer that ends in a pause fires after it.
+/// The clock of a process. A timer that expires during a freeze fires when the process resumes.
 pub(crate) struct SimClock(Arc<Process>);
 
 impl Clock for SimClock {

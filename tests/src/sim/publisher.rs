@@ -1,5 +1,4 @@
-//! Publishers: they write events in every way the bus offers, roll some back, and repeat
-//! what got no answer.
+//! Simulated publishers. They use every way of publishing, roll some transactions back, and retry after lost responses.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +11,7 @@ use super::process::{Process, millis};
 use super::store::SimStore;
 use super::timers;
 
-/// One event to publish, however often it takes.
+/// An event to publish, which stays the same across retries.
 #[derive(Clone, Debug)]
 struct Draft {
     number: u32,
@@ -39,7 +38,7 @@ enum Way {
     Slow,
 }
 
-/// Publishes all events of a writer of this slot, then is done. Its process may die of it half-way.
+/// Publishes all events of one publisher, unless its process dies first.
 pub(crate) async fn run(process: Arc<Process>, writer: usize) {
     let body = async {
         let plan = &process.world.plan;
@@ -63,7 +62,7 @@ pub(crate) async fn run(process: Arc<Process>, writer: usize) {
     tokio::select! {
         biased;
         () = process.gate.behind(body) => {}
-        // The rest of its events is never published: its publisher is dead.
+        // The process has died, so the remaining events are never published.
         () = died => {
             process.world.publishing.fetch_sub(1, Ordering::SeqCst);
         }
@@ -111,7 +110,7 @@ fn draw(process: &Process, writer: usize, number: u32) -> Draft {
 }
 
 async fn publish(process: &Arc<Process>, draft: &Draft) {
-    // With an id of its own the event may be published again when the answer was lost.
+    // An event with an explicit id is deduplicated, so it is safe to retry after a lost response.
     let tries = if draft.id.is_some() { 3 } else { 1 };
     for _ in 0..tries {
         let Some(bus) = process.bus() else { return };

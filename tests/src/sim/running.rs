@@ -10,7 +10,8 @@ use super::model::{Active, Delivery, Hold, Model, Name, Status};
 use super::plan::Batching;
 
 impl Model {
-    /// A handler begins. `stunned` when its process was paused since, and cannot know yet.
+    /// Records the start of a handler. `stunned` returns whether a process was just frozen, and so may not know that it
+    /// lost its lease.
     pub(crate) fn started(
         &mut self,
         name: &Name,
@@ -168,7 +169,7 @@ impl Model {
         }
     }
 
-    /// A process is gone, and its runs with it.
+    /// Removes the running calls of a process that has died.
     pub(crate) fn died(&mut self, process: &str) {
         for active in self.active.values_mut() {
             active.retain(|run| run.process != process);
@@ -190,7 +191,7 @@ impl Model {
         delivery.reports += 1;
         let reports = delivery.reports;
         let (status, requeues) = (delivery.status.clone(), delivery.requeues);
-        // The report of a death may come after an operator has undone it.
+        // A dead letter may be reported after an operator has already requeued it.
         let agrees = if dead {
             status == Status::Dead || requeues > 0
         } else {

@@ -9,7 +9,7 @@ use super::plan::{Faults, Mishap, MishapKind, Plan, SICK_SLOT, Sickness};
 pub(super) const STARTS_AT: u64 = 1_000;
 
 impl Sickness {
-    /// Removes every other cause of a dead letter from the plan, and adds this one's mishaps.
+    /// Removes every other cause of a dead letter from the plan, and adds the broken worker's freezes or restarts.
     pub(super) fn isolate(self, plan: &mut Plan, rng: &mut Rng) {
         plan.faults = Faults {
             latency: plan.faults.latency,

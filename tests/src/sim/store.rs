@@ -1,9 +1,7 @@
-//! The store of one simulated process: the shared in-memory store behind a connection that
-//! goes wrong by seed.
+//! The store of one simulated process: the shared in-memory store behind a connection with random faults.
 //!
-//! What a statement did is told to the model in the moment of its effect, whether or not its answer
-//! arrives. What a claim handed out without an answer is given back before the session's next
-//! statement, as the contract asks of a store.
+//! The model learns of a statement when it takes effect, even if the response is lost. If a claim's response is lost,
+//! its deliveries are released before the session's next statement, as the store contract requires.
 
 use std::sync::Arc;
 
@@ -23,13 +21,13 @@ use super::model::{Session, name_of};
 use super::process::Process;
 use super::transaction::{SimTransaction, Simulated};
 
-/// The store as one process reaches it.
+/// One process's connection to the shared store.
 pub(crate) struct SimStore {
     pub(super) inner: MemoryStore,
     pub(super) process: Arc<Process>,
 }
 
-/// A session, and what it claimed without an answer.
+/// A session, with the claims whose response was lost.
 pub(crate) struct SimSession {
     inner: MemorySession,
     number: usize,
@@ -52,7 +50,7 @@ impl SimStore {
         self.process.world.mutation
     }
 
-    /// Gives back what an unanswered claim handed out.
+    /// Releases the deliveries of a claim whose response was lost.
     async fn recover(&self, session: &mut SimSession, now: Timestamp) -> Result<()> {
         let unknown: Vec<Settlement> = session
             .unanswered
@@ -62,7 +60,7 @@ impl SimStore {
         if unknown.is_empty() {
             return Ok(());
         }
-        // From the last, so that each answers for itself and not for what stands behind it.
+        // Release in reverse order, because releasing a delivery also releases the rest of its run.
         for settlement in unknown.into_iter().rev() {
             let answers = self
                 .inner
@@ -89,7 +87,7 @@ impl SimStore {
             Mutation::DropCompletions => request.completed = &[],
             Mutation::ForgetRenewals => request.renew = None,
             Mutation::StealEarly if request.sweep => {
-                // It judges expiry by a time that has not come.
+                // Sweep with a time in the future, so that live leases appear expired.
                 let mut early = TurnRequest::new(request.now);
                 early.steady = request.steady.after(std::time::Duration::from_secs(60));
                 early.sweep = true;
@@ -362,7 +360,7 @@ impl EventStore for SimStore {
         let fate = self.process.send("turn").await?;
         let answer = self.turn_now(session, request).await;
         let answer = self.answer("turn", fate, answer).await?;
-        // The dispatcher has it now, and settles it itself.
+        // The response has arrived, so the dispatcher is now responsible for these deliveries.
         session.unanswered.clear();
         Ok(answer)
     }

@@ -1,4 +1,4 @@
-//! Transactions of the simulated store: what they stage is recorded when it commits.
+//! Transactions of the simulated store. The model records their writes when they commit.
 
 use std::any::{Any, TypeId};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ impl Family for Simulated {
     const NAME: &'static str = "simulated";
 }
 
-/// A transaction, with what it staged.
+/// A transaction and its uncommitted writes.
 pub(crate) struct SimTransaction {
     pub(super) inner: MemoryTransaction,
     pub(super) process: Arc<Process>,

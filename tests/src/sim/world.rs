@@ -1,5 +1,4 @@
-//! The world of a simulation: its time, its chance, its story, its store, and the
-//! model that judges it.
+//! The shared state of a simulation: the clock, the random number generator, the trace, the store and the model.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +23,7 @@ pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) mutation: Mutation,
     pub(crate) clock: VirtualClock,
-    /// How far the wall clock of the machine is ahead of it, in milliseconds.
+    /// How far the simulated wall clock is ahead of `clock`, in milliseconds.
     ahead: AtomicI64,
     most_ahead: AtomicI64,
     pub(crate) store: MemoryStore,
@@ -38,7 +37,7 @@ pub(crate) struct World {
     pub(crate) failed: Notify,
 }
 
-/// A story with more lines than this has no end.
+/// A simulation whose trace reaches this many lines is assumed to be in an endless loop.
 const LONGEST_STORY: usize = 500_000;
 
 impl World {
@@ -76,7 +75,7 @@ impl World {
         self.clock.monotonic()
     }
 
-    /// What the wall clock of the machine shows.
+    /// The simulated wall-clock time.
     pub(crate) fn wall(&self) -> Timestamp {
         let ahead = self.ahead.load(Ordering::SeqCst) * 1_000;
         Timestamp::from_micros(self.clock.now().as_micros() + ahead)
@@ -88,7 +87,7 @@ impl World {
         self.say("--", format_args!("CLOCK set by {millis} ms"));
     }
 
-    /// Writes a line of the story.
+    /// Appends a line to the trace.
     pub(crate) fn say(&self, who: &str, what: fmt::Arguments<'_>) {
         let mut story = lock(&self.story);
         story.push(format!("{} {who:<6} {what}", at(self.now())));
@@ -108,12 +107,12 @@ impl World {
         draw(&mut lock(&self.rng))
     }
 
-    /// Whether something that happens `parts` times in `whole` happens now.
+    /// Returns `true` with a probability of `parts` in `whole`.
     pub(crate) fn happens(&self, parts: u32, whole: u32) -> bool {
         parts > 0 && self.chance(|rng| rng.u32(..whole)) < parts
     }
 
-    /// Looks at the model or feeds it. Never call the store inside.
+    /// Reads or updates the model under its lock. The closure must not call the store.
     pub(crate) fn model<T>(&self, look: impl FnOnce(&mut Model) -> T) -> T {
         let mut model = lock(&self.model);
         let fine = model.violation.is_none();
@@ -142,8 +141,7 @@ impl World {
     }
 
     pub(crate) fn heal(&self) {
-        // An event that was delayed by a clock that went back since is due by the clock as it is:
-        // so that goes forwards again.
+        // Undo the clock's backward jumps, so that events that were delayed before a jump become due.
         let behind = self.most_ahead.load(Ordering::SeqCst) - self.ahead.load(Ordering::SeqCst);
         if behind > 0 {
             self.set_clock(behind);

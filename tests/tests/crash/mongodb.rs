@@ -1,5 +1,5 @@
-//! Workers and publishers on MongoDB are killed and stopped at random, and so are its servers;
-//! afterwards nothing is lost, doubled or out of order.
+//! Workers and publishers on MongoDB are killed and frozen at random, and so are its servers; afterwards nothing is
+//! lost, duplicated or out of order.
 //!
 //! `RELAYBUS_CRASH_SECONDS`, `RELAYBUS_CRASH_SEED` and `RELAYBUS_CRASH_KEEP` are as for the other stores.
 #![allow(
@@ -36,11 +36,11 @@ fn killed_processes_lose_nothing_and_do_nothing_twice() {
 }
 
 #[test]
-fn neither_do_fail_overs_of_a_set_of_three() {
+fn fail_overs_of_a_set_of_three_servers_lose_and_duplicate_nothing() {
     crash(3, false);
 }
 
 #[test]
-fn neither_do_chunk_migrations_beside_a_slow_shard() {
+fn chunk_migrations_with_a_slow_shard_lose_and_duplicate_nothing() {
     crash(1, true);
 }

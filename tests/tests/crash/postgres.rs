@@ -1,10 +1,9 @@
-//! Workers and publishers on one PostgreSQL server are killed and stopped at random, and the
-//! server is restarted twice; afterwards nothing is lost, doubled or out of order, and nothing
-//! waited for long.
+//! Workers and publishers on one PostgreSQL server are killed and frozen at random, and the server is restarted twice;
+//! afterwards nothing is lost, duplicated or out of order, and nothing waited for long.
 //!
-//! `RELAYBUS_CRASH_SECONDS` says how long they are harmed (12), `RELAYBUS_CRASH_SEED` repeats the
-//! plans and the harm of a seed, `RELAYBUS_CRASH_KEEP` keeps the files. A seed does not repeat a
-//! run to the letter: when a process dies is up to the machine.
+//! `RELAYBUS_CRASH_SECONDS` sets how long faults are injected (default: 12), `RELAYBUS_CRASH_SEED` repeats the plans
+//! and the faults of a seed, and `RELAYBUS_CRASH_KEEP` keeps the files. A seed does not repeat a run exactly, because
+//! the timing depends on the machine.
 #![allow(
     clippy::panic,
     reason = "the story of a failed run is to be read as text"

@@ -1,4 +1,4 @@
-//! Sealing and erasing with running buses.
+//! Tests payload sealing (encryption at rest) and erasing with running buses.
 
 use std::sync::{Arc, Mutex};
 

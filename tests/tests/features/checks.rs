@@ -5,7 +5,7 @@ use std::time::Duration;
 use relaybus_servers::wait::Wait;
 use relaybus_tests::deployment::KEYS;
 
-/// Everything that is waited for has happened by then, or never will.
+/// The timeout for every wait in these tests.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {

@@ -35,7 +35,7 @@ macro_rules! tests {
     };
 }
 
-/// The scenarios of every store, and the given ones.
+/// Generates tests for the scenarios that run on every store, and for the given extra scenarios.
 macro_rules! on {
     ($store:ident: $($more:tt)*) => {
         tests! { $store:
@@ -71,7 +71,7 @@ macro_rules! on {
     };
 }
 
-/// The scenarios of every store that processes can share, and the given ones.
+/// Like `on!`, and adds the scenarios that need a store that several processes can share.
 macro_rules! on_durable {
     ($store:ident: $($more:tt)*) => {
         on! { $store:

@@ -28,7 +28,7 @@ struct Mail {
     number: usize,
 }
 
-/// The same event type, as a publisher knows it that has no priorities.
+/// The same event type, as declared by a publisher that does not use priorities.
 #[derive(Event, Serialize, Deserialize)]
 #[event("mail.v1")]
 struct OldMail(Mail);

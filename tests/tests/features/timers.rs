@@ -46,7 +46,7 @@ fn paid(order: &str) -> Paid {
     }
 }
 
-/// Loses every fifth firing after it has deleted its timers.
+/// A store that fails every fifth firing after the firing has deleted its timers.
 struct Lossy(AnyStore, AtomicUsize);
 
 impl EventStore for Lossy {
@@ -101,7 +101,7 @@ async fn timers_left(bus: &RelayBus) -> Vec<String> {
     all.unwrap().into_iter().map(|timer| timer.name).collect()
 }
 
-/// Publishes and cancels in one transaction, in either order. Returns the cancel's answer.
+/// Publishes and cancels in one transaction, in either order. Returns whether the timer was still pending.
 async fn pay(bus: &RelayBus, number: usize, commits: bool) -> Result<bool> {
     let (order, mut open) = (number.to_string(), bus.begin().await?);
     let cancels_first: bool = number % 4 < 2;
@@ -301,7 +301,7 @@ pub(crate) async fn a_timer_fires_although_its_key_is_always_busy(database: &Tes
     publishers.shutdown().await;
 }
 
-/// A store with a clock of its own does not follow a `FakeClock`.
+/// Runs only on stores without a server, because a server's clock does not follow a `FakeClock`.
 pub(crate) async fn timers_outlast_thirty_days_of_purging_and_erasing(database: &TestDatabase) {
     let (clock, seen): (FakeClock, Seen) =
         (FakeClock::new("2026-03-01T00:00:00Z"), Seen::default());

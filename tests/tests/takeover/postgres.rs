@@ -63,7 +63,7 @@ async fn a_frozen_worker_keeps_its_deliveries() {
         .unwrap();
     let _other = stage.worker("other").await.unwrap();
     stopped.stop();
-    // sleep: longer than a worker may be silent whose process is dead.
+    // sleep: longer than the takeover of a dead worker would take.
     tokio::time::sleep(Duration::from_secs(5)).await;
     stopped.go_on();
     assert_eq!(
@@ -83,8 +83,8 @@ async fn a_server_restart_causes_no_takeover() {
         let down = server.harm(fault).await.unwrap();
         let starts = stage.starts().await.unwrap();
         println!("{fault:?}: down for {down:?}");
-        // One that is away for long before anybody hears why looks like a lost connection: what
-        // ran was cancelled.
+        // To a worker, a long outage without a shutdown notice looks like a lost connection, so it cancels its
+        // handlers.
         assert!(
             starts == [1; 10] || (fault == Fault::Immediate && down > Duration::from_millis(500)),
             "{fault:?}: {starts:?}"

@@ -64,7 +64,7 @@ async fn a_frozen_worker_keeps_its_deliveries() {
         .unwrap();
     let _other = stage.worker("other").await.unwrap();
     stopped.stop();
-    // sleep: longer than a worker may be silent whose process is dead.
+    // sleep: longer than the takeover of a dead worker would take.
     tokio::time::sleep(Duration::from_secs(5)).await;
     stopped.go_on();
     assert_eq!(

@@ -1,5 +1,5 @@
-//! What of a run depends on the database: how the store is opened, the handler with a transaction,
-//! the application's tables.
+//! The database-specific parts of the crash test: opening the store, the transactional handler, and the application's
+//! tables.
 
 use std::path::Path;
 use std::time::Duration;
@@ -27,38 +27,35 @@ fn address(folder: &Path) -> Result<String, BoxError> {
     Ok(std::fs::read_to_string(folder.join(ADDRESS))?)
 }
 
-/// What tables hold at the end of a run.
+/// The contents of the tables at the end of a run.
 #[derive(Debug, Default)]
 pub struct Tables {
-    /// Names in the application's table, in the order of their commits for each key,
-    /// with their keys.
+    /// The event name and key of each row in the application's table, in commit order per key.
     pub(super) rows: Vec<(String, Option<String>)>,
-    /// Names with an effect, in the same order.
+    /// The event name and key of each effect of the transactional handler, in commit order per key.
     pub(super) effects: Vec<(String, Option<String>)>,
-    /// Rows that should be gone, by what they are.
+    /// The number of leftover rows in each table that should be empty.
     pub(super) left: Vec<(String, i64)>,
     /// `ok`, or what is wrong with the database.
     pub(super) integrity: String,
 }
 
-/// A store whose processes are crashed, with its database.
+/// A store that the crash test can run on, with access to its database.
 pub trait Base: EventStore + Sized {
-    /// What processes call the store.
+    /// The store's name on the command line of child processes.
     const NAME: &'static str;
-    /// What the application writes through.
+    /// The connection type that the application writes through.
     type Connection: HandleOf<Self::Family>;
-    /// What tells one run's database from another's, given to each process in the
-    /// folder of the run.
+    /// The database server of one run, if the store needs one.
     type Server: Send;
-    /// How long after the end of a process its deliveries are started elsewhere at the latest, if
-    /// nobody else is harmed meanwhile; `None` where it is not judged.
+    /// The time limit from a worker's death until its deliveries start elsewhere, if no other fault intervenes. `None`
+    /// disables this check.
     const LONGEST_TAKEOVER: Option<Duration>;
     /// Length of a worker's lease.
     const LEASE: Duration = super::LEASE;
     /// Poll interval of a worker.
     const POLL: Duration = super::POLL;
-    /// Whether a transaction that meets another fails and is run again, where it would wait in
-    /// other databases.
+    /// Whether conflicting transactions fail and are retried, instead of waiting for a lock.
     const CONFLICTS: bool = false;
 
     /// Makes the database of a run, with the tables of the application.
@@ -67,10 +64,10 @@ pub trait Base: EventStore + Sized {
         settings: &Settings,
     ) -> impl Future<Output = Result<Self::Server, BoxError>>;
 
-    /// Restarts the server, in one of the ways that one has. `false` when there is none.
+    /// Injects a server outage, such as a restart or a failover. Returns `false` if the store has no server.
     ///
     /// # Errors
-    /// When the server is not there afterwards.
+    /// When the server does not recover.
     fn restart(server: &mut Self::Server, rng: &mut fastrand::Rng) -> Result<bool, BoxError>;
 
     /// Opens the store of a run.
@@ -82,13 +79,13 @@ pub trait Base: EventStore + Sized {
     /// The connection of a transaction.
     fn connection(tx: &mut Self::Transaction) -> &mut Connection<Self>;
 
-    /// Runs a statement about a savepoint. `false` where there are none.
+    /// Runs a savepoint statement. Returns `false` if the database has no savepoints.
     fn savepoint(
         tx: &mut Connection<Self>,
         statement: &'static str,
     ) -> impl Future<Output = Result<bool, BoxError>> + Send;
 
-    /// Adds a row to the application's `business`; one that is there stays.
+    /// Inserts a row into the application's table `business`, unless it already exists.
     fn business<'a>(
         tx: &'a mut Connection<Self>,
         name: &'a str,
@@ -103,9 +100,9 @@ pub trait Base: EventStore + Sized {
         process: u32,
     ) -> impl Future<Output = Result<(), BoxError>> + Send + 'a;
 
-    /// Sessions that are open.
+    /// Counts the open worker sessions.
     fn sessions(&self, folder: &Path) -> impl Future<Output = Result<u64, BoxError>>;
 
-    /// What the tables hold.
+    /// Reads the contents of the tables.
     fn tables(folder: &Path) -> impl Future<Output = Result<Tables, BoxError>>;
 }

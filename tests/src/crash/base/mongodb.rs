@@ -1,5 +1,6 @@
-//! The MongoDB store: a replica set of the run's own. A set of one is killed and frozen; of a
-//! larger one the primary is, so that another takes its place. In a sharded cluster, the shard with the test's own collections is killed.
+//! The crash test on MongoDB, with a dedicated replica set. A single member is killed and frozen. In a larger set, the
+//! faults hit the primary and force a failover. In a sharded cluster, the shard with the test's own collections is
+//! killed.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +19,7 @@ const DATABASE: &str = "crash";
 /// The server does not end the transaction of a client that died, until it is this old. With the
 /// default of a minute, the first kills would block the hot keys for the rest of the run.
 const LIFETIME: &str = "--setParameter=transactionLifetimeLimitSeconds=3";
-/// The server puts its own time in the place of this one: a number that rises with each write.
+/// The server replaces this empty timestamp with its own, which increases with each write.
 const NEXT_NUMBER: Timestamp = Timestamp {
     time: 0,
     increment: 0,
@@ -38,7 +39,7 @@ pub enum Server {
 pub struct Set {
     set: Mongodb,
     members: usize,
-    /// The ways to harm it take turns, so that a short run has several.
+    /// Cycles through the kinds of fault, so that even a short run has several.
     turn: u64,
 }
 
@@ -57,7 +58,7 @@ impl Set {
         match self.turn % 3 {
             0 => self.lose_writes_of(old),
             1 => {
-                // It wakes up in the belief that it is still the primary.
+                // When the frozen member resumes, it still believes that it is the primary.
                 self.set.process(old).freeze()?;
                 self.set.primary()?;
                 self.set.process(old).thaw()
@@ -69,7 +70,7 @@ impl Set {
     /// The primary dies with writes that no other member has, and rolls them back on its return.
     fn lose_writes_of(&mut self, old: usize) -> std::io::Result<()> {
         let others = (0..self.members).filter(|member| *member != old);
-        // Frozen ones would find those writes in their sockets.
+        // Kill the secondaries, because frozen ones would later read those writes from their sockets.
         others
             .clone()
             .for_each(|member| self.set.process(member).kill());
@@ -130,7 +131,8 @@ impl Base for MongoStore {
     type Connection = ClientSession;
     type Server = Server;
     const LONGEST_TAKEOVER: Option<Duration> = None;
-    // A command has a third of the lease, and up to three servers share the machine.
+    // The lease is longer here, because a command times out after a third of it and up to three servers share the
+    // machine.
     const LEASE: Duration = Duration::from_secs(4);
     const POLL: Duration = Duration::from_secs(1);
     const CONFLICTS: bool = true;

@@ -1,4 +1,4 @@
-//! The PostgreSQL store: a server of the run's own, which is restarted too.
+//! The crash test on PostgreSQL, with a dedicated server that the test also restarts.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -16,24 +16,24 @@ use super::{ADDRESS, Base, Tables, address};
 const TABLES: &str = "CREATE TABLE business (number bigserial PRIMARY KEY, name text NOT NULL UNIQUE, key text);
     CREATE TABLE effects (number bigserial PRIMARY KEY, name text NOT NULL, key text, process bigint NOT NULL);
     CREATE INDEX effects_name ON effects (name);";
-/// Commits survive the death of the server's processes; the machine stays up, so its disk need not
-/// be waited for. Publishers take keys in any order: their deadlocks are found soon.
+/// Commits must survive a server crash, but need no `fsync` because the machine stays up. The deadlock timeout is short
+/// because publishers lock keys in any order.
 const SETTINGS: &str = "fsync = off\nfull_page_writes = off\nsynchronous_commit = on\nshared_buffers = 64MB\n\
     max_connections = 200\ndeadlock_timeout = 100ms\n";
-/// Processes of one machine have one clock.
+/// A small takeover margin is enough, because all processes share one clock.
 const MARGIN: Duration = Duration::from_millis(200);
 /// What the new owner may add to a takeover: three seconds for a busy machine and earlier work, and two leases in which it
 /// claims nothing because it is isolating a suspected poison message.
 const SLOWNESS: Duration = Duration::from_secs(3 + 2 * LEASE.as_secs());
 
-/// The server of a run, which ends with it, or with the process of the test.
+/// The server of a run. It stops when the run or the test process ends.
 #[derive(Debug)]
 pub struct Server {
     cluster: Cluster,
     _keeper: cluster::Keeper,
 }
 
-/// What the store asks for the time.
+/// The SQL functions from which the store reads the time.
 const CLOCKS: [&str; 2] = ["clock_timestamp", "statement_timestamp"];
 
 async fn connect(folder: &Path) -> Result<PgConnection, BoxError> {
@@ -54,7 +54,7 @@ impl Base for PostgresStore {
     async fn create(folder: &Path, _: &Settings) -> Result<Server, BoxError> {
         let programs = cluster::programs()
             .ok_or("no PostgreSQL is installed: run `cargo xtask services up` first")?;
-        // The server's user looks into it.
+        // The server's user needs access to this folder.
         std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755))?;
         let cluster = Cluster::create(programs, &folder.join("server"), SETTINGS)?;
         let server = Server {
@@ -65,8 +65,7 @@ impl Base for PostgresStore {
         std::fs::write(folder.join(ADDRESS), server.cluster.url())?;
         let mut connection = connect(folder).await?;
         sqlx::raw_sql(TABLES).execute(&mut connection).await?;
-        // The server's clock is the one that is set: those who connect for the bus find these
-        // functions before its own.
+        // To simulate jumps of the server's clock, these functions shadow the built-in ones on the bus's connections.
         for name in CLOCKS {
             let text = format!(
                 "CREATE SCHEMA IF NOT EXISTS clock; CREATE FUNCTION clock.{name}() RETURNS timestamptz LANGUAGE sql VOLATILE AS \

@@ -45,8 +45,7 @@ impl Base for SqliteStore {
     }
 
     async fn open(folder: &Path, seed: u64) -> Result<Self, BoxError> {
-        // With some seeds the store keeps a completion history: other statements in
-        // the same places.
+        // Some seeds enable the completion history, which makes the store use different statements.
         Ok(Self::builder(database(folder))
             .scheduling(features(seed).scheduling)
             .timers(features(seed).timers)

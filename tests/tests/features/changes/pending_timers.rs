@@ -110,7 +110,7 @@ async fn an_unsubscribed_handler_keeps_its_delivery(service: &Service) {
 
 async fn a_retired_event_type_is_stored_and_logged(service: &Service) {
     static LOGGING: Once = Once::new();
-    // A subscriber of one thread would miss a line that another thread has reached first.
+    // Use a global subscriber, because a thread-local one would miss a log statement that another thread reached first.
     LOGGING.call_once(|| {
         let subscriber = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
         subscriber

@@ -36,7 +36,7 @@ pub(super) struct Row {
 
 #[derive(Clone, Copy)]
 pub(super) enum Step {
-    /// Starts a version beside the running one, and then stops that.
+    /// Starts a version beside the running one, and then stops the previous one.
     Roll(Part, Version),
     /// Stops the running version first.
     Replace(Part, Version),
@@ -175,7 +175,7 @@ pub(super) fn add_a_field() -> Row {
         }
     }
     Row {
-        // Any order is documented, so this is the one that the other changes must avoid.
+        // The manual allows any order for this change, so test the order that the other changes must avoid.
         steps: &[
             Roll(Publisher, New),
             Roll(Worker, New),
@@ -377,7 +377,7 @@ fn by_time(id: &str, journal: &Journal, duties: [&'static [&'static str]; 2]) ->
     })
 }
 
-/// The publisher's upgrade stands for the passing of the cut-over.
+/// Upgrading the publisher simulates reaching the cut-over time.
 pub(super) fn split_a_handler() -> Row {
     Row {
         handlers: [

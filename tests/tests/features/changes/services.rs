@@ -103,7 +103,7 @@ impl Journal {
     }
 }
 
-/// The log reports the same events.
+/// Detects events that the inbox ignored. An operator would find them in the log.
 impl Observer for Journal {
     fn receive_finished(&self, report: &ReceiveFinished<'_>) {
         let is_ignored = matches!(report.outcome, Ok(ReceiveOutcome::Ignored));
@@ -114,7 +114,7 @@ impl Observer for Journal {
 pub(super) struct Services<'r> {
     row: &'r Row,
     is_documented: bool,
-    /// Of the sending service, and of the receiving one.
+    /// The database and the journal of the sending service, and then those of the receiving service.
     sides: [(TestDatabase, Journal); 2],
     broker: InMemoryBroker,
     group: &'static str,
