@@ -1,1 +1,1 @@
-//! Nothing: the cases are in `tests`.
+//! This library is empty. The test cases are in `tests`.

@@ -1,4 +1,4 @@
-//! Right uses of the macros: each case is a module, so that it is compiled, linted and run with everything else.
+//! Valid uses of the macros: each case is a module, so that it is compiled, linted and run with everything else.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -92,7 +92,7 @@ cases! {
 }
 
 #[test]
-fn every_file_is_a_case() {
+fn every_file_in_a_pass_folder_is_listed_as_a_case() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let mut files = BTreeSet::new();
     for of_macro in std::fs::read_dir(&tests).unwrap() {

@@ -1,14 +1,15 @@
-//! What the compiler says about wrong uses of the macros: every case's complete output is compared.
+//! Compares the complete compiler output for each invalid use of the macros with its `.stderr` file.
 //!
-//! `UI_CASE=consumer/fail/not_async.rs` runs one case, `TRYBUILD=overwrite` writes the outputs anew: read them then.
+//! `UI_CASE=consumer/fail/not_async.rs` runs one case. `TRYBUILD=overwrite` regenerates the files, which you should
+//! then review.
 
 use std::process::Command;
 
-/// The outputs are this compiler's, as the repository pins it.
+/// The pinned compiler version that produced the expected outputs.
 const TOOLCHAIN: &str = "rustc 1.95.0 ";
 
 #[test]
-fn wrong_uses() {
+fn invalid_uses_produce_the_expected_compile_errors() {
     let version = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned()))
         .arg("--version")
         .output();
@@ -21,7 +22,7 @@ fn wrong_uses() {
     let cases = trybuild::TestCases::new();
     match std::env::var("UI_CASE") {
         Ok(case) => cases.compile_fail(format!("tests/{case}")),
-        // One build: the cases of all macros together.
+        // One pattern for all macros lets the cases share a build.
         Err(_) => cases.compile_fail("tests/*/fail/*.rs"),
     }
 }

@@ -1,11 +1,11 @@
-//! An HTTP client that does nothing, under the name of one that does: the lint knows names.
+//! A stub with the name of a real HTTP client. That is enough for the lint, which recognizes clients by name.
 
-/// A client.
+/// A stub HTTP client.
 #[derive(Clone, Debug, Default)]
 pub struct Client;
 
 impl Client {
-    /// A client.
+    /// Creates a client.
     #[must_use]
     pub fn new() -> Self {
         Self

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Event, Serialize, Deserialize)]
 #[event("order.placed.v1", key = order_id, validate = OrderPlaced::check, crate = bus)]
 pub struct OrderPlaced {
-    /// The order.
+    /// The order's id.
     pub order_id: u64,
 }
 
@@ -39,7 +39,7 @@ impl OrderPlaced {
 /// Ships an order.
 ///
 /// # Errors
-/// When it is late.
+/// When the attempt comes too late.
 #[consumer(OrderPlaced, id = "renamed.ship", transactional, retry(attempts = 5, factor = 1.5), crate = bus)]
 pub async fn ship(
     event: &Envelope<OrderPlaced>,
@@ -62,10 +62,10 @@ pub struct Billing {
 
 #[consumers(crate = ::bus)]
 impl Billing {
-    /// Bills one.
+    /// Bills an order.
     ///
     /// # Errors
-    /// When it is free.
+    /// When the price is zero.
     #[consumer(OrderPlaced, id = "renamed.bill")]
     pub async fn bill(&self, event: OrderPlaced) -> bus::Result {
         std::future::ready(event).await;
@@ -77,19 +77,19 @@ impl Billing {
     }
 }
 
-/// A parcel left.
+/// A parcel was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Event, Serialize, Deserialize, JsonSchema)]
 #[event("parcel.sent.v1", key = parcel, crate = bus)]
 pub struct ParcelSent {
-    /// The parcel.
+    /// The parcel's id.
     pub parcel: u64,
 }
 
-/// What happens to parcels.
+/// The catalog of parcel events.
 #[catalog(schema, crate = ::bus)]
 #[derive(Clone, Debug)]
 pub enum ParcelEvents {
-    /// One left.
+    /// A parcel was sent.
     ParcelSent(ParcelSent),
 }
 

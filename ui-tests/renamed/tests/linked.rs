@@ -1,5 +1,4 @@
-//! The handlers of a library whose only mention is `use .. as _` are registered: nothing else
-//! keeps it linked.
+//! A library's handlers are registered even if only `use .. as _` keeps the library linked.
 
 use bus::registry::Entry;
 use relaybus_ui_renamed as _;

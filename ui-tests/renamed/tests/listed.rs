@@ -1,4 +1,4 @@
-//! The handlers that a library lists for itself.
+//! A library that renames relaybus can export its handlers and catalogs.
 
 #[test]
 fn a_library_lists_its_handlers() {
@@ -23,7 +23,7 @@ fn a_library_describes_its_catalogs() {
     );
 }
 
-/// The forms that compile errors advise, for a catalog from another crate.
+/// The code that compile errors suggest for a catalog from another crate.
 mod foreign_catalog {
     use bus::catalog::HandlerResult;
     use bus::{catalog, consumer, consumers, handlers};
@@ -54,7 +54,7 @@ mod foreign_catalog {
     }
 
     #[test]
-    fn it_has_local_handlers_and_subsets() {
+    fn another_crates_catalog_can_have_local_handlers_and_subsets() {
         RelayBus::builder(MemoryStore::new())
             .module::<tracking>()
             .provide(Mailer)

@@ -1,4 +1,4 @@
-//! Every name that generated code could take for the usual one, for the cases about shadowed names.
+//! Items that shadow the names that generated code might use. The `shadowed_names` cases import them.
 
 #![allow(
     dead_code,

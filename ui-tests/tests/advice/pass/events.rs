@@ -1,4 +1,4 @@
-//! The forms that the errors about events, catalogs and schedules advise.
+//! Compiles the fixes that error messages about events, catalogs and schedules suggest.
 
 #![allow(dead_code, reason = "most forms only need to compile")]
 
@@ -51,7 +51,7 @@ impl Changed {
 }
 
 #[test]
-fn every_advised_key_is_read() {
+fn every_key_form_that_errors_suggest_yields_a_key() {
     assert_eq!(HostSeen(Ipv4Addr::LOCALHOST).ordering_key().unwrap().unwrap(), "127.0.0.1");
     assert_eq!(Sold(Sku("a".into())).ordering_key().unwrap().unwrap(), "a");
     assert_eq!(Returned(7).ordering_key().unwrap().unwrap(), "7");
@@ -102,7 +102,7 @@ fn a_variant_has_a_wire_name_for_each_cfg() {
 }
 
 #[test]
-fn the_advised_schedules_are_valid() {
+fn the_schedules_that_errors_suggest_are_valid() {
     let _ = (cron!("30 2 * * *", "UTC"), cron!("0 */2 * * *", "Europe/Berlin"));
     Cron::new("0 0,3,6 * * *", "UTC").unwrap();
 }

@@ -1,4 +1,4 @@
-//! The forms that the errors about handlers and modules advise.
+//! Compiles the fixes that error messages about handlers and modules suggest.
 
 #![allow(dead_code, reason = "no handler is called")]
 
@@ -100,7 +100,7 @@ impl TimersHandlers for Journal {
 }
 
 #[test]
-fn a_bus_accepts_the_advised_handlers() {
+fn a_bus_accepts_the_handlers_that_errors_suggest() {
     RelayBus::builder(MemoryStore::new())
         .transaction_timeout("30s")
         .provide(HashMap::<String, u32>::new())

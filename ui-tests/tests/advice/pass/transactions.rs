@@ -1,4 +1,4 @@
-//! The forms that the errors about publishing and transactions advise.
+//! Compiles the fixes that error messages about publishing and transactions suggest.
 
 #![allow(dead_code, reason = "these forms only need to compile")]
 

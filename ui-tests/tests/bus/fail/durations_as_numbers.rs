@@ -1,4 +1,4 @@
-//! Durations without a unit.
+//! Compile error for the bus API: durations without a unit.
 
 use relaybus::memory::MemoryStore;
 use relaybus::{Event, RelayBus, Result};

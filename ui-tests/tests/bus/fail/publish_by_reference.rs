@@ -1,4 +1,4 @@
-//! An event by reference, and one that is text.
+//! Compile error for the bus API: publishing a reference to an event, or a string.
 
 use relaybus::memory::MemoryStore;
 use relaybus::{Event, RelayBus, Result};

@@ -1,4 +1,4 @@
-//! A publish that nobody awaits.
+//! Compile error for the bus API: a publish without `.await`.
 
 use relaybus::memory::{MemoryStore, MemoryTransaction};
 use relaybus::{Event, RelayBus, Result};

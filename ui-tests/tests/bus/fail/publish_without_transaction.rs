@@ -1,4 +1,4 @@
-//! What is no transaction: a store or pool by reference, a store, nothing.
+//! Compile error for the bus API: publishing with a store, or no argument, in place of a transaction.
 
 use relaybus::memory::MemoryStore;
 use relaybus::{Event, RelayBus, Result};

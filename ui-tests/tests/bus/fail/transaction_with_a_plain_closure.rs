@@ -1,4 +1,4 @@
-//! A closure that returns a future, in place of an async one.
+//! Compile error for the bus API: a transaction's closure returns a future instead of being async.
 
 use relaybus::memory::MemoryStore;
 use relaybus::{Event, RelayBus, Result};

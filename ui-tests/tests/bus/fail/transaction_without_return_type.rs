@@ -1,4 +1,4 @@
-//! A transaction whose closure does not say what it returns.
+//! Compile error for the bus API: a transaction's closure has no return type.
 
 use relaybus::memory::MemoryStore;
 use relaybus::{Event, RelayBus, Result};

@@ -1,4 +1,4 @@
-//! Events that are borrowed or not named.
+//! Compile error for `#[catalog]`: variants that hold a reference or `impl Trait`.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

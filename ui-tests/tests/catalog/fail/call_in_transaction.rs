@@ -1,4 +1,4 @@
-//! A transactional handler of a catalog that waits for another service.
+//! Compile error for `#[catalog]`: a transactional handler of a catalog that waits for another service.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext};

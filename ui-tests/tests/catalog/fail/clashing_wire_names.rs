@@ -1,4 +1,4 @@
-//! Wire names that clash, or are none.
+//! Compile error for `#[catalog]`: duplicate or invalid wire names.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A consumer of the whole enum that takes one of its events.
+//! Compile error for `#[catalog]`: a consumer of the whole catalog whose argument is a single event.
 
 use relaybus::{Envelope, Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The attribute names another catalog than the trait is of.
+//! Compile error for `#[catalog]`: `#[consumers]` names one catalog, but the trait belongs to another.
 
 use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext};
 use serde::{Deserialize, Serialize};

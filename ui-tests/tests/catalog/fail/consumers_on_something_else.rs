@@ -1,4 +1,4 @@
-//! The attribute with a catalog, on everything but its handler trait.
+//! Compile error for `#[catalog]`: `#[consumers(Catalog)]` on items other than an impl of its handler trait.
 
 use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Arguments of the attribute with a catalog, each wrong in one way.
+//! Compile error for `#[catalog]`: invalid arguments of `#[consumers(Catalog, ..)]`.
 
 use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The trait itself is not for `dyn`: its twin is.
+//! Compile error for `#[catalog]`: `dyn` with the handler trait instead of its dyn-compatible counterpart.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

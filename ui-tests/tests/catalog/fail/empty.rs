@@ -1,4 +1,4 @@
-//! A catalog without events.
+//! Compile error for `#[catalog]`: a catalog without events.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

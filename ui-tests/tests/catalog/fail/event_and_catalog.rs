@@ -1,4 +1,4 @@
-//! An enum that is an event and a catalog.
+//! Compile error for `#[catalog]`: an enum that is an event and a catalog.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! An event that is said to have been what another event of the catalog is, or was.
+//! Compile error for `#[catalog]`: an event's former name is the current or former name of another event.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

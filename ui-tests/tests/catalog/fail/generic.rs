@@ -1,4 +1,4 @@
-//! Parameters of a catalog.
+//! Compile error for `#[catalog]`: generic parameters.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Transactional handlers that take what the store does not lend.
+//! Compile error for `#[catalog]`: transactional handlers that take another store's transaction handle.
 
 use relaybus::{catalog, catalog::HandlerResult, consumers, Envelope, Event, HandlerContext, handlers};
 use serde::{Deserialize, Serialize};

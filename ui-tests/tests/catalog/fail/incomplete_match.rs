@@ -1,4 +1,4 @@
-//! A consumer of the whole enum that forgets an event.
+//! Compile error for `#[catalog]`: a consumer of the whole enum that forgets an event.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A method whose future stays on one thread.
+//! Compile error for `#[catalog]`: a handler method whose future is not `Send`.
 
 use relaybus::{catalog, catalog::HandlerResult, Envelope, Event, HandlerContext};
 use serde::{Deserialize, Serialize};

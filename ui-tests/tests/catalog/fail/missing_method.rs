@@ -1,4 +1,4 @@
-//! A handler without some of its methods.
+//! Compile error for `#[catalog]`: a handler without some of its methods.
 
 use relaybus::{catalog, catalog::HandlerResult, Envelope, Event, HandlerContext};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A method with a slip in its name.
+//! Compile error for `#[catalog]`: a misspelled handler method.
 
 use relaybus::{catalog, catalog::HandlerResult, Envelope, Event, HandlerContext};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A part of a catalog with an event that the whole does not have, and a part of no catalog.
+//! Compile error for `#[catalog]`: a subset with an event that its parent lacks, or whose parent is not a catalog.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Everything that is not an enum.
+//! Compile error for `#[catalog]`: items that are not enums.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

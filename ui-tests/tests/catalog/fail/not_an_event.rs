@@ -1,4 +1,4 @@
-//! A variant whose type is no event.
+//! Compile error for `#[catalog]`: a variant whose type is not an event.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Variants that do not hold one event.
+//! Compile error for `#[catalog]`: variants that do not hold exactly one event.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Two variants of one event, and two that one method would handle.
+//! Compile error for `#[catalog]`: two variants with the same event, or with the same handler method name.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

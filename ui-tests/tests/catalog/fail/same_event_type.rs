@@ -1,4 +1,4 @@
-//! Two Rust types with one event type.
+//! Compile error for `#[catalog]`: two Rust types with one event type.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

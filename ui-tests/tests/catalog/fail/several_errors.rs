@@ -1,4 +1,4 @@
-//! Several mistakes, reported together; what depends on the catalog fails with none of its own.
+//! Compile error for `#[catalog]`: several mistakes are reported together, without follow-on errors.
 
 use relaybus::{catalog, Event, RelayBus, store::EventStore};
 use serde::{Deserialize, Serialize};

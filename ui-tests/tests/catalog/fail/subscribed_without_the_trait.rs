@@ -1,4 +1,4 @@
-//! Handlers without the trait, and in a transaction of another store.
+//! Compile error for `#[catalog]`: registering handlers that lack the trait or use another store's transaction.
 
 use relaybus::{bus::RelayBusBuilder, catalog, catalog::HandlerResult, Envelope, Event, HandlerContext, MemoryStore};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The attribute, twice.
+//! Compile error for `#[catalog]`: the attribute appears twice.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

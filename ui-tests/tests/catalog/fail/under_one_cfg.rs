@@ -1,4 +1,4 @@
-//! Variants under one `cfg` are not alternatives, and a wire name does not hide in a `cfg_attr`.
+//! Compile error for `#[catalog]`: duplicate variants under the same `cfg`, and a wire name inside `cfg_attr`.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

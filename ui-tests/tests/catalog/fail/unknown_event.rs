@@ -1,4 +1,4 @@
-//! A variant whose type does not exist.
+//! Compile error for `#[catalog]`: a variant whose type does not exist.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

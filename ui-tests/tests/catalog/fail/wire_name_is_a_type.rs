@@ -1,4 +1,4 @@
-//! A wire name under which another event travels already.
+//! Compile error for `#[catalog]`: a wire name that equals another event's type.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Arguments of the attribute, each wrong in one way.
+//! Compile error for `#[catalog]`: invalid arguments.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

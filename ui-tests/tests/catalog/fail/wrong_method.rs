@@ -1,4 +1,4 @@
-//! Methods of another shape.
+//! Compile error for `#[catalog]`: handler methods with the wrong signature.
 
 use relaybus::{catalog, catalog::HandlerResult, Envelope, Event, HandlerContext};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Events by whatever path and name: re-exported, renamed, generic, and in two catalogs.
+//! A catalog accepts events that are re-exported, renamed, generic, or also in another catalog.
 
 use relaybus::catalog as group;
 use relaybus::{catalog::{Catalog, MemberOf}, Event};
@@ -36,7 +36,7 @@ enum Everything {
 }
 
 #[test]
-fn known_by_type() {
+fn catalog_membership_follows_the_type_through_aliases() {
     fn name_of_its<C: Catalog>(_: &impl MemberOf<C>) -> &'static str {
         C::NAME
     }

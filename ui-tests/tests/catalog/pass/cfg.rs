@@ -1,4 +1,4 @@
-//! Variants, catalogs and handlers that are configured away, and alternatives.
+//! A catalog's variants and handlers can be disabled or selected with `cfg`.
 
 use relaybus::{catalog, catalog::{Catalog, HandlerResult}, consumers, Envelope, Event, HandlerContext, handlers};
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ impl OrdersHandlers for Shipping {
 impl MissingHandlers for Shipping {}
 
 #[test]
-fn one_is_left() {
+fn only_the_enabled_variant_and_its_handler_remain() {
     assert_eq!(Orders::EVENTS.len(), 1);
     assert!(matches!(OrderPlaced {}.into(), Orders::OrderPlaced(_)));
     let list: relaybus::registry::HandlerList<relaybus::memory::Memory> = handlers![Shipping];

@@ -1,4 +1,4 @@
-//! relaybus under another path.
+//! `#[catalog]` works when `crate` names a re-export of relaybus.
 
 mod framework {
     pub(super) mod inner {
@@ -35,7 +35,7 @@ events::module! {
 }
 
 #[test]
-fn found() {
+fn a_catalog_works_with_a_custom_crate_path() {
     let list: events::registry::HandlerList<events::memory::Memory> = events::handlers![Shipping];
     assert_eq!(list.entries()[0].id, "shipping.on_order_placed");
     let from = Orders::from(OrderPlaced {});

@@ -1,4 +1,4 @@
-//! Events and variants that are on their way out: who uses them is told so, not who declares or handles them.
+//! Deprecated events and variants cause warnings where they are used, but not in generated code.
 #![deny(warnings, missing_docs, clippy::pedantic)]
 #![allow(unreachable_pub, reason = "as in a library")]
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[event("order.placed.v1", key = order_id)]
 #[deprecated(note = "publish `OrderPlacedV2`")]
 pub struct OrderPlaced {
-    /// The order.
+    /// The order's id.
     #[deprecated(note = "it is a number now")]
     pub order_id: String,
 }
@@ -36,7 +36,7 @@ impl OrderEventsHandlers for Shipping {
 }
 
 #[test]
-fn they_are_handled_as_before() {
+fn deprecated_events_keep_their_handlers() {
     assert_eq!(OrderEvents::EVENTS.len(), 1);
     let list: relaybus::registry::HandlerList<relaybus::memory::Memory> = handlers![Shipping];
     assert_eq!(list.entries().iter().map(|entry| entry.id).collect::<Vec<_>>(), ["Shipping.on_order_placed"]);

@@ -1,10 +1,10 @@
-//! A catalog and its handlers inside a function.
+//! A catalog and its handlers can be declared inside a function.
 
 use relaybus::{catalog, catalog::{Catalog, HandlerResult}, consumer, consumers, Envelope, Event, HandlerContext, handlers};
 use serde::{Deserialize, Serialize};
 
 #[test]
-fn local() {
+fn a_catalog_can_be_declared_inside_a_function() {
     #[derive(Event, Serialize, Deserialize)]
     #[event("order.placed.v1")]
     struct OrderPlaced {}

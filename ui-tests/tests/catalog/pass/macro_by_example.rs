@@ -1,4 +1,4 @@
-//! Catalogs, handlers and contracts out of macros by example.
+//! `#[catalog]` works in code that `macro_rules!` generates.
 
 use relaybus::{catalog, catalog::{Catalog, HandlerResult}, consumers, Envelope, Event, HandlerContext, handlers};
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ macro_rules! contract {
 contract!(self::Orders, self::Shipping);
 
 #[test]
-fn made() {
+fn macro_rules_can_generate_catalogs_and_modules() {
     assert_eq!((Orders::NAME, Orders::EVENTS[0].wire), ("orders", Some("orders")));
     let list: relaybus::registry::HandlerList<relaybus::memory::Memory> = handlers![Shipping];
     assert_eq!((list.entries()[0].id, list.entries()[0].options.concurrency), ("orders.on_order_placed", Some(4)));

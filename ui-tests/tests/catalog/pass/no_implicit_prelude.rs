@@ -1,4 +1,4 @@
-//! Nothing of the standard library in scope.
+//! `#[catalog]` works without the standard prelude.
 
 #![no_implicit_prelude]
 
@@ -59,7 +59,7 @@ async fn project(event: &::relaybus::Envelope<Orders>) {
 }
 
 #[::std::prelude::v1::test]
-fn listed() {
+fn catalog_handlers_are_listed_without_the_prelude() {
     let list: ::relaybus::registry::HandlerList<::relaybus::memory::Memory> =
         ::relaybus::handlers![Shipping, Ledger, project];
     ::std::assert_eq!(list.entries().len(), 3);

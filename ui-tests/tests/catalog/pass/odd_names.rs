@@ -1,4 +1,5 @@
-//! Names of all kinds: of the prelude, of ours, long, in other letters, with digits and underscores, and documentation with signs.
+//! A catalog accepts unusual variant names (prelude and relaybus names, long, non-ASCII), and special characters in
+//! docs.
 #![deny(warnings, missing_docs, clippy::pedantic)]
 #![allow(unreachable_pub, reason = "as in a library")]
 
@@ -28,35 +29,35 @@ mod events {
 pub enum r#All {
     /// "Quoted" {} \ */
     Self_(events::Event_),
-    /// .
+    /// A name that relaybus also uses.
     Catalog(events::Catalog),
-    /// .
+    /// A name that relaybus also uses.
     Envelope(events::Envelope),
-    /// .
+    /// A name that relaybus also uses.
     HandlerContext(events::HandlerContext),
-    /// .
+    /// A name from the prelude.
     None(events::Option),
-    /// .
+    /// A non-ASCII name.
     Größe(events::Größe),
-    /// .
+    /// A name with digits.
     A1B2c3(events::A1B2c3),
-    /// .
+    /// A very long name, with special characters in its wire name.
     #[wire("\"quoted\" {0} \\ ü")]
     TheCustomerOfThisOrderHasChangedTheirMindAboutTheAddressToWhichTheParcelIsToBeSentAndHasGivenUsAnotherOne(
         events::TheCustomerOfThisOrderHasChangedTheirMindAboutTheAddressToWhichTheParcelIsToBeSentAndHasGivenUsAnotherOne,
     ),
-    /// .
+    /// A name that could clash with a generated type parameter.
     T(events::T),
-    /// .
+    /// A name that could clash with a generated type parameter.
     __T(events::__T),
-    /// .
+    /// A name that could clash with a generated type parameter.
     H(events::H),
-    /// .
+    /// A name that could clash with a generated type parameter.
     E(events::E),
 }
 
 #[test]
-fn their_methods_have_names_of_their_own() {
+fn unusual_catalog_and_variant_names_are_preserved() {
     use relaybus::catalog::Catalog;
 
     let names: Vec<&str> = All::EVENTS.iter().map(|event| event.name).collect();

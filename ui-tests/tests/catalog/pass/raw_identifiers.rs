@@ -1,4 +1,4 @@
-//! Keywords as names.
+//! `#[catalog]` accepts raw identifiers as names.
 
 use relaybus::{catalog, catalog::{Catalog, HandlerResult}, consumers, Envelope, Event, HandlerContext, handlers};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ relaybus::module! {
 }
 
 #[test]
-fn without_their_marks() {
+fn catalog_names_omit_the_raw_identifier_prefix() {
     assert_eq!((r#enum::NAME, r#enum::EVENTS[0].name, r#enum::EVENTS[0].method), ("enum", "match", "on_match"));
     let list: relaybus::registry::HandlerList<relaybus::memory::Memory> = handlers![r#impl];
     assert_eq!(list.entries()[0].id, "impl.on_match");

@@ -1,4 +1,4 @@
-//! Every name of the prelude and of relaybus taken by something else.
+//! `#[catalog]` works when the names of the prelude and of relaybus are shadowed.
 
 #![allow(unused_macros, reason = "that they are in scope is the case")]
 
@@ -56,7 +56,7 @@ impl THandlers for Shipping {
 }
 
 #[test]
-fn known() {
+fn a_catalog_works_when_common_names_are_shadowed() {
     assert_eq!(<T as ::relaybus::catalog::Catalog>::EVENTS.len(), 2);
     let events = (<T as ::std::convert::From<H>>::from(H {}), <T as ::std::convert::From<_>>::from(OrderPlaced {}));
     assert!(matches!(events, (T::Self_(_), T::OrderPlaced(_))));

@@ -1,4 +1,4 @@
-//! Lints that generated code must not need a rest from; clippy reads this file too.
+//! The code that `#[catalog]` generates passes strict rustc and clippy lints.
 
 #![deny(
     warnings,
@@ -31,7 +31,7 @@ struct OrderPlaced {}
 struct OrderShipped {}
 
 mod catalogs {
-    // The derives of serde allow lints, which `forbid` refuses; generated code of ours does not.
+    // The events are outside this module because serde's derives use `allow`, which conflicts with `forbid`.
     #![forbid(missing_debug_implementations, unreachable_pub, unused, unused_qualifications, unused_lifetimes)]
     #![forbid(elided_lifetimes_in_paths, single_use_lifetimes, let_underscore_drop, non_camel_case_types)]
 
@@ -45,18 +45,18 @@ mod catalogs {
     #[catalog]
     #[derive(Clone, Debug)]
     pub(super) enum OrderEvents {
-        /// One was placed.
+        /// An order was placed.
         OrderPlaced(OrderPlaced),
-        /// One was shipped.
+        /// An order was shipped.
         #[wire("Order Shipped")]
         OrderShipped(OrderShipped),
     }
 
-    /// A part of them that only this module knows, and of which it uses nothing but the handlers.
+    /// A private subset of the catalog, of which only the handler trait is used.
     #[catalog(of = OrderEvents)]
     #[derive(Debug)]
     enum Placements {
-        /// One was placed.
+        /// An order was placed.
         OrderPlaced(OrderPlaced),
     }
 
@@ -94,7 +94,7 @@ mod catalogs {
         }
     }
 
-    /// Notes them.
+    /// Handles every event of the catalog.
     #[consumer(OrderEvents)]
     pub(super) async fn note(event: OrderEvents) {
         std::future::ready(event).await;
@@ -108,7 +108,7 @@ mod catalogs {
     }
 
     #[test]
-    fn is_used() {
+    fn a_catalog_is_usable_under_strict_lints() {
         let placed = OrderEvents::OrderPlaced(OrderPlaced {});
         let all = [placed, OrderShipped {}.into()];
         assert!(matches!(&all, [OrderEvents::OrderPlaced(_), OrderEvents::OrderShipped(_)]));

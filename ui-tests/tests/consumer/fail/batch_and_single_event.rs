@@ -1,4 +1,4 @@
-//! A consumer takes a batch or one event, not both.
+//! Compile error for `#[consumer]`: taking both a batch and a single event.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The elements of a batch are the consumer's event.
+//! Compile error for `#[consumer]`: a batch whose elements are not the consumer's event.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! `batch` needs a transaction or a slice of events.
+//! Compile error for `#[consumer]`: `batch` needs a transaction or a slice of events.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

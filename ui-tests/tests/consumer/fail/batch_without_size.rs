@@ -1,4 +1,4 @@
-//! A slice of events needs `batch`.
+//! Compile error for `#[consumer]`: a slice of events needs `batch`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A boxed error that is neither `Send` nor `Sync`.
+//! Compile error for `#[consumer]`: a boxed error that is neither `Send` nor `Sync`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

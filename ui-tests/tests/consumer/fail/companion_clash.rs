@@ -1,4 +1,4 @@
-//! A type of the function's name, which `companion` makes room for.
+//! Compile error for `#[consumer]`: the generated companion type clashes with a type named like the function.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The context without `&`.
+//! Compile error for `#[consumer]`: taking the context by value.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

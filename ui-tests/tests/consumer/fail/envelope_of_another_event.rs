@@ -1,4 +1,4 @@
-//! An envelope of another event than the attribute names.
+//! Compile error for `#[consumer]`: an argument whose event differs from the one in the attribute.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

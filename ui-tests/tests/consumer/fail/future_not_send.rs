@@ -1,4 +1,4 @@
-//! A future that cannot go to another thread.
+//! Compile error for `#[consumer]`: a future that is not `Send`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

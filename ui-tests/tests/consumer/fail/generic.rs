@@ -1,4 +1,4 @@
-//! Type parameters.
+//! Compile error for `#[consumer]`: generic parameters.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A transaction handle without `&mut`.
+//! Compile error for `#[consumer]`: a transaction handle without `&mut`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

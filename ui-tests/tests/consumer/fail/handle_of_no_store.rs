@@ -1,4 +1,4 @@
-//! `&mut` of something that no store lends.
+//! Compile error for `#[consumer]`: a `&mut` argument that is not a transaction handle.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A transaction handle in a consumer without a transaction.
+//! Compile error for `#[consumer]`: a transaction handle in a consumer without a transaction.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

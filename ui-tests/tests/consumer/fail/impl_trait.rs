@@ -1,4 +1,4 @@
-//! `impl Trait` in an argument and in the result.
+//! Compile error for `#[consumer]`: `impl Trait` in an argument and in the result.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

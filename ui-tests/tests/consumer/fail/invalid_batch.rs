@@ -1,4 +1,4 @@
-//! The size is a number above zero, and excludes `order`.
+//! Compile error for `#[consumer]`: an invalid batch size, or `batch` combined with `order`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! No runs at all.
+//! Compile error for `#[consumer]`: a concurrency that is zero or not an integer.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Global limits that cannot work.
+//! Compile error for `#[consumer]`: invalid global limits.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Retry settings that make no sense.
+//! Compile error for `#[consumer]`: invalid retry settings.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Texts that are no durations.
+//! Compile error for `#[consumer]`: invalid duration strings.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Ids that cannot be stored.
+//! Compile error for `#[consumer]`: invalid handler ids.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

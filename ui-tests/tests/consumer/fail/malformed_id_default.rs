@@ -1,4 +1,4 @@
-//! A default id, the path, that has a `#`.
+//! Compile error for `#[consumer]`: the default id, which is the function's path, contains `#`.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Arguments of other macros, and those of `retry` outside it.
+//! Compile error for `#[consumer]`: arguments of other macros, and retry settings outside `retry(..)`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Arguments that nothing separates.
+//! Compile error for `#[consumer]`: a missing separator between arguments.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

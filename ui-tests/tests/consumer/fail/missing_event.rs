@@ -1,4 +1,4 @@
-//! A consumer of nothing.
+//! Compile error for `#[consumer]`: the attribute names no event.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

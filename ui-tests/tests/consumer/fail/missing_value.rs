@@ -1,4 +1,4 @@
-//! Arguments without their value.
+//! Compile error for `#[consumer]`: arguments without their value.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The attribute on something else.
+//! Compile error for `#[consumer]`: items that are not functions with a body.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A type that is no event.
+//! Compile error for `#[consumer]`: a type that is not an event.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

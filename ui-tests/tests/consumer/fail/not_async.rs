@@ -1,4 +1,4 @@
-//! A function that is not async.
+//! Compile error for `#[consumer]`: a function that is not async.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Each argument given twice.
+//! Compile error for `#[consumer]`: each argument given twice.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

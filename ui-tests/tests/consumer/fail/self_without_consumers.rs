@@ -1,4 +1,4 @@
-//! A method, in a block without `#[consumers]`.
+//! Compile error for `#[consumer]`: a method, in a block without `#[consumers]`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

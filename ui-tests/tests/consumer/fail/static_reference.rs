@@ -1,4 +1,4 @@
-//! A reference that would outlive the delivery.
+//! Compile error for `#[consumer]`: a reference that would outlive the delivery.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The attribute twice on one function.
+//! Compile error for `#[consumer]`: the attribute twice on one function.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

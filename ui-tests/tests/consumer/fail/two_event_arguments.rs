@@ -1,4 +1,4 @@
-//! The event taken twice.
+//! Compile error for `#[consumer]`: the event taken twice.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

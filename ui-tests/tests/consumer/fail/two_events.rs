@@ -1,4 +1,4 @@
-//! A consumer of two events.
+//! Compile error for `#[consumer]`: a consumer of two events.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Two transaction handles.
+//! Compile error for `#[consumer]`: two transaction handles.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

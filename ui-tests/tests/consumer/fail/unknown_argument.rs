@@ -1,4 +1,4 @@
-//! Arguments that no macro has, one of them close to one that is there.
+//! Compile error for `#[consumer]`: unknown and misspelled arguments.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A type that does not exist.
+//! Compile error for `#[consumer]`: an event type that does not exist.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

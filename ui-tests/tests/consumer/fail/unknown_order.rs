@@ -1,4 +1,4 @@
-//! An order that does not exist.
+//! Compile error for `#[consumer]`: an unknown value of `order`.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Arguments that a delivery cannot give.
+//! Compile error for `#[consumer]`: argument types that cannot be extracted from a delivery.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

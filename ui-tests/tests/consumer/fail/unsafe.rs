@@ -1,4 +1,4 @@
-//! An unsafe function.
+//! Compile error for `#[consumer]`: an unsafe function.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

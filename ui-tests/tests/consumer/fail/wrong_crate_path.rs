@@ -1,4 +1,4 @@
-//! A path at which relaybus is not.
+//! Compile error for `#[consumer]`: a `crate` path that does not exist.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The event as its text, or as a value.
+//! Compile error for `#[consumer]`: a string or a value in place of the event's Rust type.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Values of a kind that the argument does not take.
+//! Compile error for `#[consumer]`: argument values of the wrong type.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

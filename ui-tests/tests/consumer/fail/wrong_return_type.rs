@@ -1,4 +1,4 @@
-//! Results that a consumer cannot have.
+//! Compile error for `#[consumer]`: unsupported return types.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

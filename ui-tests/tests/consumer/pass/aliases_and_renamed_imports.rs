@@ -1,4 +1,4 @@
-//! What an argument is, its type decides, by whatever name it goes.
+//! `#[consumer]` recognizes an argument by its type, even through an alias or a renamed import.
 
 use relaybus::memory::MemoryTransaction as Transaction;
 use relaybus::registry::Entry;
@@ -25,7 +25,7 @@ async fn handle(event: PlacedMessage, tx: Tx<'_>, names: Names, delivery: &Deliv
 async fn by_path(_: relaybus::Envelope<self::OrderPlaced>, _: &relaybus::HandlerContext) {}
 
 #[test]
-fn registered() {
+fn consumers_with_aliased_types_are_registered() {
     for id in ["aliases.handle", "aliases.by_path"] {
         let entry = relaybus::__private::inventory::iter::<Entry>().find(|entry| entry.id == id).unwrap();
         assert_eq!(entry.event, "order.placed.v1");

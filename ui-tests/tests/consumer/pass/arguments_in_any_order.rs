@@ -1,4 +1,4 @@
-//! Every argument a delivery can give, in any order.
+//! A consumer can take every supported argument, in any order.
 
 use relaybus::AnyTransaction;
 use relaybus::memory::MemoryTransaction;

@@ -1,4 +1,4 @@
-//! Every form of a batch, also under an alias.
+//! A consumer can take a batch in every supported form, including through a type alias.
 
 use relaybus::{AnyTransaction, Envelope, Event, consumer};
 use serde::{Deserialize, Serialize};

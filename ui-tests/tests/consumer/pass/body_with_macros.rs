@@ -1,4 +1,4 @@
-//! The body is the compiler's affair: closures, async blocks, nested items, `?` and macros.
+//! A consumer's body can contain closures, async blocks, nested items, `?` and macros.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

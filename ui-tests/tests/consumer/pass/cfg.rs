@@ -1,4 +1,4 @@
-//! Consumers, arguments and attributes that are configured away.
+//! Consumers, their arguments and their attributes can be disabled with `cfg`.
 
 use relaybus::registry::HandlerList;
 use relaybus::{Event, HandlerContext, consumer, handlers};
@@ -30,7 +30,7 @@ async fn conditional(_: OrderPlaced) {}
 async fn plain(_: OrderPlaced) {}
 
 #[test]
-fn listed() {
+fn consumers_enabled_by_cfg_are_listed() {
     let list: HandlerList<relaybus::memory::Memory> = handlers![here, conditional];
     assert_eq!(list.entries()[0].needs.len(), 2);
 }

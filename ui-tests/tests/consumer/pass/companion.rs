@@ -1,4 +1,4 @@
-//! A function whose name is taken by a type or a module.
+//! `companion` renames the generated type when a type or module already has the function's name.
 
 use relaybus::registry::HandlerList;
 use relaybus::{Event, consumer, handlers};
@@ -18,7 +18,7 @@ async fn place_order(_: OrderPlaced) {
 }
 
 #[test]
-fn listed() {
+fn a_consumer_is_listed_by_its_custom_companion_name() {
     let list: HandlerList<relaybus::memory::Memory> = handlers![PlaceOrder];
     assert!(list.entries()[0].id.ends_with("companion::place_order"));
 }

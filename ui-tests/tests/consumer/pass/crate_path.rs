@@ -1,4 +1,4 @@
-//! relaybus through a re-export.
+//! `#[consumer]` works when `crate` names a re-export of relaybus.
 
 mod framework {
     pub(crate) mod events {
@@ -17,7 +17,7 @@ struct OrderPlaced {}
 async fn ship(_: OrderPlaced, _: &HandlerContext, _: &mut framework::events::bus::memory::MemoryTransaction) {}
 
 #[test]
-fn listed() {
+fn a_consumer_works_with_a_custom_crate_path() {
     let list: HandlerList<framework::events::bus::memory::Memory> = handlers![ship];
     assert_eq!(list.entries().len(), 1);
 }

@@ -1,4 +1,4 @@
-//! Events with parameters, each a consumer of its own.
+//! Each instantiation of a generic event can have its own consumer.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

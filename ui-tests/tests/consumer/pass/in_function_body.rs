@@ -1,4 +1,4 @@
-//! A consumer inside a function.
+//! A consumer can be declared inside a function.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ struct OrderPlaced {}
 use relaybus::handlers;
 
 #[test]
-fn local() {
+fn a_consumer_can_be_declared_inside_a_function() {
     struct Local;
 
     #[consumer(OrderPlaced)]

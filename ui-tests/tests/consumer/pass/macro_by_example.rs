@@ -1,4 +1,4 @@
-//! Consumers out of macros by example, with each part from outside.
+//! `#[consumer]` works in code that `macro_rules!` generates.
 
 use relaybus::registry::HandlerList;
 use relaybus::{Event, consumer, handlers};
@@ -25,7 +25,7 @@ macro_rules! consumers {
     };
 }
 consumers! {
-    /// With documentation.
+    /// The macro must accept a doc comment here.
     pub(crate) one(OrderPlaced) -> Result<(), String>, id = "mbe.one", timeout = "1s";
     two(self::OrderPlaced) -> relaybus::Result, id = "mbe.two", timeout = false;
 }
@@ -43,7 +43,7 @@ whole! {
 }
 
 #[test]
-fn listed() {
+fn macro_rules_can_generate_consumers() {
     let ids: Vec<_> = list().entries().iter().map(|entry| entry.id).collect();
     assert_eq!(ids, ["mbe.one", "mbe.two"]);
 }

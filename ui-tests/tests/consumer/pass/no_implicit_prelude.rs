@@ -1,4 +1,4 @@
-//! Nothing of the standard library in scope.
+//! `#[consumer]` works without the standard prelude.
 
 #![no_implicit_prelude]
 
@@ -26,7 +26,7 @@ async fn full(tx: &mut ::relaybus::memory::MemoryTransaction, states: ::relaybus
 }
 
 #[::std::prelude::v1::test]
-fn listed() {
+fn consumers_are_listed_without_the_prelude() {
     let list: ::relaybus::registry::HandlerList<::relaybus::memory::Memory> = ::relaybus::handlers![plain, full];
     ::std::assert_eq!(list.entries().len(), 2);
 }

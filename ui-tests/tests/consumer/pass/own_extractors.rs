@@ -1,4 +1,4 @@
-//! Arguments of the user's own: owned, borrowed and generic.
+//! A consumer can take user-defined extractors: owned, borrowed and generic.
 
 use relaybus::{Event, consumer};
 use relaybus::{HandlerContext, registry::{FromDelivery, Needs, Parts}, Result};

@@ -1,4 +1,4 @@
-//! Patterns as arguments, and lifetimes of the function's own.
+//! A consumer can have patterns as arguments, and its own lifetime parameters.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Envelope, Event, HandlerContext, State, consumer};

@@ -1,4 +1,4 @@
-//! Keywords as names.
+//! `#[consumer]` accepts raw identifiers as names.
 
 use relaybus::registry::HandlerList;
 use relaybus::{Event, State, consumer, handlers};
@@ -20,7 +20,7 @@ async fn r#match(r#use: r#OrderPlaced, r#fn: State<r#type>) {
 async fn r#loop<'r#a>(_: &'r#a OrderPlaced, _: &'r#a relaybus::HandlerContext) {}
 
 #[test]
-fn ids_have_no_hash() {
+fn handler_ids_omit_the_raw_identifier_prefix() {
     let list: HandlerList<relaybus::memory::Memory> = handlers![r#match, r#Loop];
     assert!(list.entries()[0].id.ends_with("raw_identifiers::match"), "{list:?}");
     assert_eq!(list.entries()[1].id, "raw");

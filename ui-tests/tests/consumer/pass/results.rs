@@ -1,4 +1,4 @@
-//! Everything a consumer may return.
+//! Every supported return type of a consumer compiles.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The attribute's arguments in any order, and each of its values.
+//! `#[consumer]` accepts its arguments in any order, with each supported value.
 
 use relaybus::{Event, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Every name of the prelude and of relaybus taken by something else.
+//! `#[consumer]` works when the names of the prelude and of relaybus are shadowed.
 
 #![allow(unused_macros, reason = "that they are in scope is the case")]
 

@@ -1,4 +1,4 @@
-//! Lints that generated code must not need a rest from; clippy reads this file too.
+//! The code that `#[consumer]` generates passes strict rustc and clippy lints.
 
 #![deny(
     warnings,
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Event, Serialize, Deserialize)]
 #[event("order.placed.v1", key = order_id, validate = check)]
 struct OrderPlaced {
-    /// The order.
+    /// The order's id.
     order_id: u64,
 }
 
@@ -33,7 +33,7 @@ fn check(event: &OrderPlaced) -> Result<(), String> {
 }
 
 mod handlers {
-    // The derives of serde allow lints, which `forbid` refuses; generated code of ours does not.
+    // The events are outside this module because serde's derives use `allow`, which conflicts with `forbid`.
     #![forbid(missing_debug_implementations, unreachable_pub, unused, unused_qualifications, unused_lifetimes)]
     #![forbid(elided_lifetimes_in_paths, single_use_lifetimes, let_underscore_drop, non_camel_case_types)]
 
@@ -43,10 +43,10 @@ mod handlers {
 
     use super::OrderPlaced;
 
-    /// Ships it.
+    /// Ships an order.
     ///
     /// # Errors
-    /// When it is late.
+    /// When the attempt comes too late.
     #[consumer(
         OrderPlaced,
         id = "strict.ship",
@@ -66,7 +66,7 @@ mod handlers {
         if late && !format!("{:?}", tx.handle()).is_empty() { Err(std::io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 
-    /// Notes it.
+    /// A consumer with default settings.
     #[consumer(OrderPlaced)]
     pub(super) async fn note(_: Envelope<OrderPlaced>) {
         std::future::ready(()).await;

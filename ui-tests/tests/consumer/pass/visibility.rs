@@ -1,4 +1,4 @@
-//! Companions follow their function: visibility, re-export, rename.
+//! A consumer's generated companion type has the function's visibility, and follows its re-exports and renames.
 
 use relaybus::handlers;
 use relaybus::registry::HandlerList;
@@ -24,7 +24,7 @@ pub(crate) mod shipping {
 use shipping::ship as send;
 
 #[test]
-fn listed() {
+fn consumers_can_be_listed_through_renamed_reexports() {
     let list: HandlerList<relaybus::memory::Memory> = handlers![send, shipping::wrap];
     let ids: Vec<_> = list.entries().iter().map(|entry| entry.id).collect();
     assert_eq!(ids, ["visible.ship", "visible.pack"]);

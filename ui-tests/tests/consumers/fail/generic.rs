@@ -1,4 +1,4 @@
-//! A type with parameters.
+//! Compile error for `#[consumers]`: a generic type or method.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

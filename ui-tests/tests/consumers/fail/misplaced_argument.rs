@@ -1,4 +1,4 @@
-//! Arguments that belong on the block or on a function.
+//! Compile error for `#[consumers]`: a method has arguments that belong on the block or on a free function.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Methods whose attribute names no event.
+//! Compile error for `#[consumers]`: methods whose attribute names no event.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

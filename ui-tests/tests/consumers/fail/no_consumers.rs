@@ -1,4 +1,4 @@
-//! A block without a consumer.
+//! Compile error for `#[consumers]`: a block without a consumer.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

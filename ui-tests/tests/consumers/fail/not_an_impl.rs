@@ -1,4 +1,4 @@
-//! The attribute on something else.
+//! Compile error for `#[consumers]`: items that are not impl blocks.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

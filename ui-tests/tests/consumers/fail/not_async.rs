@@ -1,4 +1,4 @@
-//! Methods that are not async.
+//! Compile error for `#[consumers]`: methods that are not async.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! An instance that its runs cannot share: reported for the instance and for its future.
+//! Compile error for `#[consumers]`: a type that is not `Sync`, reported for both the instance and its future.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

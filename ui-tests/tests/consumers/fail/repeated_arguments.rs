@@ -1,4 +1,4 @@
-//! `crate` given twice, without its value, and as a text.
+//! Compile error for `#[consumers]`: `crate` given twice, without a value, or as a string.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

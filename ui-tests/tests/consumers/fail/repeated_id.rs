@@ -1,4 +1,4 @@
-//! Two methods of one block with the same id.
+//! Compile error for `#[consumers]`: two methods of one block with the same id.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The impl of a trait.
+//! Compile error for `#[consumers]`: the impl of a trait.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

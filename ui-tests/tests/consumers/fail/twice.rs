@@ -1,4 +1,4 @@
-//! The attribute twice on one method.
+//! Compile error for `#[consumers]`: the attribute twice on one method.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Two blocks of one type.
+//! Compile error for `#[consumers]`: two blocks for one type without distinct companion names.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

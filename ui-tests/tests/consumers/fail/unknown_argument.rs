@@ -1,4 +1,4 @@
-//! Arguments that the attribute does not take.
+//! Compile error for `#[consumers]`: arguments that the attribute does not take.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What functions may not take, methods may not either.
+//! Compile error for `#[consumers]`: methods with invalid arguments or return types.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

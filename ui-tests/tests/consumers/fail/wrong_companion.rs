@@ -1,4 +1,4 @@
-//! Companions that are no names, or a name that is taken.
+//! Compile error for `#[consumers]`: a `companion` that is not an identifier, or is already in use.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

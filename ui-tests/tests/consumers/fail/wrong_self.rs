@@ -1,4 +1,4 @@
-//! Methods with another `self`, or without one.
+//! Compile error for `#[consumers]`: methods whose receiver is not `&self`.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

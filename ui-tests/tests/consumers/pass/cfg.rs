@@ -1,4 +1,4 @@
-//! Methods and whole blocks that are configured away.
+//! Methods and whole `#[consumers]` blocks can be disabled with `cfg`.
 
 use relaybus::registry::Consumers;
 use relaybus::{Event, consumers};
@@ -32,6 +32,6 @@ impl Missing {
 }
 
 #[test]
-fn listed() {
+fn only_methods_enabled_by_cfg_are_listed() {
     assert_eq!(<Shipping as Consumers>::ENTRIES.len(), 2);
 }

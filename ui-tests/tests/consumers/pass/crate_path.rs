@@ -1,4 +1,4 @@
-//! relaybus through a re-export, in a block inside a function.
+//! `#[consumers]` works when `crate` names a re-export of relaybus.
 
 mod framework {
     pub(crate) use relaybus as bus;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 struct OrderPlaced {}
 
 #[test]
-fn local() {
+fn a_block_inside_a_function_works_with_a_custom_crate_path() {
     struct Shipping;
 
     #[consumers(crate = framework::bus)]

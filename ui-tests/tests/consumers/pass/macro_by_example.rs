@@ -1,4 +1,4 @@
-//! Blocks out of macros by example.
+//! `#[consumers]` works in code that `macro_rules!` generates.
 
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};

@@ -31,7 +31,7 @@ methods! {
 }
 
 #[test]
-fn listed() {
+fn all_130_methods_of_a_block_are_listed() {
     let list: HandlerList<Memory> = handlers![Ledger];
     assert_eq!(list.entries().len(), 130);
 }

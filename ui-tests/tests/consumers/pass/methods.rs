@@ -1,4 +1,4 @@
-//! Methods beside everything else that an impl block may have.
+//! A `#[consumers]` block can also contain constants and ordinary methods.
 
 use relaybus::memory::{Memory, MemoryTransaction};
 use relaybus::registry::{Consumers, HandlerList};
@@ -22,7 +22,7 @@ impl Shipping<String> {
         text.into() == self.label
     }
 
-    /// With documentation.
+    /// The macro must accept a doc comment here.
     #[consumer(OrderPlaced, id = "methods.a", retry(attempts = 2))]
     async fn a(&self, _: OrderPlaced) {
         assert!(self.label.len() < Self::LIMIT && self.helper("x"));
@@ -45,7 +45,7 @@ impl Shipping<u8> {
 }
 
 #[test]
-fn listed() {
+fn consumer_methods_are_listed_with_their_type_in_the_default_id() {
     let list: HandlerList<Memory> = handlers![Shipping<String>];
     assert_eq!(list.entries().len(), <Shipping<String> as Consumers>::ENTRIES.len());
     assert!(list.entries()[1].id.ends_with("methods::Shipping<String>::b"), "{list:?}");

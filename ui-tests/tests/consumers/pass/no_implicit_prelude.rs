@@ -1,4 +1,4 @@
-//! Nothing of the standard library in scope.
+//! `#[consumers]` works without the standard prelude.
 
 #![no_implicit_prelude]
 

@@ -1,4 +1,4 @@
-//! Keywords as names.
+//! `#[consumers]` accepts raw identifiers as names.
 
 use relaybus::registry::Consumers;
 use relaybus::{Event, consumers};
@@ -19,6 +19,6 @@ impl r#Struct {
 }
 
 #[test]
-fn ids_have_no_hash() {
+fn handler_ids_omit_the_raw_identifier_prefix() {
     assert!(Struct::ENTRIES[0].id.ends_with("::Struct::match"), "{}", Struct::ENTRIES[0].id);
 }

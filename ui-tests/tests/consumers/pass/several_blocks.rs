@@ -1,4 +1,4 @@
-//! Several blocks of one type, each under a name of its own.
+//! A type can have several `#[consumers]` blocks if their companion names differ.
 
 #![deny(warnings)]
 
@@ -63,7 +63,7 @@ relaybus::module! {
 }
 
 #[test]
-fn listed() {
+fn the_handlers_of_several_blocks_of_one_type_are_listed() {
     let list: HandlerList<Memory> = handlers![Shipping, Notes, ShippingOrders, ShippingReturns];
     let ids: Vec<_> = list.entries().iter().map(|entry| entry.id).collect();
     let expected = ["shipping.note", "shipping.forget", "Shipping.on_order_placed", "returns.on_order_returned"];

@@ -1,4 +1,4 @@
-//! Lints that generated code must not need a rest from; clippy reads this file too.
+//! The code that `#[consumers]` generates passes strict rustc and clippy lints.
 
 #![deny(
     warnings,
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 struct OrderPlaced {}
 
 mod handlers {
-    // The derives of serde allow lints, which `forbid` refuses; generated code of ours does not.
+    // The events are outside this module because serde's derives use `allow`, which conflicts with `forbid`.
     #![forbid(missing_debug_implementations, unreachable_pub, unused, unused_qualifications, unused_lifetimes)]
     #![forbid(elided_lifetimes_in_paths, single_use_lifetimes, let_underscore_drop, non_camel_case_types)]
 
@@ -44,10 +44,10 @@ mod handlers {
 
     #[consumers]
     impl Shipping {
-        /// Ships one.
+        /// Ships an order.
         ///
         /// # Errors
-        /// When there is no room.
+        /// When the limit is exceeded.
         #[consumer(OrderPlaced, transactional, concurrency = 10_000)]
         pub(super) async fn on_placed(
             &self,
@@ -61,7 +61,7 @@ mod handlers {
     }
 
     #[test]
-    fn is_built() {
+    fn a_type_with_consumers_is_usable_under_strict_lints() {
         assert_eq!(Shipping { limit: 1 }.limit, 1);
     }
 }

@@ -1,4 +1,4 @@
-//! The checks of a module apply to the entries that `cfg` leaves.
+//! Compile error for `module!`: entries that `cfg` enables are still checked.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What is listed twice.
+//! Compile error for `module!`: duplicate entries.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Contracts that are not written as one.
+//! Compile error for `module!`: invalid syntax.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

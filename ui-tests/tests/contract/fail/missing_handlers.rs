@@ -1,4 +1,4 @@
-//! Consumed events that no handler takes.
+//! Compile error for `module!`: consumed events that no handler takes.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

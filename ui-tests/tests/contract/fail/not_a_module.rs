@@ -1,4 +1,4 @@
-//! A type that is no module, and a module of another store.
+//! Compile error for `module!`: registering a type that is not a module, or a module for another store.
 
 use relaybus::{bus::RelayBusBuilder, catalog, consumers, Event, MemoryStore};
 use serde::{Deserialize, Serialize};

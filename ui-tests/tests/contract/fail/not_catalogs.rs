@@ -1,4 +1,4 @@
-//! Catalogs that are none.
+//! Compile error for `module!`: types that are not catalogs.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

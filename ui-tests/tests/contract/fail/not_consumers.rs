@@ -1,4 +1,4 @@
-//! Handlers that are none.
+//! Compile error for `module!`: entries that are not consumers.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

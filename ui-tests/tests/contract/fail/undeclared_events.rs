@@ -1,4 +1,4 @@
-//! Handlers of events that the module does not consume.
+//! Compile error for `module!`: handlers of events that the module does not consume.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Names that are no events of the catalog.
+//! Compile error for `module!`: events that are not in the catalog.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

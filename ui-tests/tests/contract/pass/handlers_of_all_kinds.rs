@@ -1,4 +1,4 @@
-//! Functions, methods, catalogs' handlers and consumers of whole catalogs, in modules around, fulfil one contract.
+//! A `module!` accepts functions, methods, handler traits and whole-catalog consumers from other modules.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{catalog, catalog::{HandlerResult, Module}, consumer, consumers, Envelope, Event, HandlerContext, MemoryStore, RelayBus};
@@ -74,7 +74,7 @@ relaybus::module! {
 relaybus::module! { name: silent }
 
 #[test]
-fn their_handlers_are_registered() {
+fn modules_register_handlers_of_every_kind() {
     let builder = RelayBus::builder(MemoryStore::new()).provide(Billing).provide(Welcome);
     let bus = builder.module::<sales>().module::<reports>().module::<silent>().build().unwrap();
     assert_eq!(bus.handlers().len(), 4 + 3);

@@ -1,4 +1,4 @@
-//! Each mistake in a schedule is one error, on the argument that is wrong.
+//! Compile error for `cron!`: each mistake in a schedule is one error, on the argument that is wrong.
 
 use relaybus::recurring::cron;
 

@@ -1,4 +1,4 @@
-//! The attribute on a field or a variant.
+//! Compile error for `#[derive(Event)]`: the attribute on a field or a variant.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

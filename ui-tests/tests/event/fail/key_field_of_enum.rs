@@ -1,4 +1,4 @@
-//! A field as the key of an enum.
+//! Compile error for `#[derive(Event)]`: a field as the key of an enum.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

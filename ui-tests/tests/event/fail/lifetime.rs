@@ -1,4 +1,4 @@
-//! An event that borrows.
+//! Compile error for `#[derive(Event)]`: an event that borrows.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Keys that are written as something else.
+//! Compile error for `#[derive(Event)]`: invalid syntax for `key`.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Texts that are no event types.
+//! Compile error for `#[derive(Event)]`: invalid event type names.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

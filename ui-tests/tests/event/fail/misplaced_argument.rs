@@ -1,4 +1,4 @@
-//! Arguments of other macros.
+//! Compile error for `#[derive(Event)]`: arguments of other macros.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

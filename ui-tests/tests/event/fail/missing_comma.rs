@@ -1,4 +1,4 @@
-//! Arguments that nothing separates.
+//! Compile error for `#[derive(Event)]`: a missing separator between arguments.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Derived without serde.
+//! Compile error for `#[derive(Event)]`: the serde derives are missing.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

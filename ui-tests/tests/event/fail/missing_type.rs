@@ -1,4 +1,4 @@
-//! An event without the text of its type.
+//! Compile error for `#[derive(Event)]`: the event type name is missing.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Arguments without their value.
+//! Compile error for `#[derive(Event)]`: arguments without their value.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A payload that cannot go to another thread.
+//! Compile error for `#[derive(Event)]`: a payload that is not `Send`.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

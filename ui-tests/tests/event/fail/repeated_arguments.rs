@@ -1,4 +1,4 @@
-//! Each argument given twice, in one attribute or in two.
+//! Compile error for `#[derive(Event)]`: each argument given twice, in one attribute or in two.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

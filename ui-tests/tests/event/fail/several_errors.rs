@@ -1,4 +1,4 @@
-//! Each mistake of one input is reported.
+//! Compile error for `#[derive(Event)]`: several mistakes in one item are all reported.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A union.
+//! Compile error for `#[derive(Event)]`: a union.
 
 use relaybus::Event;
 

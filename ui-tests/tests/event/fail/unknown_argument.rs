@@ -1,4 +1,4 @@
-//! Arguments that no macro has.
+//! Compile error for `#[derive(Event)]`: unknown and misspelled arguments.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

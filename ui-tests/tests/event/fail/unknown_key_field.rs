@@ -1,4 +1,4 @@
-//! Keys that name no field.
+//! Compile error for `#[derive(Event)]`: keys that name no field.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A function that is not there, and one that takes something else.
+//! Compile error for `#[derive(Event)]`: a key function that does not exist, or takes the wrong argument.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

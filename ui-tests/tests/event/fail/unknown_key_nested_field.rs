@@ -1,4 +1,4 @@
-//! A field that the nested type does not have.
+//! Compile error for `#[derive(Event)]`: a key names a nested field that does not exist.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! A path at which relaybus is not.
+//! Compile error for `#[derive(Event)]`: a `crate` path that does not exist.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Earlier names that are none.
+//! Compile error for `#[derive(Event)]`: invalid values of `formerly`.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The type as something else than a text.
+//! Compile error for `#[derive(Event)]`: an event type name that is not a string.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Values of a kind that the argument does not take.
+//! Compile error for `#[derive(Event)]`: argument values of the wrong type.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

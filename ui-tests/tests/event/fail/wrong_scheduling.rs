@@ -1,4 +1,4 @@
-//! Priorities and tenants that cannot work.
+//! Compile error for `#[derive(Event)]`: invalid priorities and tenants.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

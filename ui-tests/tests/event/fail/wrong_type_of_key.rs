@@ -1,4 +1,4 @@
-//! Fields of a type that is no key.
+//! Compile error for `#[derive(Event)]`: a key field of an unsupported type.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Functions and closures with a result that is no key.
+//! Compile error for `#[derive(Event)]`: key functions and closures with an unsupported return type.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Validation by a function that is not there, and by ones of another shape.
+//! Compile error for `#[derive(Event)]`: a validation function that does not exist, or has the wrong signature.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! relaybus through a re-export.
+//! `#[derive(Event)]` works when `crate` names a re-export of relaybus.
 
 mod framework {
     pub(crate) use relaybus as bus;
@@ -22,7 +22,7 @@ mod inner {
 }
 
 #[test]
-fn types() {
+fn events_work_with_a_custom_crate_path() {
     assert_eq!((First::TYPE.as_str(), inner::Second::TYPE.as_str()), ("first.v1", "second.v1"));
     assert_eq!(First { id: 1 }.ordering_key().unwrap().unwrap(), "1");
 }

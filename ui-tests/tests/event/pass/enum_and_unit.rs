@@ -1,4 +1,4 @@
-//! Enums, unit structs and empty ones.
+//! `Event` can be derived for enums, unit structs and empty types.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ impl Changed {
 }
 
 #[test]
-fn keys() {
+fn enums_and_unit_structs_have_their_declared_types_and_keys() {
     assert_eq!(Changed::Placed { id: 3 }.ordering_key().unwrap().unwrap(), "3");
     assert!(Changed::Closed.ordering_key().unwrap().is_none());
     assert!(Unit.ordering_key().unwrap().is_none());

@@ -1,4 +1,4 @@
-//! Earlier names of an event type.
+//! `formerly` declares the earlier names of an event type.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ struct One {
 struct Several {}
 
 #[test]
-fn names() {
+fn formerly_accepts_one_name_or_a_list() {
     assert_eq!(One::FORMERLY, ["order.placed.v1"]);
     assert_eq!(Several::FORMERLY, ["order.shipped.v2", "order.sent"]);
 }

@@ -1,4 +1,4 @@
-//! Type parameters, bounds, defaults and constants.
+//! `Event` can be derived for types with type parameters, bounds, defaults and const generics.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ fn event_type<E: Event>() -> String {
 }
 
 #[test]
-fn implements_the_trait() {
+fn generic_types_implement_event() {
     assert_eq!(event_type::<Changed>(), "changed.v1");
     assert_eq!(event_type::<Changed<String, 7>>(), "changed.v1");
     assert_eq!(event_type::<Either<u8, Vec<Changed>>>(), "either.v1");

@@ -1,10 +1,10 @@
-//! An event and its functions inside a function.
+//! An event and its validation function can be declared inside a function.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};
 
 #[test]
-fn local() {
+fn an_event_can_be_declared_inside_a_function() {
     #[derive(Event, Serialize, Deserialize)]
     #[event("local.v1", key = self::key, validate = accept)]
     struct Local {

@@ -15,7 +15,7 @@ macro_rules! keyed_by {
     )*
 
     #[test]
-    fn every_type() {
+    fn every_supported_type_works_as_a_key() {
         $(
             let key = $name($value).ordering_key().unwrap();
             assert_eq!(key.map(|key| key.to_string()).as_deref(), $key);
@@ -46,7 +46,7 @@ struct Order {
 }
 
 #[test]
-fn nested() {
+fn a_nested_field_works_as_a_key() {
     let event = Nested { order: Order { customer: (1, "c".to_owned()) } };
     assert_eq!(event.ordering_key().unwrap().unwrap(), "c");
 }

@@ -1,4 +1,4 @@
-//! Events out of macros by example, with each part from outside.
+//! `#[derive(Event)]` works in code that `macro_rules!` generates.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ macro_rules! event_inside {
 event_inside!();
 
 #[test]
-fn keys() {
+fn events_generated_by_macro_rules_have_their_keys() {
     assert_eq!(ByField { id: "a".to_owned() }.ordering_key().unwrap().unwrap(), "a");
     assert_eq!(ByExpression(2).ordering_key().unwrap().unwrap(), "2");
     assert!(ByExpression(2).validate().is_ok());

@@ -1,4 +1,4 @@
-//! Nothing of the standard library in scope.
+//! `#[derive(Event)]` works without the standard prelude.
 
 #![no_implicit_prelude]
 
@@ -20,7 +20,7 @@ struct Closure {
 }
 
 #[::std::prelude::v1::test]
-fn keys() {
+fn keys_and_validation_work_without_the_prelude() {
     use ::relaybus::Event as _;
     let key = Closure { id: 5 }.ordering_key().unwrap().unwrap();
     ::std::assert_eq!(key, "5");

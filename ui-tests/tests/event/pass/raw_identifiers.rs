@@ -1,4 +1,4 @@
-//! Keywords as names.
+//! `#[derive(Event)]` accepts raw identifiers as names.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ mod r#mod {
 }
 
 #[test]
-fn keys() {
+fn key_fields_and_functions_can_be_raw_identifiers() {
     assert_eq!(r#struct { r#type: Type { r#match: 5 } }.ordering_key().unwrap().unwrap(), "5");
     assert_eq!(Raw {}.ordering_key().unwrap().unwrap(), "7");
 }

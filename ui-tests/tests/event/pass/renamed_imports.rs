@@ -1,4 +1,4 @@
-//! The derive by path and under another name.
+//! The `Event` derive works by its full path and through a renamed import.
 
 use relaybus::Event as DomainEvent;
 
@@ -13,6 +13,6 @@ mod bare {
 }
 
 #[test]
-fn types() {
+fn the_derive_works_by_path_and_under_another_name() {
     assert_eq!((Renamed::TYPE.as_str(), bare::Bare::TYPE.as_str()), ("renamed.v1", "bare.v1"));
 }

@@ -1,4 +1,4 @@
-//! Arguments in several attributes, some of them conditional.
+//! An event's arguments can be split over several attributes, including conditional ones.
 
 use relaybus::Event;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,6 @@ struct Split {
 }
 
 #[test]
-fn key() {
+fn the_key_comes_from_the_enabled_cfg_attr() {
     assert_eq!(Split { id: 1, other: 2 }.ordering_key().unwrap().unwrap(), "1");
 }

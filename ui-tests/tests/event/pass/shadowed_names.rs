@@ -1,4 +1,4 @@
-//! Every name of the prelude and of relaybus taken by something else.
+//! `#[derive(Event)]` works when the names of the prelude and of relaybus are shadowed.
 
 #[allow(unused_imports, reason = "that they are in scope is the case")]
 use crate::names::{
@@ -18,6 +18,6 @@ fn check<T>(_: &Shadowed<T>) -> ::std::result::Result<(), ::std::fmt::Error> {
 }
 
 #[test]
-fn implements_the_trait() {
+fn the_derive_works_when_common_names_are_shadowed() {
     assert_eq!(<Shadowed<u8> as ::relaybus::Event>::TYPE, "shadowed.v1");
 }

@@ -1,4 +1,4 @@
-//! An attribute other than `cfg` on an entry.
+//! Compile error for `handlers!`: an attribute other than `cfg` on an entry.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

@@ -1,4 +1,4 @@
-//! A transactional consumer of another store.
+//! Compile error for `handlers!`: a transactional consumer of another store.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

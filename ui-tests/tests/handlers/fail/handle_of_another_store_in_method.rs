@@ -1,4 +1,4 @@
-//! A type with a transactional consumer of another store.
+//! Compile error for `handlers!`: a type with a transactional consumer of another store.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

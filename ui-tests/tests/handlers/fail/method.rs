@@ -1,4 +1,4 @@
-//! A method by its path.
+//! Compile error for `handlers!`: listing a method instead of its type.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

@@ -1,4 +1,4 @@
-//! Handlers that nothing separates.
+//! Compile error for `handlers!`: a missing comma between handlers.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

@@ -1,4 +1,4 @@
-//! Types that are no consumers.
+//! Compile error for `handlers!`: entries that are not consumers.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

@@ -1,4 +1,4 @@
-//! Everything that is not a path.
+//! Compile error for `handlers!`: entries that are not paths.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

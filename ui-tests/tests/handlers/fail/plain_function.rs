@@ -1,4 +1,4 @@
-//! A function without `#[consumer]`.
+//! Compile error for `handlers!`: a function without `#[consumer]`.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

@@ -1,4 +1,4 @@
-//! A handler listed twice.
+//! Compile error for `handlers!`: a handler listed twice.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

@@ -1,4 +1,4 @@
-//! A path to nothing.
+//! Compile error for `handlers!`: paths that do not exist.
 
 use relaybus::memory::Memory;
 use relaybus::registry::HandlerList;

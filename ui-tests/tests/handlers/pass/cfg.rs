@@ -1,4 +1,4 @@
-//! Entries of `handlers![..]` and `module!` that are configured away.
+//! Entries of `handlers![..]` and `module!` can be disabled with `cfg`.
 
 #![deny(warnings, clippy::all, clippy::pedantic)]
 

@@ -1,4 +1,4 @@
-//! Functions and types by every kind of path, and lists in every position.
+//! `handlers![..]` accepts every kind of path, and works in every expression position.
 
 use relaybus::memory::{Memory, MemoryTransaction};
 use relaybus::registry::HandlerList;
@@ -13,7 +13,7 @@ struct OrderPlaced {}
 #[consumer(OrderPlaced, transactional)]
 async fn record(_: OrderPlaced, _: &mut MemoryTransaction) {}
 
-/// As a library writes it: for whatever store the application has.
+/// A handler that works with any store, as a library would write it.
 #[consumer(OrderPlaced, transactional)]
 async fn of_any_store(_: &mut AnyTransaction) {}
 
@@ -49,7 +49,7 @@ where
 }
 
 #[test]
-fn counted() {
+fn handlers_can_be_listed_by_every_kind_of_path() {
     assert_eq!(count::<Memory>(handlers![record, self::billing::bill, Archive<u8>,]), 3);
     assert_eq!(count::<Memory>(handlers![Bytes]), 1);
     assert_eq!(count::<Memory>(handlers!()), 0);

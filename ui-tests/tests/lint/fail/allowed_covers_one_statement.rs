@@ -1,4 +1,4 @@
-//! What comes after an allowed statement is not allowed.
+//! Compile error for the transaction lint: `#[allow_external_call]` does not cover the following statement.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

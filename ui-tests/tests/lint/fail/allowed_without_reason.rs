@@ -1,4 +1,4 @@
-//! An allowance that does not say why, on a statement and on functions.
+//! Compile error for the transaction lint: `#[allow_external_call]` without a reason.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, allow_external_call, transaction};

@@ -1,4 +1,4 @@
-//! Calls to other services, by several names.
+//! Compile error for the transaction lint: calls to external services, including through aliases.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Calls in the arguments of macros, in closures and as values.
+//! Compile error for the transaction lint: external calls in macro arguments, in closures and through function values.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

@@ -1,4 +1,4 @@
-//! A client in a field of the method's type, or in a field of that.
+//! Compile error for the transaction lint: calls of an HTTP client in a field or a nested field of `self`.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

@@ -1,4 +1,4 @@
-//! The closures of `bus.transaction(..)`, and a transaction by hand, in what `#[lint_transactions]` stands on.
+//! Compile error for the transaction lint: external calls in transaction closures and after `begin()`.
 
 use relaybus::{MemoryStore, RelayBus, Result, lint_transactions};
 

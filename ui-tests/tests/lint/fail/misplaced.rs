@@ -1,4 +1,4 @@
-//! The attribute of the lint on something else, or with arguments.
+//! Compile error for the transaction lint: `#[lint_transactions]` on an unsupported item, or with arguments.
 
 use relaybus::lint_transactions;
 

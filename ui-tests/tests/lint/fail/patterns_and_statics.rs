@@ -1,4 +1,4 @@
-//! A client in a static, in a pattern, and a function under another name.
+//! Compile error for the transaction lint: external calls through a static, a pattern binding or a renamed function.
 
 use std::sync::LazyLock;
 

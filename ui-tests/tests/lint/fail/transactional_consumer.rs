@@ -1,4 +1,4 @@
-//! Consumers that run in a transaction: a function and a method.
+//! Compile error for the transaction lint: external calls in a transactional consumer function and method.
 
 use relaybus::{Event, State, consumer, consumers};
 use serde::{Deserialize, Serialize};

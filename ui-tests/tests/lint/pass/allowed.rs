@@ -1,4 +1,4 @@
-//! Calls that may stay, with their reasons.
+//! The lint accepts external calls that `#[allow_external_call]` permits with a reason.
 
 #![allow(dead_code, reason = "that it compiles is what it is for")]
 

@@ -1,4 +1,4 @@
-//! What looks like a call to another service and is none.
+//! The lint accepts local code whose names only resemble those of external clients.
 
 #![allow(dead_code, reason = "that it compiles is what it is for")]
 

@@ -1,4 +1,4 @@
-//! Calls before and after transactions, and in consumers that have none.
+//! The lint accepts external calls before and after a transaction, and in non-transactional consumers.
 
 #![allow(dead_code, reason = "that it compiles is what it is for")]
 

@@ -1,4 +1,4 @@
-//! Two of three events have no JSON schema.
+//! Compile error for schemas: two of three events have no JSON schema.
 
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};

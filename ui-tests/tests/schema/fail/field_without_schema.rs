@@ -1,4 +1,4 @@
-//! An event whose schema lacks that of a field, and a generic one whose parameter has none.
+//! Compile error for schemas: an event's field or type parameter has no JSON schema.
 
 use relaybus::{Event, catalog};
 use schemars::JsonSchema;

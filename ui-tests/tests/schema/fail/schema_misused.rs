@@ -1,4 +1,4 @@
-//! `schema` is a word of its own, of catalogs.
+//! Compile error for schemas: `schema` is a flag without a value, and only `#[catalog]` accepts it.
 
 use relaybus::{Event, catalog, consumer};
 use serde::{Deserialize, Serialize};

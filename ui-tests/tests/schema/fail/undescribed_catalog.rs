@@ -1,4 +1,4 @@
-//! What needs schemas, of a catalog that has none.
+//! Compile error for schemas: a snapshot or AsyncAPI document of a catalog without `schema`.
 
 use relaybus::catalog::schema::{AsyncApi, CatalogSnapshot};
 use relaybus::{catalog, produce, Event};

@@ -1,4 +1,4 @@
-//! Schemas of events by whatever path: re-exported, renamed, generic, with a schema by hand, and a part of a catalog.
+//! Schemas work for re-exported, renamed and generic events, for handwritten schemas, and for catalog subsets.
 
 use relaybus::catalog::schema::{CatalogSnapshot, DescribedCatalog as _};
 use relaybus::{Event, catalog};
@@ -43,7 +43,7 @@ impl JsonSchema for Cancelled {
     }
 }
 
-/// No catalog with schemas has it, so it needs none.
+/// This event needs no schema, because no catalog with `schema` contains it.
 #[derive(Event, Serialize, Deserialize)]
 #[event("internal.v1")]
 struct Internal {}
@@ -71,7 +71,7 @@ enum Inside {
 }
 
 #[test]
-fn described() {
+fn a_catalogs_schema_describes_events_of_every_kind() {
     let schema = Everything::json_schema();
     assert_eq!(schema["oneOf"].as_array().unwrap().len(), 3);
     assert_eq!(Part::json_schema()["oneOf"][0]["x-wire-name"], "Ordered");

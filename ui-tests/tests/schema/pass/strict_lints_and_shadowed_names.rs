@@ -1,4 +1,4 @@
-//! Generated code needs no rest from lints, and takes no name of the user's for its own.
+//! The code generated for schemas passes strict lints, and compiles when the user shadows common names.
 
 #![deny(warnings, missing_docs, unreachable_pub, unused_qualifications, clippy::all, clippy::pedantic, clippy::nursery)]
 
@@ -39,7 +39,7 @@ mod renamed {
 }
 
 #[test]
-fn described() {
+fn schemas_work_under_strict_lints_and_shadowed_names() {
     use relaybus::catalog::schema::CatalogSnapshot;
     let snapshots = [CatalogSnapshot::of::<catalogs::EventSchema>(), CatalogSnapshot::of::<renamed::Orders>()];
     assert_eq!(snapshots[0].events, snapshots[1].events);

@@ -1,4 +1,4 @@
-//! Attempts where nothing is rerun.
+//! Compile error for `#[transaction]`: `attempts` without an isolation level that causes retries.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

@@ -1,4 +1,4 @@
-//! A transaction that may run more than once and changes something else.
+//! Compile error for `#[transaction]`: a transaction that may be retried takes other `&mut` arguments.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

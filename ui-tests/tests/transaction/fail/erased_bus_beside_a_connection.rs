@@ -1,4 +1,4 @@
-//! A bus without the type of its store beside the connection of one.
+//! Compile error for `#[transaction]`: publishing through a type-erased bus with a specific store's connection.
 
 use relaybus::store::{Family, HandleOf};
 use relaybus::{Event, RelayBus, Result, State, consumer};

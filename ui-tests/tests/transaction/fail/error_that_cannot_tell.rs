@@ -1,4 +1,4 @@
-//! An error of which nobody knows whether it is a serialization failure.
+//! Compile error for `#[transaction]`: an error type that cannot report whether it is a serialization failure.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Error, transaction};

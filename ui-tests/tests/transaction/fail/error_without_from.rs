@@ -1,4 +1,4 @@
-//! An error that cannot be made from an error of relaybus.
+//! Compile error for `#[transaction]`: an error type without `From<relaybus::Error>`.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::transaction;

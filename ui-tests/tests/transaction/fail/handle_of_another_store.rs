@@ -1,4 +1,4 @@
-//! A bus whose store lends another handle.
+//! Compile error for `#[transaction]`: a call with a bus whose store has a different transaction handle.
 
 use relaybus::{MemoryStore, RelayBus, Result, transaction};
 

@@ -1,4 +1,4 @@
-//! A handle that was given away, and is needed again.
+//! Compile error for `#[transaction]`: using a transaction handle after it was moved.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

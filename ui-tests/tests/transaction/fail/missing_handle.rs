@@ -1,4 +1,4 @@
-//! No parameter, or another one first.
+//! Compile error for `#[transaction]`: the transaction handle is missing, or is not the first parameter.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

@@ -1,4 +1,4 @@
-//! The attribute on something else.
+//! Compile error for `#[transaction]`: items that are not functions with a body.
 
 use relaybus::transaction;
 

@@ -1,4 +1,4 @@
-//! Types that are not results.
+//! Compile error for `#[transaction]`: return types other than `Result`.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::transaction;

@@ -1,4 +1,4 @@
-//! A function that is not async.
+//! Compile error for `#[transaction]`: a function that is not async.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

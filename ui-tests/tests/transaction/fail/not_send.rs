@@ -1,4 +1,4 @@
-//! Something that cannot move between threads, across an await.
+//! Compile error for `#[transaction]`: holding a value that is not `Send` across an await.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! What a rerun consumes is cloned, and this cannot be.
+//! Compile error for `#[transaction]`: a transaction that may be retried takes an owned argument that is not `Clone`.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

@@ -1,4 +1,4 @@
-//! Each mistake of one input is reported, and nothing else.
+//! Compile error for `#[transaction]`: several mistakes in one item are all reported.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::transaction;

@@ -1,4 +1,4 @@
-//! A transaction of another type.
+//! Compile error for `#[transaction]`: a call with a transaction of the wrong type.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{AnyTransaction, Result, transaction};

@@ -1,4 +1,4 @@
-//! The attribute twice.
+//! Compile error for `#[transaction]`: the attribute appears twice.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

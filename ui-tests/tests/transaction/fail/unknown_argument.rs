@@ -1,4 +1,4 @@
-//! Arguments that are misspelt, or of other macros.
+//! Compile error for `#[transaction]`: arguments that are misspelt, or of other macros.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

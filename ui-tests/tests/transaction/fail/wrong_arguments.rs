@@ -1,4 +1,4 @@
-//! Arguments that are repeated, lack a value, or have one of another kind.
+//! Compile error for `#[transaction]`: arguments that are repeated, lack a value, or have an invalid value.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

@@ -1,4 +1,4 @@
-//! A path of relaybus that leads nowhere.
+//! Compile error for `#[transaction]`: a `crate` path that does not exist.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

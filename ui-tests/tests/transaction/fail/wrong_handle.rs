@@ -1,4 +1,4 @@
-//! A first parameter that is not `&mut` of a named type.
+//! Compile error for `#[transaction]`: a first parameter that is not `&mut` of a named type.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

@@ -1,4 +1,4 @@
-//! No result, or one without a name.
+//! Compile error for `#[transaction]`: no return type, or `impl Trait` as the return type.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::transaction;

@@ -1,4 +1,4 @@
-//! A call with something that is neither a bus nor a transaction.
+//! Compile error for `#[transaction]`: a call with something that is neither a bus nor a transaction.
 
 use std::sync::Arc;
 

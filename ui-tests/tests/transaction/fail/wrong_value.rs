@@ -1,4 +1,4 @@
-//! A body whose value is not the function's.
+//! Compile error for `#[transaction]`: the body's value does not match the return type.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Result, transaction};

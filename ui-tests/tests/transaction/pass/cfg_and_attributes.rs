@@ -1,4 +1,4 @@
-//! Other attributes on the function, its parameters and its statements.
+//! `#[transaction]` accepts other attributes on the function, its parameters and its statements.
 
 #![allow(dead_code, reason = "that it compiles is what it is for")]
 

@@ -1,4 +1,4 @@
-//! relaybus through a re-export.
+//! `#[transaction]` works when `crate` names a re-export of relaybus.
 
 #![allow(dead_code, reason = "that it compiles is what it is for")]
 

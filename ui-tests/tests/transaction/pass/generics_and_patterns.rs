@@ -1,4 +1,4 @@
-//! Type parameters, lifetimes, patterns, `impl Trait` and what is consumed.
+//! `#[transaction]` accepts type parameters, lifetimes, patterns, `impl Trait` and owned arguments.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{BoxError, MemoryStore, RelayBus, transaction};
@@ -27,7 +27,7 @@ async fn rerun(_: &mut MemoryTransaction, name: &str, order: Vec<u8>) -> Result<
 }
 
 #[test]
-fn called() {
+fn generic_and_retried_transaction_functions_return_send_futures() {
     fn is_send<T: Send>(_: T) {}
     let bus: RelayBus<MemoryStore> = RelayBus::builder(MemoryStore::new()).build().unwrap();
     is_send(generic::<str, 2>(&bus, Order { id: 1 }, vec!["a"], 0..5));

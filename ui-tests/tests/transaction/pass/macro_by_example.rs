@@ -1,4 +1,4 @@
-//! Functions that a macro by example writes.
+//! `#[transaction]` works in code that `macro_rules!` generates.
 
 #![allow(dead_code, reason = "that it compiles is what it is for")]
 

@@ -1,4 +1,4 @@
-//! Nothing of the standard library in scope.
+//! `#[transaction]` works without the standard prelude.
 
 #![no_implicit_prelude]
 #![allow(dead_code, reason = "that it compiles is what it is for")]

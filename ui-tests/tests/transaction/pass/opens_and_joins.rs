@@ -1,4 +1,4 @@
-//! Functions and methods, called with a bus and with a handle.
+//! A `#[transaction]` function opens a transaction when called with a bus, and joins one when called with a handle.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{AnyTransaction, MemoryStore, RelayBus, Result, transaction};

@@ -1,4 +1,4 @@
-//! Names that generated code must not take for the usual ones.
+//! `#[transaction]` works when the names of the prelude and of relaybus are shadowed.
 
 #![allow(unused_imports, dead_code, reason = "that they are in scope is what they are for")]
 

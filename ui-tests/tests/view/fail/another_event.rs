@@ -1,4 +1,4 @@
-//! An event that the catalog does not have.
+//! Compile error for catalog views: an event that the catalog does not have.
 
 use relaybus::{Event, MemoryStore, RelayBus, catalog};
 use serde::{Deserialize, Serialize};

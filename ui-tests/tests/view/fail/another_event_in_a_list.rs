@@ -1,4 +1,4 @@
-//! A list with an event that the catalog does not have.
+//! Compile error for catalog views: a list with an event that the catalog does not have.
 
 use relaybus::{Event, MemoryStore, RelayBus, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Types that are no catalogs.
+//! Compile error for catalog views: types that are not catalogs.
 
 use relaybus::{consume, bus::RelayBusBuilder, catalog, catalog::{Catalog, }, Event, MemoryStore, RelayBus};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! An event that the list of a batch does not have, and a batch of another list.
+//! Compile error for catalog views: batching an event outside the view's subset, or publishing another subset's batch.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Event, MemoryStore, RelayBus, catalog};

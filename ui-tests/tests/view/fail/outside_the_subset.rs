@@ -1,4 +1,4 @@
-//! An event of the catalog that the view does not publish.
+//! Compile error for catalog views: an event of the catalog that the view does not publish.
 
 use relaybus::{Event, MemoryStore, RelayBus, catalog};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Roles with events that the catalog does not have.
+//! Compile error for catalog views: `only` with events that are not in the catalog.
 
 use relaybus::{produce, consume, bus::RelayBusBuilder, catalog,  Event, MemoryStore};
 use serde::{Deserialize, Serialize};

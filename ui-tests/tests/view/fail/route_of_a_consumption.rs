@@ -1,4 +1,4 @@
-//! A route sends what is produced, and names events of its catalog.
+//! Compile error for catalog views: a route for a consumed catalog, or with an event outside its catalog.
 
 use relaybus::{produce, consume, catalog,  Event, Route};
 use serde::{Deserialize, Serialize};

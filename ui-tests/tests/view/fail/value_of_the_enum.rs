@@ -1,4 +1,4 @@
-//! A value of the catalog's enum in place of an event.
+//! Compile error for catalog views: a value of the catalog's enum in place of an event.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Event, MemoryStore, RelayBus, catalog};

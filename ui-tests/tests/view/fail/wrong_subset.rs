@@ -1,4 +1,4 @@
-//! Lists that are no events of the catalog.
+//! Compile error for catalog views: subsets that are not tuples of the catalog's events.
 
 use relaybus::{Event, MemoryStore, RelayBus, catalog};
 use serde::{Deserialize, Serialize};

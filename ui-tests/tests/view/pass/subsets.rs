@@ -1,4 +1,4 @@
-//! Views in spawned tasks, in generic code and over subsets of every kind.
+//! Catalog views (`for_catalog`) work in spawned tasks, in generic code and with every kind of subset.
 
 use relaybus::catalog::CatalogView;
 use relaybus::memory::MemoryTransaction;
@@ -39,7 +39,7 @@ fn anywhere<S: EventStore, E: MemberOf<Orders>>(bus: &RelayBus<S>, event: E) -> 
 }
 
 #[test]
-fn all_of_it_can_be_spawned() {
+fn catalog_views_can_be_used_in_spawned_tasks() {
     fn is_task<T: Send + 'static>(task: T) {
         drop(task);
     }
