@@ -16,29 +16,17 @@ use relaybus::store::{
     Settled, StoreTransaction, TransactionOptions, TurnRequest,
 };
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
+use relaybus_testing::store_contract;
 use relaybus_testing::store_suite::kit::{
     Worker, append_in, at, batch, begin, event, handler, ids,
 };
-use relaybus_testing::{StoreFactory, store_contract};
 
-/// Creates a `FaultyStore` with no faults, which must pass the store contract.
-struct Faultless;
+use crate::erased::Erased;
 
-impl StoreFactory for Faultless {
-    type Store = FaultyStore<MemoryStore>;
-
-    async fn create(&self) -> Self::Store {
-        FaultyStore::new(MemoryStore::new().timers(true), FaultPlan::new())
-    }
-
-    async fn peer(&self, _store: &Self::Store) -> Option<Self::Store> {
-        None
-    }
-}
-
+// A `FaultyStore` with no faults must pass the store contract.
 store_contract! {
     mod faultless;
-    factory = Faultless;
+    factory = Erased::new(|| FaultyStore::new(MemoryStore::new().timers(true), FaultPlan::new()));
 }
 
 fn store(plan: FaultPlan) -> FaultyStore<MemoryStore> {

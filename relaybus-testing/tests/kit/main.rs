@@ -1,5 +1,6 @@
 //! Tests of the test kit. `linked_handlers` is a separate program, because it sees every handler that is linked with it.
 
+mod erased;
 mod fake_clock;
 mod fault;
 mod handler_context;

@@ -5,11 +5,11 @@
     reason = "tests of real tasks and timers, with helpers of their own"
 )]
 
-use std::sync::Arc;
-
 use relaybus::memory::MemoryStore;
-use relaybus::store::{AnyStore, EventStore};
+use relaybus::store::EventStore;
 use relaybus_testing::{StoreFactory, store_contract};
+
+use crate::erased::Erased;
 
 struct Memory {
     completion_history: bool,
@@ -43,21 +43,7 @@ store_contract! {
     factory = Memory { completion_history: true, timers: true };
 }
 
-struct Erased;
-
-impl StoreFactory for Erased {
-    type Store = AnyStore;
-
-    async fn create(&self) -> AnyStore {
-        AnyStore::new(Arc::new(MemoryStore::new().timers(true)))
-    }
-
-    async fn peer(&self, _store: &AnyStore) -> Option<AnyStore> {
-        None
-    }
-}
-
 store_contract! {
     mod memory_erased;
-    factory = Erased;
+    factory = Erased::new(|| MemoryStore::new().timers(true));
 }

@@ -16,7 +16,7 @@ mod turn;
 
 use fault::Fault;
 use relaybus_testing::store_suite;
-use store::Mutants;
+use store::mutants;
 
 /// One test for each planted fault: `name: Fault => the case that catches it`.
 macro_rules! planted_faults {
@@ -24,9 +24,9 @@ macro_rules! planted_faults {
         $(#[test]
         fn $name() {
             const CASE: &str = concat!(stringify!($module), "::", stringify!($case));
-            store_suite::run(CASE, Mutants(Fault::None), store_suite::$module::$case);
+            store_suite::run(CASE, mutants(Fault::None), store_suite::$module::$case);
             let caught = std::thread::spawn(|| {
-                store_suite::run(CASE, Mutants(Fault::$fault), store_suite::$module::$case);
+                store_suite::run(CASE, mutants(Fault::$fault), store_suite::$module::$case);
             })
             .join();
             assert!(caught.is_err(), "`{CASE}` passes with {:?} planted", Fault::$fault);

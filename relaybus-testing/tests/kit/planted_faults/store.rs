@@ -17,39 +17,24 @@ use relaybus::store::{
 use relaybus::{
     Result, clock::Timestamp, event::OrderingKey, registry::HandlerId, store::EventStore,
 };
-use relaybus_testing::StoreFactory;
 
 use super::fault::Fault;
+use crate::erased::Erased;
 
-/// Makes stores with this fault.
-pub(crate) struct Mutants(pub(crate) Fault);
-
-impl StoreFactory for Mutants {
-    type Store = Mutant;
-
-    async fn create(&self) -> Mutant {
-        let inner = MemoryStore::new()
-            .completion_history(self.0 == Fault::HasNoHistory)
-            .timers(true);
-        Mutant {
-            fault: self.0,
-            inner,
-            notes: Mutex::default(),
-            sessions: tokio::sync::Mutex::default(),
-        }
-    }
-
-    fn early_ends(&self) -> &'static [&'static str] {
-        &["a rollback"]
-    }
-
-    async fn end_early(&self, transaction: &mut MutantTransaction, _way: &'static str) {
-        transaction.has_ended = self.0 != Fault::IgnoresEarlyEnds;
-    }
-
-    async fn peer(&self, _store: &Mutant) -> Option<Mutant> {
-        None
-    }
+/// The factory of stores with this fault.
+pub(crate) fn mutants(fault: Fault) -> Erased {
+    let factory = Erased::new(move || Mutant {
+        fault,
+        inner: MemoryStore::new()
+            .completion_history(fault == Fault::HasNoHistory)
+            .timers(true),
+        notes: Mutex::default(),
+        sessions: tokio::sync::Mutex::default(),
+    });
+    factory.with_early_rollback(|transaction| {
+        let transaction = transaction.downcast_mut::<MutantTransaction>().unwrap();
+        transaction.has_ended = transaction.fault != Fault::IgnoresEarlyEnds;
+    })
 }
 
 /// An in-memory store with a fault.

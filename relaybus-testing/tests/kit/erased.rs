@@ -1,0 +1,54 @@
+//! One factory for all stores that wrap the in-memory store.
+//!
+//! The contract's cases are generic over the factory, so each further factory type would compile them again.
+
+use std::sync::Arc;
+
+use relaybus::store::{AnyStore, AnyTransaction, EventStore};
+use relaybus_testing::StoreFactory;
+
+/// Creates stores with a closure, and wraps them in [`AnyStore`].
+pub(crate) struct Erased {
+    create: Box<dyn Fn() -> AnyStore + Send + Sync>,
+    roll_back: Option<fn(&mut AnyTransaction)>,
+}
+
+impl Erased {
+    pub(crate) fn new<S: EventStore>(create: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Self {
+            create: Box::new(move || AnyStore::new(Arc::new(create()))),
+            roll_back: None,
+        }
+    }
+
+    /// Lets the contract end a transaction early, by calling `roll_back`.
+    pub(crate) fn with_early_rollback(mut self, roll_back: fn(&mut AnyTransaction)) -> Self {
+        self.roll_back = Some(roll_back);
+        self
+    }
+}
+
+impl StoreFactory for Erased {
+    type Store = AnyStore;
+
+    async fn create(&self) -> AnyStore {
+        (self.create)()
+    }
+
+    async fn peer(&self, _store: &AnyStore) -> Option<AnyStore> {
+        None
+    }
+
+    fn early_ends(&self) -> &'static [&'static str] {
+        match self.roll_back {
+            Some(_) => &["a rollback"],
+            None => &[],
+        }
+    }
+
+    async fn end_early(&self, transaction: &mut AnyTransaction, _way: &'static str) {
+        if let Some(roll_back) = self.roll_back {
+            roll_back(transaction);
+        }
+    }
+}
