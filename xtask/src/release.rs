@@ -139,8 +139,7 @@ const PARTS: &[Part] = &[
         paths: &[
             Group(POSTGRES),
             Path("relaybus/src/attempt"),
-            Path("relaybus-stores/tests/postgres/network"),
-            Path("relaybus-stores/tests/postgres_failures.rs"),
+            Group(POSTGRES_TESTS),
         ],
         run: with_packet_loss,
     },
