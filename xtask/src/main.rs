@@ -1,6 +1,6 @@
-//! The commands of the project, started as `cargo xtask <command>`; `USAGE` below lists them.
+//! The project's commands, run as `cargo xtask <command>`. `USAGE` lists them.
 //!
-//! People and build servers run the same command, so that what passes here passes there.
+//! Developers and CI run the same commands, so a change that passes locally also passes in CI.
 #![allow(
     clippy::disallowed_methods,
     reason = "a build tool measures real time and runs real threads and processes; nothing of it runs under virtual time"
@@ -8,6 +8,7 @@
 
 mod bench;
 mod bench_page;
+mod changes;
 mod checks;
 mod child;
 mod cpu;
@@ -31,26 +32,27 @@ mod workspace;
 
 use std::process::ExitCode;
 
-/// What a command answers: a note for the person who ran it (empty if there is nothing to say),
-/// or why it failed.
+/// A command's result: a message to print, which may be empty, or the reason for its failure.
 type Outcome = Result<String, Box<dyn std::error::Error>>;
 
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test                        the full suite: `cargo test`, the tests on real servers, lints and docs
+  test                        the full suite: `cargo test`, the tests on real servers, formatting, tidy, licences and clippy
   test --remaining            the full suite without `cargo test`, for use after it
-  test --quick                the full suite without formatting, lints and docs
+  test --quick                the full suite without formatting, tidy, licences and clippy
   test --embedded             only `cargo test`, which needs no server
   ci                          the same as test
   check                       clippy and rustdoc on all code
-  release [parts]             the release gate: the checks that a typical change cannot break
+  release [parts]             the release gate, which has the slow checks: all parts, or the named ones
+  release --since <commit>    the parts that the changes since that commit can break
+  release --list [arguments]  prints the selected parts without running them
   compatibility               the same as release
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
   new-user                    checks the README's program with the newest dependencies, and the code that a service generates
   licences                    licence and origin of every dependency
-  packages [--build]          what a registry would get: the archives of all published packages
+  packages [--build]          creates and inspects the archives of the published crates
   services up|down|status     the servers that tests talk to: all, or those whose names follow
   bench [arguments]           the benchmarks, in the release profile
   bench-page                  regenerate bench/README.md from the saved results in bench/results";
@@ -64,7 +66,7 @@ fn main() -> ExitCode {
         ["test", "--remaining"] => test_command::run(test_command::Extent::Remaining),
         ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
         ["check"] => checks::run(),
-        ["release" | "compatibility", parts @ ..] => release::run(parts),
+        ["release" | "compatibility", rest @ ..] => release::run(rest),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["new-user"] => new_user::run(),
