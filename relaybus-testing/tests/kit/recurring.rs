@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
+use relaybus::admin::NeedKind;
 use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::{Timestamp, VirtualClock};
 use relaybus::recurring::{CatchUp, Cron, Recurring, cron};
@@ -354,6 +355,52 @@ async fn a_started_bus_is_impaired_until_it_has_published_a_failed_tick() {
     assert!(bus.health().await.problems.is_empty());
     assert_eq!(published::<Due>(&bus).await.len(), 1);
     assert!(bus.admin().recurring().await.unwrap()[0].checked_at >= at("01-01T03:09"));
+}
+
+/// Starts a worker at 02:59. Its first 100 publishes meet `fault`.
+async fn worker_with(fault: Fault, schedule: Recurring) -> RelayBus<FaultyStore<MemoryStore>> {
+    let plan = (1..=100).fold(FaultPlan::new(), |plan, call| {
+        plan.on(Op::AppendAlone, call, fault)
+    });
+    let bus = RelayBus::builder(FaultyStore::new(MemoryStore::new(), plan))
+        .clock(VirtualClock::starting_at(at("01-01T02:59")))
+        .handler(Handler::new("report", Recorder::<Due>::new().handler()))
+        .recurring(schedule)
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    bus
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_names_a_schedule_while_its_publish_hangs_or_fails() {
+    for fault in [Fault::Delay(5 * MINUTE), Fault::Fail] {
+        let bus = worker_with(fault, schedule("@hourly")).await;
+        // sleep: virtual time, until 80 s after the tick.
+        tokio::time::sleep(Duration::from_secs(140)).await;
+        let problems = bus.admin().needs().await.unwrap();
+        assert_eq!(problems.len(), 1, "{fault:?}: {problems:?}");
+        assert_eq!(problems[0].kind, NeedKind::Impaired);
+        assert!(problems[0].detail.contains("recurring event `report`"));
+
+        // sleep: virtual time.
+        tokio::time::sleep(10 * MINUTE).await;
+        let problems = bus.admin().needs().await.unwrap();
+        assert!(problems.is_empty(), "{fault:?}: {problems:?}");
+        assert_eq!(published::<Due>(&bus).await.len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_catch_up_that_makes_progress_is_not_a_problem() {
+    let frequent = schedule("*/10 * * * * *").catch_up(CatchUp::All);
+    let bus = worker_with(Fault::Delay(MINUTE / 2), frequent).await;
+    for _ in 0..30 {
+        // sleep: virtual time.
+        tokio::time::sleep(MINUTE / 6).await;
+        assert_eq!(bus.health().await.problems.concat(), "");
+    }
+    assert!(published::<Due>(&bus).await.len() > 5);
 }
 
 #[tokio::test]

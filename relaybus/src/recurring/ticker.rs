@@ -26,6 +26,8 @@ use crate::store::operate::{AdminStore, Existing, Report, ReportKind};
 const GAP: Duration = Duration::from_secs(120);
 /// After a correction of the clock, older ticks are not published, because their first events may have been purged.
 const MAX_REWIND: Duration = Duration::from_secs(86_400);
+const NO_RESPONSE: &str = "the store has not responded for a minute: \
+    look for a transaction that holds a lock, or restart the process";
 
 pub(crate) struct Ticker {
     engine: Arc<Engine>,
@@ -80,34 +82,38 @@ impl Ticker {
 
     /// Publishes the due ticks, and returns the time of the next check. A failure marks the worker as impaired.
     pub(crate) async fn check(&self) -> Result<Timestamp> {
-        let (engine, name): (&Engine, &String) = (&self.engine, &self.schedule.name);
         let mut progress = self.progress.lock().await;
         let result: Result<Timestamp> = Box::pin(self.advance(&mut progress)).await;
         if let Err(error) = &result {
-            let cause: String = ErrorInfo::of(error).message;
-            let problem: String =
-                format!("It cannot publish the recurring event `{name}`: {cause}.");
-            let is_new: bool = lock(&engine.schedule_problems)
-                .insert(name.clone(), problem)
-                .is_none();
-            if is_new {
-                tracing::warn_span!("recurring", schedule = name)
-                    .in_scope(|| engine.observers.failure(Stage::Recurring, error));
-            }
+            self.report_problem(error);
         } else {
-            lock(&engine.schedule_problems).remove(name);
+            lock(&self.engine.schedule_problems).remove(&self.schedule.name);
         }
         result
     }
 
+    /// Marks the worker as impaired until a check succeeds.
+    fn report_problem(&self, error: &Error) {
+        let (engine, name): (&Engine, &String) = (&self.engine, &self.schedule.name);
+        let cause: String = ErrorInfo::of(error).message;
+        let problem: String = format!("It cannot publish the recurring event `{name}`: {cause}.");
+        let is_new: bool = lock(&engine.schedule_problems)
+            .insert(name.clone(), problem)
+            .is_none();
+        if is_new {
+            tracing::warn_span!("recurring", schedule = name)
+                .in_scope(|| engine.observers.failure(Stage::Recurring, error));
+        }
+    }
+
     async fn advance(&self, progress: &mut Progress) -> Result<Timestamp> {
-        let now: Timestamp = self.engine.asked_now().await?;
+        let now: Timestamp = self.watched(self.engine.asked_now()).await?;
         let from: Timestamp = match progress.checked_at {
             Some(at) if (now.before(GAP)..=now.after(GAP)).contains(&at) => at,
-            _ => self.resume(progress, now).await?,
+            _ => self.watched(self.resume(progress, now)).await?,
         };
         for tick in self.schedule.due(from, now) {
-            self.publish(tick).await?;
+            self.watched(self.publish(tick)).await?;
             *progress = Progress {
                 checked_at: Some(tick),
                 last_tick: Some(tick),
@@ -118,13 +124,26 @@ impl Ticker {
         let checked_at: Timestamp = from.max(now);
         progress.checked_at = Some(checked_at);
         if progress.saved_at.is_none_or(|at| now.since(at) >= MINUTE) {
-            self.save(checked_at, progress.last_tick, Existing::Replace)
+            self.watched(self.save(checked_at, progress.last_tick, Existing::Replace))
                 .await?;
             progress.saved_at = Some(now);
         }
         let next_save: Timestamp = progress.saved_at.unwrap_or(now).after(MINUTE);
         let next_tick: Option<Timestamp> = self.schedule.cron.next_after(checked_at);
         Ok(next_tick.map_or(next_save, |tick| tick.min(next_save)))
+    }
+
+    /// Awaits one step of a check, and reports a problem once it has taken a minute. The step continues, because a slow
+    /// store may still complete it. Each step is timed separately, so that a long catch-up is not reported.
+    async fn watched<T>(&self, step: impl Future<Output = T>) -> T {
+        let mut step = Box::pin(step);
+        tokio::select! {
+            biased;
+            result = &mut step => return result,
+            () = self.engine.clock.sleep(MINUTE) => {}
+        }
+        self.report_problem(&Error::store(NO_RESPONSE, None));
+        step.await
     }
 
     /// Returns the time to continue from at startup or after a gap, during which other buses may have published.
