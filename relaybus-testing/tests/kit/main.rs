@@ -4,6 +4,7 @@ mod fake_clock;
 mod fault;
 mod handler_context;
 mod in_memory_transport;
+mod key_wait;
 mod memory;
 mod memory_details;
 mod planted_faults;

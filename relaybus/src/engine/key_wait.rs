@@ -15,6 +15,8 @@ use crate::store::AppendBatch;
 tokio::task_local! {
     /// The first key of the publish that is in progress in the transaction, and the monotonic time at which it began.
     static PUBLISHING: Cell<Option<(OrderingKey, Duration)>>;
+    /// The transaction's timeout, and the monotonic time at which its timer started.
+    static TIMER: (Duration, Duration);
 }
 
 /// Clears [`PUBLISHING`] when the publish ends or is cancelled.
@@ -35,6 +37,7 @@ impl Engine {
         let Some(budget) = self.options.transaction_timeout else {
             return Ok(work.await);
         };
+        let started = self.clock.monotonic();
         let (mut work, timer) = (pin!(work), self.clock.sleep(budget));
         let timed = async {
             tokio::select! {
@@ -43,7 +46,9 @@ impl Engine {
                 () = timer => Err(self.with_key_wait(Error::TransactionTimeout { budget, source: None })),
             }
         };
-        PUBLISHING.scope(Cell::default(), timed).await
+        TIMER
+            .scope((budget, started), PUBLISHING.scope(Cell::default(), timed))
+            .await
     }
 
     /// Marks that `batch` is being appended, until the result is dropped.
@@ -54,22 +59,30 @@ impl Engine {
     }
 
     /// Adds the key to a timeout of which the publish in progress has used at least a quarter.
+    ///
+    /// A database server may enforce the same timeout, and its error can arrive before the bus's timer fires. A store
+    /// error that ends such a wait as the timeout expires therefore becomes the same error, and is kept as its cause.
     pub(crate) fn with_key_wait(&self, error: Error) -> Error {
-        let Error::TransactionTimeout { budget, source } = error else {
+        let publish = PUBLISHING.try_with(Cell::take).ok().flatten();
+        let (Some((key, began)), Ok((budget, started))) = (publish, TIMER.try_with(|timer| *timer))
+        else {
             return error;
         };
-        let publish = PUBLISHING.try_with(Cell::take).ok().flatten();
-        let source =
-            match publish.filter(|(_, began)| self.clock.monotonic() >= *began + budget / 4) {
-                Some((key, _)) => Some(
-                    KeyWait {
-                        key: key.to_string(),
-                        source,
-                    }
-                    .into(),
-                ),
-                None => source,
-            };
-        Error::TransactionTimeout { budget, source }
+        let now = self.clock.monotonic();
+        if now.saturating_sub(began) < budget / 4 {
+            return error;
+        }
+        // PostgreSQL's `transaction_timeout` starts at `BEGIN`, slightly before the bus's timer.
+        let is_expiring = now.saturating_sub(started) >= budget.saturating_sub(budget / 20);
+        let source: Option<crate::BoxError> = match error {
+            Error::TransactionTimeout { source, .. } => source,
+            Error::Store { .. } if is_expiring => Some(error.into()),
+            _ => return error,
+        };
+        let key = key.to_string();
+        Error::TransactionTimeout {
+            budget,
+            source: Some(KeyWait { key, source }.into()),
+        }
     }
 }

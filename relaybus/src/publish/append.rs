@@ -21,7 +21,7 @@ pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         }
         match target.append(batch).await {
             Ok(appended) => return Ok(appending.finish(batch, appended)),
-            Err(error @ Error::TransactionTimeout { .. }) => {
+            Err(error @ (Error::TransactionTimeout { .. } | Error::Store { .. })) => {
                 return Err(engine.with_key_wait(error));
             }
             Err(error) => {
