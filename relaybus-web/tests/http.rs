@@ -143,7 +143,7 @@ async fn only_who_is_named_gets_in() {
     ] {
         let (answer, page, _) = ask(&router, "", headers, "").await;
         assert_eq!(
-            (answer, page.contains("<b>maria</b> has full access")),
+            (answer, page.contains("<b>maria</b> (full access)")),
             (status, status == 200),
             "{headers:?}"
         );
@@ -355,4 +355,31 @@ async fn a_shared_reading_shows_each_viewer_the_error_of_their_level() {
             assert_eq!(page.contains("Leipzig"), who == TOKEN, "{path}, {who}");
         }
     }
+}
+
+#[tokio::test]
+async fn json_in_a_string_is_indented_and_redacted_and_stays_a_string_in_the_raw_payload() {
+    let bus = bus().await;
+    let about = r#"["{\"tag\":\"<i>\",\"token\":\"nightingale\"}","{broken","12"]"#;
+    let event = Joined {
+        about: serde_json::from_str(about).unwrap(),
+    };
+    bus.publish_detached(event).id("e-2").await.unwrap();
+    let router = &dashboard(bus.admin()).router();
+    let shown = page(router, "/delivery?id=mail%23e-2").await;
+    assert_eq!(shown.matches("JSON in a string").count(), 1, "{shown}");
+    for part in [
+        r#"<br>      <span class="j-k">&quot;tag&quot;</span>"#,
+        "&lt;i&gt;",
+        "&quot;{broken&quot;",
+        "&quot;12&quot;",
+    ] {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+    assert!(!shown.contains("nightingale"), "{shown}");
+    let raw = page(router, "/payload?id=e-2").await;
+    assert!(
+        raw.contains(&about.replace("nightingale", "[hidden]")),
+        "{raw}"
+    );
 }

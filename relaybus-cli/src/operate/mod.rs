@@ -14,6 +14,7 @@ mod scans;
 mod selection;
 mod store;
 mod subscriptions;
+mod suggestions;
 mod tables;
 mod text;
 mod timers;
@@ -36,6 +37,7 @@ pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failur
     if !matches!(command, Command::Top { .. }) {
         warnings::print();
     }
+    suggestions::remember(options);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -43,7 +45,7 @@ pub(crate) fn run(command: Command, options: &Options) -> Result<Outcome, Failur
     let outcome = runtime.block_on(carry_out(command, options));
     // A name that is still being looked up must not keep the program.
     runtime.shutdown_background();
-    outcome.map_err(|failure| store::describe(&failure).into())
+    outcome.map_err(|failure| suggestions::in_prose(&store::describe(&failure)).into())
 }
 
 async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failure> {

@@ -11,6 +11,7 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 use super::arguments::{DeadListing, Filter, Paging, Question, Status};
 use super::output::Output;
 use super::subscriptions::{self, SubscriptionView};
+use super::suggestions::in_prose;
 use super::tables::Tables;
 use super::text::{Text, Tone};
 use super::{recurring, scans, selection, views};
@@ -207,7 +208,7 @@ async fn handlers(
     for need in needs {
         text.line("")
             .toned(Tone::Trouble, need.headline.clone())
-            .line(&need.detail);
+            .line(in_prose(&need.detail));
         if let Some(remedy) = need.safe_remedy() {
             text.toned(Tone::Command, format!("  {}", remedy.command()));
         }

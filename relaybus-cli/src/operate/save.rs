@@ -6,6 +6,7 @@ use relaybus::admin::{
 };
 
 use super::output::Output;
+use super::suggestions;
 use crate::outcome::Failure;
 
 #[derive(Default)]
@@ -63,7 +64,8 @@ pub(super) async fn run(
         eprintln!(
             "{all} saved from the dead-letter queue. To discard these dead letters, run this command on the same store, and check that it shows the same count before you confirm:"
         );
-        eprintln!("  {}", Action::Discard { selection }.command());
+        let discard: String = Action::Discard { selection }.command();
+        eprintln!("  {}", suggestions::command(&discard));
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::output::Output;
+use super::suggestions;
 use super::tables::Tables;
 use super::text::Column::{Name, Number};
 use super::text::{self, Text};
@@ -65,7 +66,7 @@ pub(super) fn show_idle_handler(
             .line("")
             .line(format!(
                 "Start a worker that has it. Only if it was removed permanently, run `{}`.",
-                unsubscribe.command()
+                suggestions::command(&unsubscribe.command())
             ));
     }
     let mut view: Value = json!({

@@ -3,6 +3,8 @@
 use relaybus::admin::words::printable;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
+use super::suggestions;
+
 /// The width of a column of prose, where there is no room for more.
 const NARROWEST: usize = 12;
 /// The same where there is room for everything.
@@ -33,8 +35,11 @@ impl Text {
     }
 
     pub(super) fn toned(&mut self, tone: Tone, line: impl AsRef<str>) -> &mut Self {
-        self.0
-            .push((tone, printable(line.as_ref()).trim_end().to_owned()));
+        let mut line: String = printable(line.as_ref());
+        if tone == Tone::Command {
+            line = suggestions::command(&line);
+        }
+        self.0.push((tone, line.trim_end().to_owned()));
         self
     }
 

@@ -8,6 +8,7 @@ use relaybus::store::operate::Page;
 
 use super::arguments::Options;
 use super::output::Output;
+use super::suggestions::in_prose;
 use super::text::{self, Column, Text};
 use super::{store, views};
 use crate::outcome::Failure;
@@ -26,7 +27,7 @@ pub(super) async fn list(
     let (page, now): (Page<Timer>, Timestamp) =
         (admin.timers(after, limit).await?, admin.now().await?);
     if !opened.capabilities().timers {
-        return out.show(&page, Text::of(NOT_SET_UP));
+        return out.show(&page, Text::of(in_prose(NOT_SET_UP)));
     }
     let columns = ["NAME", "DUE (UTC)", "EVENT TYPE", "KEY"].map(Column::Name);
     let rows = page.items.iter().map(|timer| {

@@ -8,6 +8,7 @@ use relaybus::admin::{
 use relaybus::clock::Timestamp;
 use relaybus::store::RateLimit;
 
+use super::suggestions::in_prose;
 use super::tables::{self, Tables, or_dash};
 use super::text::{Text, Tone};
 
@@ -97,7 +98,7 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
             Tone::Trouble,
             format!("  {:indent$}  {}", need.kind.as_str(), need.headline),
         )
-        .line(format!("  {:indent$}  {}", "", need.detail))
+        .line(format!("  {:indent$}  {}", "", in_prose(&need.detail)))
         .toned(Tone::Command, format!("  {:indent$}  {}", "", need.command));
     }
     let mut limits = overview
@@ -117,9 +118,9 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
         ));
     }
     if let more @ 1.. = limits.count() {
-        text.line(format!(
+        text.line(in_prose(&format!(
             "  and {more} more: `relaybus handlers <id>` lists those of one handler"
-        ));
+        )));
     }
     text.line("").line(totals(overview));
     let troubled = overview
@@ -208,7 +209,8 @@ pub(super) fn explanation(found: &Explanation) -> Text {
         ..
     } = &found.why
     {
-        text.line("").line(format!("  {}:", found.sentence));
+        text.line("")
+            .line(format!("  {}:", in_prose(&found.sentence)));
         text.line(format!("    1  {}", first.id.event_id()))
             .line(format!("       {}", because.sentence(now)));
         text.append(error(first, "       "));
@@ -224,7 +226,8 @@ pub(super) fn explanation(found: &Explanation) -> Text {
         }
         text.line(format!("{place:>5}  this delivery; {behind} behind it"));
     } else {
-        text.line("").line(format!("  {}.", found.sentence));
+        text.line("")
+            .line(format!("  {}.", in_prose(&found.sentence)));
         text.append(
             found
                 .delivery
@@ -386,12 +389,12 @@ pub(super) fn with_more(mut text: Text, next: Option<&str>) -> Text {
 }
 
 pub(super) fn plan(plan: &Plan) -> Text {
-    let mut text = Text::of(&plan.summary);
+    let mut text = Text::of(in_prose(&plan.summary));
     if !plan.notes.is_empty() {
-        text.line(format!("  {}", plan.notes.join("; ")));
+        text.line(format!("  {}", in_prose(&plan.notes.join("; "))));
     }
     for warning in &plan.warnings {
-        text.toned(Tone::Trouble, format!("  ! {warning}"));
+        text.toned(Tone::Trouble, in_prose(&format!("  ! {warning}")));
     }
     text
 }

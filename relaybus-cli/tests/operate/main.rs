@@ -19,5 +19,6 @@ mod rate_limits;
 mod recurring;
 mod releases;
 mod subscriptions;
+mod suggestions;
 mod terminal;
 mod timers;

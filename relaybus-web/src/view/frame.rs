@@ -192,7 +192,7 @@ fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count
                     @for version in overview.iter().flat_map(|all| &all.versions) { ", " (version) }
                 }
             }
-            div { (icons::LOCK) span { b { (request.actor.name) } " has " (access) " access" } }
+            div { (icons::LOCK) span { b { (request.actor.name) } " (" (access) " access)" } }
             div {
                 (icons::THEME)
                 form method="post" action=(request.to("/theme").with("back", request.but("after", ""))) {

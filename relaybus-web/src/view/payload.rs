@@ -27,7 +27,7 @@ fn value(json: &str, depth: usize) -> Markup {
             .ok()
             .map(|items| items.into_iter().map(|item| (None, item)).collect()),
         _ if json.trim_matches('"') == HIDDEN => return html! { span.j-h { "hidden" } },
-        Some('"') => return html! { span.j-s { (json) } },
+        Some('"') => return string(json, depth),
         _ => return html! { span.j-n { (json) } },
     };
     let Some(members) = members.filter(|members| !members.is_empty()) else {
@@ -47,6 +47,18 @@ fn value(json: &str, depth: usize) -> Markup {
             (value(member.get(), depth + 1))
         }
         br; ("  ".repeat(depth)) (close)
+    }
+}
+
+/// Renders a string. If it contains a JSON object or array, as a webhook's body does, that is indented behind a label.
+/// The admin API has already redacted the fields inside the string.
+fn string(json: &str, depth: usize) -> Markup {
+    let text: String = serde_json::from_str(json).unwrap_or_default();
+    let inner: &str = text.trim();
+    if inner.starts_with(['{', '[']) && serde_json::from_str::<&RawValue>(&text).is_ok() {
+        html! { span.j-h { "JSON in a string" } " " (value(inner, depth)) }
+    } else {
+        html! { span.j-s { (json) } }
     }
 }
 

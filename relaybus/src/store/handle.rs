@@ -24,6 +24,7 @@ pub trait Family: Send + Sync + 'static {
     message = "`{Self}` is not a handle of a `{F}` transaction",
     label = "the bus's store cannot write through this type",
     note = "pass the transaction of `bus.transaction`, or a connection or transaction of the store's own database client",
+    note = "for a transaction from `bus.begin()`, pass `tx.store_transaction()`",
     note = "on PostgreSQL, a client other than sqlx 0.9 needs a feature of `relaybus-stores`: `sqlx-0_8`, `sea-orm-2`, `diesel-2`, `diesel-async-0_10`, `tokio-postgres-0_7` or `deadpool-postgres-0_15`",
     note = "a pool or a bus is not a transaction: begin one, or use `publish_detached` to publish the event in its own transaction",
     note = "a `RelayBus` without a store type can only publish through `&mut AnyTransaction`; to publish through a database client's connection, take `State<RelayBus<TheStore>>`"

@@ -6,6 +6,7 @@ use relaybus::admin::{
     PauseTarget, Retries,
 };
 
+use crate::operate::suggestions;
 use crate::operate::tables::Tables;
 use crate::operate::text::Text;
 use crate::operate::views;
@@ -81,7 +82,9 @@ impl Reading {
         let (overview, now) = (&self.overview, self.overview.read_at);
         let needs = overview.needs.iter().map(|need| {
             let mut text = Text::of(&need.headline);
-            text.line(&need.detail).line("").line(&need.command);
+            text.line(suggestions::in_prose(&need.detail))
+                .line("")
+                .line(suggestions::command(&need.command));
             Row {
                 name: need.command.clone(),
                 detail: need

@@ -29,6 +29,12 @@ async fn publish_the_enum(bus: &Bus, event: Orders, value: Orders) -> Result {
     .await
 }
 
+async fn publish_after_begin(bus: &Bus) -> Result {
+    let mut tx = bus.begin().await?;
+    bus.publish(tx.store_transaction(), OrderPlaced {}).await?;
+    tx.commit().await
+}
+
 #[transaction(isolation = "repeatable read", attempts = 5)]
 async fn place(_: &mut MemoryTransaction) -> Result {
     Ok(())
