@@ -3,6 +3,26 @@
 //! Generic functions and `async fn` bodies are compiled in the crate that uses them, unless a dependency already has the
 //! same instance. An unoptimized build reuses every such instance, and an optimized build only those of functions marked
 //! `#[inline(never)]`. None of this changes behaviour. `cargo xtask new-user` checks that it works.
+//!
+//! # Generated code
+//!
+//! A service with one event, one transactional handler, one `bus.transaction` and a health check generates this many
+//! lines of LLVM IR in its own crate:
+//!
+//! | Store | Debug | `opt-level=3` |
+//! | --- | --: | --: |
+//! | SQLite | 27,000 | 112,000 |
+//! | PostgreSQL | 27,000 | 166,000 |
+//! | PostgreSQL with a deadpool-postgres pool | 27,000 | 172,000 |
+//! | MongoDB | 27,000 | 70,000 |
+//! | In memory | 48,000 | 94,000 |
+//!
+//! Each further event, with its handler and transaction, adds 4,900 lines to a debug build. The methods of
+//! `bus.admin()` are compiled in the crate that calls them, so that other services do not pay for them.
+//!
+//! `cargo xtask new-user` prints these figures, here for Rust 1.95 on x86-64 Linux. It counts instructions before any
+//! LLVM pass. For both columns, it compiles the service against debug builds of the libraries with all features.
+//! Against release builds, the optimized service has 114,000 lines on SQLite and 73,000 on MongoDB.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -11,6 +11,9 @@
 //! | how many lanes a worker should own, and which ones it takes or releases | `sharing` |
 //! | which sessions have expired leases | `expired_leases` |
 //! | which deliveries of a crashed worker a takeover may count an attempt for | `takeover` |
+//!
+//! The MongoDB store assigns the same lanes in 32 *buckets* of eight. A worker's session document lists its buckets,
+//! and a unique index ensures that each bucket has only one owner.
 
 pub(crate) mod expired_leases;
 mod lane_set;

@@ -33,6 +33,20 @@
 //! - `settle`, `retention::purge`, `schema::upgrade` and `wakeups`: the races of the operation with that name.
 //!
 //! The `encoding::documents` module defines the document layout.
+//!
+//! # Commands per operation
+//!
+//! | Operation | Commands | Documents written |
+//! | --- | --- | --- |
+//! | Publish 1 or 100 events without keys, not counting the commit | 1 | One per delivery, plus one per event larger than 4 KiB |
+//! | The same, with one ordering key | 2 | Also one for the key |
+//! | The same, with several ordering keys | 3 | Also one per key |
+//! | Publish with event ids that you supply | 1 more | |
+//! | The first publish after a minute without one | Up to 2 more, for the subscriptions' version and the server's time | |
+//! | Complete 200 deliveries and claim the next 200 | 3, or up to 6 with keys or several handlers | 201 |
+//! | Idle worker | 1 per poll, plus 8 every 10 s: a lease renewal, a `getMore`, 3 for its status report, and 3 if it is the worker that counts the backlog. | |
+//! | Idle worker with durable subscriptions | 4 more every 10 s | |
+//! | Idle worker beside other workers | 1 more per poll, for its heartbeat | |
 
 mod append;
 mod claim;

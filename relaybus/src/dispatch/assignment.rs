@@ -10,6 +10,10 @@
 //! Each dispatcher has its own session, slots and limit of bytes in flight, so a broker that hangs cannot block
 //! handlers or other brokers. The store treats these dispatchers like workers in separate processes, and it is the
 //! store that prevents two of them from running the same key.
+//!
+//! There is one difference from separate processes: dispatchers of the same bus do not take over each other's
+//! deliveries when a lease expires. A long database outage expires all their leases at once, and without this rule the
+//! first to reconnect would treat the others as crashed.
 
 use std::sync::Arc;
 

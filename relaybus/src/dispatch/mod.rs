@@ -23,6 +23,31 @@
 //! that a global rate allows, and the release of runs that were claimed ahead.
 //!
 //! A bus can have several dispatchers, and [`assignment`] divides the handlers and routes among them.
+//!
+//! # The path of an attempt
+//!
+//! Every handler and route takes the same path. A slot receives a list of *members*: the claimed deliveries of one run,
+//! or of several runs for a handler with `batch`. Its loop takes a *batch* from the front of that list. An ordinary
+//! handler's batch has one member, and a route's batch is all of its members.
+//!
+//! | Step | What happens | File |
+//! | --- | --- | --- |
+//! | 1. Take | The slot takes as many members as may run together, and stops at a pause, a rate limit, a shutdown or an expired lease. | `dispatch/slots.rs` |
+//! | 2. Admit | The batch ends before a delivery with the wrong type, no attempts left or an unreadable payload. If that is the first, it fails or is left to another worker, without a call. | `attempt/run.rs` |
+//! | 3. Call | Inside one panic guard, the slot calls the transport or the handler, with or without a transaction. | `attempt/send.rs`, `attempt/handler.rs`, `attempt/transactional.rs` |
+//! | 4. Blame | The result ends the attempts of some members, or the slot tries again with a smaller batch. | `attempt/blame.rs` |
+//! | 5. Report | Observers, metrics and the tracer learn of each attempt that ended. | `attempt/run.rs` |
+//! | 6. Decide | The dispatcher completes, retries, postpones, dead-letters or releases each delivery. | `attempt/verdict.rs` |
+//!
+//! `planner/shares.rs` limits the slots that each handler may fill in a claim. Runs wait for a slot in one
+//! queue per dispatcher. A fast transactional handler claims ahead, under the rules in
+//! `dispatch/dispatch_loop/ahead.rs`.
+//!
+//! # Runs
+//!
+//! After a crash, the deliveries of a run are claimed one at a time, so that a poison message among them is found.
+//! Released deliveries can be claimed as a run again, by any worker. When a route sends a run in one request, its
+//! transport reports how many events, counted from the start, the broker has confirmed.
 
 mod assignment;
 mod backoff;

@@ -82,7 +82,7 @@ pub enum Stage {
     Purge,
     /// Watching the store for new deliveries, or reading its clock.
     Watch,
-    /// Reading backlog statistics.
+    /// Reading backlog statistics. A panic while writing the worker's report has this stage too.
     Backlog,
     /// Calling an observer hook, which panicked.
     Observer,

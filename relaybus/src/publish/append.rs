@@ -1,5 +1,9 @@
 //! Appends a prepared batch: chooses its handlers, applies the policy for unrouted events, and repeats an append that
 //! the store rejected for a reason that the bus can correct.
+//!
+//! If the batch's version of the subscriptions is outdated, the store rejects the batch without breaking the caller's
+//! transaction. The bus then reloads the subscriptions, through that transaction if the store can, and writes the batch
+//! again. The bus corrects a batch in the same way when the store reports that an event's id belongs to another source.
 
 use super::target::Target;
 use crate::engine::{Appending, Engine, UnroutedEvents};

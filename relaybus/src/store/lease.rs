@@ -1,5 +1,18 @@
 //! Sessions, leases and fencing tokens. A lease identifies a claimed delivery, and its token guards every write to
 //! that delivery.
+//!
+//! A worker sends the database statements of one session one at a time. It may stop waiting for a statement and send
+//! the next, and the server may still execute the abandoned one later. To make that harmless on PostgreSQL and MongoDB,
+//! each write to the session's row carries a sequence number, and the row records the highest number seen. A statement
+//! with an outdated number leaves the row unchanged and claims nothing. Its completions still apply if their fencing
+//! tokens are valid.
+//!
+//! Writing a completion or a failure is idempotent, so the dispatcher resends it until the store responds. If the
+//! response to a transactional handler's commit is lost, the dispatcher queries whether the delivery was completed
+//! before it starts the next delivery of that key.
+//!
+//! A promoted PostgreSQL standby can reuse claim counters that it has lost, so that store's tokens also contain the
+//! server's timeline.
 
 use std::collections::HashMap;
 use std::fmt;

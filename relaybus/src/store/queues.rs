@@ -14,6 +14,16 @@
 //!    default queue or by a claim without queues, as the store chooses. Its order and its run are as usual.
 //! 3. *Queues change no other rule.* Leases, fencing, takeovers and pauses work as for any other claim, so a worker
 //!    that ignores queues can run beside one that uses them.
+//!
+//! # Storage
+//!
+//! With scheduling, each delivery without a key belongs to a queue, whose name comes from its event's headers: `0` for
+//! high priority, and `1` (normal) or `2` (low) followed by the tenant. The store indexes deliveries by handler, queue
+//! and due time. It keeps the due-order index too, so completion, fencing and takeover are the same with and without
+//! queues.
+//!
+//! A worker stores a rate limit when it releases the delivery that met the limit, and every sweep reloads the stored
+//! limits. Each store's `settle/rate_limits.rs` explains why they are not stored as pauses.
 
 use std::sync::Arc;
 

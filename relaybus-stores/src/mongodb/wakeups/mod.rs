@@ -32,6 +32,8 @@
 //! | Buckets keep moving, as between busy workers | The stream reports all buckets until that ends, because each replacement costs a connection. |
 //! | An admin action | Its dummy document has no handler, and passes every filter. |
 //! | A sharded cluster | The stream reports all buckets, because replacing it involves every shard. |
+//!
+//! With the filter, an event costs one `getMore` if all workers run the same handlers without global limits.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, Weak};

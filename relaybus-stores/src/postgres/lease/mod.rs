@@ -1,6 +1,9 @@
 //! Opens and closes sessions, and looks up the state of a lease after a commit with an unknown outcome.
 //!
 //! A session whose lease has expired continues to work until another worker takes it over (`takeover`).
+//!
+//! Other workers first *halt* a session whose liveness lock is free, which frees only its idle lanes. They take it over
+//! 1.5 seconds later, because the lock's connection can fail while its process is alive.
 
 mod failover;
 pub(super) mod halt;

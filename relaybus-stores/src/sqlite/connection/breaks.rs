@@ -11,6 +11,10 @@
 //!
 //! Each second in which the lock is free anyway reduces the break by 500 ms, so a worker that leaves the lock free for
 //! 30% of the time takes no breaks. On Linux, a worker also takes none if only stores have the file open.
+//!
+//! A worker takes these breaks only while the file has a connection that relaybus did not open, or while a process is
+//! running that has published through one. If the application's pool is in another container, the worker learns of it
+//! only in the second way.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
