@@ -22,12 +22,19 @@ mod failures;
 mod held_back;
 #[path = "postgres/idle.rs"]
 mod idle;
+#[path = "postgres/ledger.rs"]
+mod ledger;
+#[cfg(target_os = "linux")]
+#[path = "postgres/network/mod.rs"]
+mod network;
 #[path = "postgres/outage.rs"]
 mod outage;
 #[path = "postgres/production.rs"]
 mod production;
 #[path = "postgres/read_only.rs"]
 mod read_only;
+#[path = "postgres/silence.rs"]
+mod silence;
 #[path = "postgres/switchover.rs"]
 mod switchover;
 #[path = "postgres/vacuum_holders.rs"]

@@ -134,6 +134,31 @@ async fn a_function_that_is_withdrawn_during_an_attempt_costs_no_attempt() {
     }
 }
 
+#[tokio::test]
+async fn a_worker_warns_once_if_setup_has_not_added_the_completion_functions() {
+    const SLOWER: &str = "use a slower completion";
+    let (schema, warnings) = (Schema::new(), Warnings::collect());
+    let store = schema.builder().build().unwrap();
+    store.setup().await.unwrap();
+    let request = relaybus::store::SessionRequest::new(
+        "worker",
+        vec![crate::kit::handler("h")],
+        crate::kit::LEASE,
+        crate::kit::at(0),
+    );
+    for expected in [0, 1, 1] {
+        store.verify().await.unwrap();
+        let session = store.open_session(&request).await.unwrap();
+        store.close_session(session, request.now).await.unwrap();
+        assert_eq!(warnings.count(SLOWER), expected);
+        run(format!(
+            "DROP FUNCTION IF EXISTS {}.relaybus_complete_v2",
+            schema.name
+        ))
+        .await;
+    }
+}
+
 const REVOKE: &str = "REVOKE EXECUTE ON FUNCTION @ FROM PUBLIC, #";
 
 async fn run(sql: String) {

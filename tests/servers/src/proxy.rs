@@ -36,6 +36,18 @@ struct State {
     server: String,
     accepted: usize,
     open: HashMap<usize, Arc<Connection>>,
+    silence: Option<Silence>,
+    /// Keeps the silent connections open.
+    silent: Vec<Arc<Connection>>,
+}
+
+/// The arguments of [`Proxy::go_silent`], and the connection that has sent the marker.
+#[derive(Debug)]
+struct Silence {
+    marker: &'static str,
+    round_trips: usize,
+    delivers: bool,
+    connection: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -201,6 +213,22 @@ impl Proxy {
         self.set(Mode::Passing);
     }
 
+    /// Silences the next connection that sends `marker`, at that request or `round_trips` later. With `delivers`, the
+    /// server still gets that request. Only the server learns that the connection has ended.
+    pub fn go_silent(&self, marker: &'static str, round_trips: usize, delivers: bool) {
+        self.shared.state().silence = Some(Silence {
+            marker,
+            round_trips,
+            delivers,
+            connection: None,
+        });
+    }
+
+    /// How many connections have gone silent.
+    pub fn silenced(&self) -> usize {
+        self.shared.state().silent.len()
+    }
+
     fn close_in(&self, mode: Mode) {
         self.set(mode);
         self.cut();
@@ -217,6 +245,23 @@ impl Drop for Proxy {
         self.close_in(Mode::Ended);
         // Wake the thread that is blocked accepting connections.
         let _ = TcpStream::connect(("127.0.0.1", self.port));
+    }
+}
+
+impl State {
+    /// Counts a request, and sets its connection aside if it goes silent now.
+    fn silence_at(&mut self, id: usize, request: &[u8]) -> Option<Silence> {
+        let silence = self.silence.as_mut()?;
+        match silence.connection {
+            None if String::from_utf8_lossy(request).contains(silence.marker) => {
+                silence.connection = Some(id)
+            }
+            Some(marked) if marked == id => silence.round_trips -= 1,
+            _ => return None,
+        }
+        let silence = self.silence.take_if(|silence| silence.round_trips == 0)?;
+        self.silent.extend(self.open.remove(&id));
+        Some(silence)
     }
 }
 
@@ -281,6 +326,14 @@ impl Shared {
         self.read(connection, false, |bytes| {
             if !connection.awaits_response.swap(true, SeqCst) {
                 self.round_trips.fetch_add(1, SeqCst);
+                if let Some(silence) = self.state().silence_at(connection.id, bytes) {
+                    connection.loses_response.store(true, SeqCst);
+                    if silence.delivers {
+                        send(bytes);
+                    }
+                    let _ = connection.server.shutdown(Shutdown::Write);
+                    return false;
+                }
             }
             if let Some(LosesResponse(loses_response)) = &self.postgres {
                 unparsed.extend_from_slice(bytes);

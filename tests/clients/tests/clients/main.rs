@@ -19,6 +19,7 @@ mod log;
 mod login;
 mod misuse;
 mod publishing;
+mod silence;
 mod timers;
 mod tls;
 

@@ -1,0 +1,134 @@
+//! A proxy goes silent at each round trip of a publish and of a transactional attempt. `network` drops real packets.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use futures_util::future::join_all;
+use relaybus::DispatcherOptions;
+use relaybus_servers::Proxy;
+use relaybus_stores::PostgresStore;
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use sqlx::{AssertSqlSafe, Executor};
+
+use crate::ledger::{Books, Ledger, entry, in_time, until, without_timeouts};
+use crate::outage::Server;
+
+const BEGIN: &str = "SET LOCAL relaybus.transaction";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Call {
+    Detached,
+    Transaction,
+    Attempt,
+}
+
+/// The cases mostly sleep, so they share one test.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn work_resumes_after_silence_at_any_round_trip_and_slow_work_is_left_alone() {
+    let server = Server::start().await;
+    server.set(&[("max_connections", Some("300"))]).await;
+    server.cluster.stop("fast").unwrap();
+    server.cluster.start().unwrap();
+    let mut cases = Vec::new();
+    // A transaction sends `BEGIN`, its statement, which a publish first prepares, `COMMIT`, the end of the empty
+    // transaction, and the pool's ping.
+    for (call, round_trips) in [
+        (Call::Detached, 1),
+        (Call::Transaction, 6),
+        (Call::Attempt, 5),
+    ] {
+        for round_trip in 0..round_trips {
+            for delivers in [false, true] {
+                let name = format!("{call:?}_{round_trip}_{delivers}").to_lowercase();
+                cases.push(resumes(
+                    database(&server, &name).await,
+                    call,
+                    round_trip,
+                    delivers,
+                ));
+            }
+        }
+    }
+    let healthy = database(&server, "healthy").await;
+    tokio::join!(
+        join_all(cases),
+        slow_handlers_share_their_questions(healthy)
+    );
+}
+
+async fn database(server: &Server, name: &str) -> PgConnectOptions {
+    let create = AssertSqlSafe(format!("CREATE DATABASE {name}"));
+    server.connect().await.execute(create).await.unwrap();
+    server.options().database(name).ssl_mode(PgSslMode::Disable)
+}
+
+async fn resumes(options: PgConnectOptions, call: Call, round_trip: usize, delivers: bool) {
+    let name = options.get_database().unwrap().to_owned();
+    let books = Books::create(options.clone()).await;
+    let proxy = Proxy::start(&format!("127.0.0.1:{}", options.get_port())).unwrap();
+    // With one connection, nothing resumes unless the silent one leaves the pool.
+    let store = PostgresStore::with_options(options.port(proxy.port())).max_connections(1);
+    let dispatcher = DispatcherOptions::default().enabled(call == Call::Attempt);
+    let ledger = Ledger::start(store, |bus| without_timeouts(bus).dispatcher(dispatcher)).await;
+    let marker = if call == Call::Detached {
+        "account"
+    } else {
+        BEGIN
+    };
+    proxy.go_silent(marker, round_trip, delivers);
+    let mut stored = 1;
+    if call == Call::Transaction {
+        const COMMIT: usize = 3;
+        let published = in_time(ledger.publish(entry("account", 1))).await;
+        let is_retryable = published.err().map(|error| error.is_retryable());
+        assert_eq!(
+            is_retryable,
+            (round_trip <= COMMIT).then_some(true),
+            "{name}"
+        );
+        stored = i64::from(round_trip > COMMIT || round_trip == COMMIT && delivers);
+    } else {
+        in_time(async { ledger.bus.publish_detached(entry("account", 1)).await })
+            .await
+            .unwrap();
+    }
+    until(&name, async || proxy.silenced() == 1).await;
+    until(&name, async || {
+        ledger.publish(entry("account", 2)).await.is_ok()
+    })
+    .await;
+    if call != Call::Attempt {
+        ledger.bus.drain().await.unwrap();
+    }
+    books.check().await;
+    assert_eq!(books.count("booked").await, stored + 1, "{name}");
+    ledger.bus.stop().await.unwrap();
+}
+
+async fn slow_handlers_share_their_questions(options: PgConnectOptions) {
+    let books = Books::create(options.clone()).await;
+    let questions = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&questions);
+    let count = move |message: &[u8]| {
+        counted.fetch_add(message.starts_with(b"SET LOCAL ROLE NONE").into(), SeqCst);
+        false
+    };
+    let proxy = Proxy::for_postgres(&format!("127.0.0.1:{}", options.get_port()), count).unwrap();
+    let ledger = Ledger::start(
+        PostgresStore::with_options(options.port(proxy.port())),
+        without_timeouts,
+    )
+    .await;
+    for key in 0..10 {
+        let (query, pause) = [("SELECT pg_sleep(25)", 0), ("SELECT 1", 25)][key % 2];
+        ledger
+            .publish(entry(key, 1).running(query, pause))
+            .await
+            .unwrap();
+    }
+    books.check().await;
+    assert_eq!(ledger.calls(), 10);
+    // Alone, each handler would ask twice.
+    assert!((1..10).contains(&questions.load(SeqCst)), "{questions:?}");
+    ledger.bus.stop().await.unwrap();
+}
