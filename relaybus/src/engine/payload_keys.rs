@@ -52,11 +52,18 @@ impl PayloadKeys {
             }
             return;
         };
+        let (mut has_failed, mut is_undecodable) = (false, false);
         for reader in readers {
-            // The error is not logged, because it can quote the payload.
-            if guarded_sync(|| fill_from(reader, event)).is_err() && self.is_first_warning(event) {
-                tracing::warn!(event_type = %Escaped(&event.event_type), event_id = %Escaped(&event.id), "a received event is stored without its declared key, priority or tenant: check that reading them does not panic, and that the key has 1 to 65536 bytes and no NUL character");
+            match guarded_sync(|| fill_from(reader, event)) {
+                Ok(parses) => is_undecodable |= reader.has_key && !parses,
+                // The error is not logged, because it can quote the payload.
+                Err(_) => has_failed = true,
             }
+        }
+        // Another Rust type with the same name may have supplied the key.
+        has_failed |= is_undecodable && event.key.is_none();
+        if has_failed && self.is_first_warning(event) {
+            tracing::warn!(event_type = %Escaped(&event.event_type), event_id = %Escaped(&event.id), "a received event is stored without its declared key, priority or tenant, and without a key it is not ordered and cannot park its key: check that the payload can be decoded, that reading these values does not panic, and that the key has 1 to 65536 bytes and no NUL character");
         }
     }
 
@@ -100,16 +107,16 @@ fn readers_of(types: &[TakenType]) -> Readers {
     readers
 }
 
-fn fill_from(reader: &PayloadReader, event: &mut Envelope) -> Result {
+/// Returns `false` if the payload is needed and does not parse.
+fn fill_from(reader: &PayloadReader, event: &mut Envelope) -> Result<bool> {
     let needs_key = reader.has_key && event.key.is_none();
     let needs_headers =
         reader.is_scheduled && (lacks(event, PRIORITY_HEADER) || lacks(event, TENANT_HEADER));
     if !needs_key && !needs_headers {
-        return Ok(());
+        return Ok(true);
     }
-    // The handler's attempt reports a payload that does not parse.
     let Some(declared) = (reader.read)(event.payload.as_str()) else {
-        return Ok(());
+        return Ok(false);
     };
     let mut result = Ok(());
     if needs_headers && let Some(scheduling) = declared.scheduling {
@@ -122,7 +129,7 @@ fn fill_from(reader: &PayloadReader, event: &mut Envelope) -> Result {
     if needs_key && let Some(key) = declared.key? {
         event.key = Some(OrderingKey::new(key.as_str())?);
     }
-    result
+    result.map(|()| true)
 }
 
 fn lacks(event: &Envelope, header: &str) -> bool {

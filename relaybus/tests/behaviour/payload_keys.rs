@@ -131,8 +131,10 @@ async fn an_event_whose_key_panics_or_is_invalid_is_stored_without_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_payload_that_does_not_parse_becomes_a_dead_letter() {
-    let bus = reading::<Tagged>();
-    assert_eq!(stored(&bus, tagged("1", &json!(5))).await.key, None);
+    let (bus, log) = (reading::<Tagged>(), Logged::capture());
+    assert_eq!(stored(&bus, tagged("1", &json!("secret"))).await.key, None);
+    assert_eq!(log.with("cannot park its key").len(), 1);
+    assert_eq!(log.with("secret"), [""; 0]);
     bus.drain().await.unwrap();
     assert_eq!(deliveries(&bus).await[0].status, DeliveryStatus::Dead);
 }
