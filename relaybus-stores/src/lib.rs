@@ -41,6 +41,8 @@ mod statements;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod timer_errors;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
+mod urls;
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod waking;
 
 #[cfg(feature = "mongodb-any-bson")]

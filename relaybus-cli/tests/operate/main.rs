@@ -14,6 +14,7 @@ mod commands;
 mod find;
 mod incident_drill;
 mod incidents;
+mod malformed_urls;
 mod managed;
 mod rate_limits;
 mod recurring;

@@ -198,6 +198,9 @@ impl MongoOptions {
     /// Boxed outside an `async fn`, so that this crate compiles it.
     fn connect_to(self, url: &str) -> BoxFuture<'_, Result<MongoStore>> {
         Box::pin(async move {
+            if crate::urls::has_misplaced_password(url) {
+                return Err(relaybus::Error::configuration(connection::url::INVALID));
+            }
             let of_url = |error| connection::url::error_of(url, error);
             let mut options = ClientOptions::parse(url).await.map_err(of_url)?;
             options

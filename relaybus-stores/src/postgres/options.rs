@@ -374,6 +374,8 @@ fn read_url(url: &str) -> Result<PgConnectOptions> {
         url.get(..scheme.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(scheme))
     });
+    let ours = ours && !crate::urls::has_misplaced_password(url);
+    let url = &crate::urls::without_ignored_passwords(url);
     ours.then(|| PgConnectOptions::from_str(url).ok()).flatten().ok_or_else(|| {
         Error::configuration(
             "the URL of the PostgreSQL store is not valid: use the form `postgres://user:password@host:port/database`, and percent-encode special characters in the password, such as `%2F` for `/`",

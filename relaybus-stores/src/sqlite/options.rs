@@ -216,10 +216,10 @@ pub(super) fn path_of_url(url: &str) -> Result<PathBuf> {
         // name, and does not start URL parameters or a percent-escape.
         Some(path) if Path::new(path).is_file() => Ok(PathBuf::from(path)),
         Some(path) if !path.is_empty() && !path.starts_with('?') => decoded_path(path),
-        _ => Err(Error::configuration(format!(
-            "`{}` is not the URL of a SQLite store: write `sqlite://` and a path, such as `sqlite://data/bus.db`",
-            relaybus::admin::words::without_passwords(url)
-        ))),
+        // The text may be the URL of another store, with a password.
+        _ => Err(Error::configuration(
+            "this is not the URL of a SQLite store: write `sqlite://` and a path, such as `sqlite://data/bus.db`",
+        )),
     }
 }
 
@@ -229,6 +229,12 @@ fn decoded_path(text: &str) -> Result<PathBuf> {
     const HARMLESS: [&str; 5] = ["", "mode=rw", "mode=rwc", "cache=private", "cache=shared"];
     let (path, parameters) = text.split_once('?').unwrap_or((text, ""));
     if let Some(other) = parameters.split('&').find(|one| !HARMLESS.contains(one)) {
+        // Any other value may be a password, and so may everything before an `@`.
+        let other: &str = match other.split_once('=') {
+            _ if parameters.contains('@') => relaybus::admin::HIDDEN,
+            Some(("mode" | "cache", _)) | None => other,
+            Some((name, _)) => name,
+        };
         return Err(Error::configuration(format!(
             "the SQLite store does not support the URL parameter `{other}`: remove it"
         )));
@@ -247,6 +253,15 @@ fn decoded_path(text: &str) -> Result<PathBuf> {
 pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let shown = path.display();
     let text = path.to_string_lossy();
+    let has_login: bool = text
+        .split_once(':')
+        .is_some_and(|(_, rest)| rest.contains(['@', '=']));
+    let is_missing = |folder: &Path| !folder.as_os_str().is_empty() && !folder.exists();
+    if has_login && path.parent().is_some_and(is_missing) {
+        return Err(Error::configuration(
+            "the path of the SQLite store looks like the URL of a server, and its folder does not exist: pass the path of a file in an existing folder",
+        ));
+    }
     if text.is_empty() || text.contains(":memory:") || text.starts_with("file::") {
         return Err(Error::configuration(format!(
             "`{shown}` is not a file, and the SQLite store requires one: use `MemoryStore` for events that do not need to be durable"

@@ -14,6 +14,7 @@ mod collector;
 pub mod halves;
 pub mod kafka;
 mod machine;
+pub mod malformed_urls;
 pub mod mongodb;
 pub mod pgbouncer;
 pub mod postgres;

@@ -6,6 +6,8 @@ use relaybus::Error;
 
 use crate::mongodb::error::DriverError;
 
+pub(crate) const INVALID: &str = "the MongoDB URL is not valid: write `mongodb://user:password@host:27017/database?option=value`, and percent-encode special characters in the password";
+
 pub(crate) fn error_of(url: &str, error: DriverError) -> Error {
     match &*error.kind {
         ErrorKind::DnsResolve { .. } => Error::store_retryable(
@@ -23,8 +25,10 @@ pub(crate) fn error_of(url: &str, error: DriverError) -> Error {
             Some(name) if name.eq_ignore_ascii_case("compressors") => format!(
                 "the MongoDB driver rejects the option `{name}` in the URL: remove it, or enable a compression feature of the crate `mongodb`, such as `zstd-compression`"
             ),
-            Some(name) => format!("the MongoDB driver rejects the option `{name}` in the URL: check its spelling and its value, or remove it"),
-            None => "the MongoDB URL is not valid: write `mongodb://user:password@host:27017/database?option=value`, and percent-encode special characters in the password".to_owned(),
+            Some(name) => format!(
+                "the MongoDB driver rejects the option `{name}` in the URL: check its spelling and its value, or remove it"
+            ),
+            None => INVALID.to_owned(),
         }),
     }
 }

@@ -1,0 +1,40 @@
+//! Mistyped URLs with a password, for tests that no error or log line reveals it.
+
+/// The password in every URL, or a part of it.
+pub const SECRET: &str = "hunter2";
+
+/// Returns the URLs for the server at `address`, a host with its port. `login` is a valid `user:password`, so that the
+/// server gets far enough to quote the rest of a URL. Even a misread URL names only that server.
+pub fn all(scheme: &str, login: &str, address: &str) -> Vec<String> {
+    let first = format!("{scheme}://{login}@{address}/missing");
+    let secret = format!("app:{SECRET}@{address}/missing");
+    let mut urls = vec![
+        format!("{scheme}:/{secret}"),
+        format!("{scheme}//{secret}"),
+        format!("other://{secret}"),
+        format!("{scheme}://app:{SECRET}@{address}port/missing"),
+        format!("{scheme}://app:{SECRET}/missing"),
+        format!("{first},{secret}"),
+        format!("{first}&password={SECRET}"),
+        format!("{first}?Password={SECRET}"),
+        format!("{first}?sslpassword={SECRET}"),
+        format!("{first}?timeout=5?password={SECRET}"),
+        format!("{first}?timeout=5,{scheme}://{secret}"),
+    ];
+    for separator in [",", ", ", ";", " ", "\n"] {
+        urls.push(format!("{first}{separator}{scheme}://{secret}"));
+    }
+    for unescaped in ['/', '?', '#'] {
+        // In the last two, the text before the unescaped character is a valid host and port.
+        for start in [
+            format!("app:{SECRET}"),
+            address.to_owned(),
+            format!("{login}@{address}"),
+        ] {
+            urls.push(format!(
+                "{scheme}://{start}{unescaped}{SECRET}@{address}/missing"
+            ));
+        }
+    }
+    urls
+}
