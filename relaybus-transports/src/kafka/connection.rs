@@ -20,6 +20,8 @@ use crate::shared::wire::Wire;
 
 /// Least time between two questions to the cluster.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// The time between two metadata requests while a partition is unavailable.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The client's default of `batch.size`.
 const BATCH_BYTES: usize = 1_000_000;
 
@@ -100,17 +102,41 @@ impl Connection {
     async fn watch(&self) {
         loop {
             retire_stopped(&mut lock(&self.producers));
-            if let Ok(producer) = self.producer(Way::Alone)
-                && producer.reaches_the_cluster().await
-            {
+            if self.probe().await.is_some() {
                 self.health.answered();
             } else {
                 self.health.unreachable();
                 self.health.doubt.notify_one();
             }
             pause(PROBE_INTERVAL).await;
-            self.health.doubt.notified().await;
+            while within(RECHECK_INTERVAL, self.health.doubt.notified())
+                .await
+                .is_none()
+            {
+                // Nothing reports that a partition has recovered. A slow response here does not affect readiness.
+                if self.partition_problem().is_some() {
+                    self.probe().await;
+                }
+            }
         }
+    }
+
+    /// Fetches the cluster's metadata and updates the topics' faults. Returns `None` if no broker responds.
+    async fn probe(&self) -> Option<()> {
+        let metadata = self.producer(Way::Alone).ok()?.metadata().await?;
+        for (name, topic) in lock(&self.topics).iter() {
+            topic.faults.update(name, &metadata);
+        }
+        Some(())
+    }
+
+    /// Describes the unavailable partitions of the topics that the transport has sent to.
+    pub(super) fn partition_problem(&self) -> Option<String> {
+        let topics = lock(&self.topics);
+        let mut problems =
+            Vec::from_iter(topics.values().filter_map(|topic| topic.faults.problem()));
+        problems.sort();
+        (!problems.is_empty()).then(|| problems.join("; "))
     }
 
     pub(super) fn producer(&self, way: Way) -> Result<Arc<Producer>> {

@@ -27,6 +27,7 @@ mod lost_cluster;
 mod message;
 mod offsets;
 mod options;
+mod partition_faults;
 mod permissions;
 mod producer;
 mod rebalance;

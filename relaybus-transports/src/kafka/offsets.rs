@@ -25,7 +25,7 @@ use super::permissions::Access;
 use super::producer::ANSWER_TIME;
 use super::rebalance::Member;
 
-/// The end offsets of those topics that exist. It blocks.
+/// Returns the end offsets of the topics that exist. It may omit a topic in which the group has an offset. It blocks.
 pub(super) fn ends(
     consumer: &StreamConsumer<Member>,
     topics: &[String],
@@ -41,10 +41,13 @@ pub(super) fn ends(
             partitions.add_partition_offset(topic, partition.id(), Offset::End)?;
         }
     }
-    if partitions.count() == 0 {
-        return Ok(partitions);
-    }
-    checked(consumer.offsets_for_times(partitions, ANSWER_TIME)?)
+    let query = |partitions: TopicPartitionList| match partitions.count() {
+        0 => Ok(partitions),
+        _ => checked(consumer.offsets_for_times(partitions, ANSWER_TIME)?),
+    };
+    // One partition without a leader fails the whole query.
+    query(partitions.clone())
+        .or_else(|_| query(of_new_topics(consumer, &partitions, &Access::default())?))
 }
 
 /// Commits `ends` for each readable topic in which the group has no offset at all. It blocks.
@@ -56,16 +59,7 @@ pub(super) fn skip_history(
     if ends.count() == 0 {
         return Ok(());
     }
-    let committed: TopicPartitionList =
-        checked(consumer.committed_offsets(ends.clone(), ANSWER_TIME)?)?;
-    let mut starts = TopicPartitionList::new();
-    for end in ends.elements() {
-        let of_topic = committed.elements_for_topic(end.topic());
-        let is_new: bool = of_topic.iter().all(|one| one.offset() == Offset::Invalid);
-        if is_new && !access.forbids(end.topic()) {
-            starts.add_partition_offset(end.topic(), end.partition(), end.offset())?;
-        }
-    }
+    let starts: TopicPartitionList = of_new_topics(consumer, ends, access)?;
     if starts.count() == 0 {
         return Ok(());
     }
@@ -74,6 +68,25 @@ pub(super) fn skip_history(
         Err(KafkaError::ConsumerCommit(Code::UnknownTopicOrPartition)) => Ok(()),
         committed => committed,
     }
+}
+
+/// Returns the entries of the readable topics in which the group has no offset at all. It blocks.
+fn of_new_topics(
+    consumer: &StreamConsumer<Member>,
+    ends: &TopicPartitionList,
+    access: &Access,
+) -> KafkaResult<TopicPartitionList> {
+    let committed: TopicPartitionList =
+        checked(consumer.committed_offsets(ends.clone(), ANSWER_TIME)?)?;
+    let mut new = TopicPartitionList::new();
+    for end in ends.elements() {
+        let of_topic = committed.elements_for_topic(end.topic());
+        let is_new: bool = of_topic.iter().all(|one| one.offset() == Offset::Invalid);
+        if is_new && !access.forbids(end.topic()) {
+            new.add_partition_offset(end.topic(), end.partition(), end.offset())?;
+        }
+    }
+    Ok(new)
 }
 
 /// Moves the partitions to their committed offsets. It blocks, and fails until the client has begun to fetch them.

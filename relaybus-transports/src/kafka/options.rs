@@ -275,7 +275,8 @@ impl KafkaOptions {
                 "no brokers: specify at least one, as `host:9092`",
             ),
             (
-                self.brokers.contains(['@', '/']),
+                self.brokers.contains(['@', '/'])
+                    || self.brokers.to_lowercase().contains("password="),
                 "a URL as its broker list: write `host:9092,other:9092`, and configure security with `tls` and `sasl`",
             ),
             (

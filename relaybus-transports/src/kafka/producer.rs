@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use rdkafka::metadata::Metadata;
 use rdkafka::producer::{DeliveryFuture, FutureProducer, Producer as _, PurgeConfig};
 use rdkafka::{ClientConfig, ClientContext};
 use tokio::sync::Mutex;
@@ -73,10 +74,8 @@ impl Producer {
         self.client.stopped()
     }
 
-    pub(super) async fn reaches_the_cluster(self: Arc<Self>) -> bool {
-        on_a_thread(move || self.client.reaches_the_cluster())
-            .await
-            .unwrap_or(false)
+    pub(super) async fn metadata(self: Arc<Self>) -> Option<Metadata> {
+        on_a_thread(move || self.client.metadata()).await.ok()?
     }
 
     /// Sees to it that each record of a stopped producer is answered.
@@ -104,7 +103,7 @@ fn code_of(error: &KafkaError) -> Code {
 trait Calls: Send + Sync {
     fn offer(&self, record: Record<'_>) -> Result<DeliveryFuture, Code>;
     fn stopped(&self) -> Option<Code>;
-    fn reaches_the_cluster(&self) -> bool;
+    fn metadata(&self) -> Option<Metadata>;
     fn drain(&self);
 }
 
@@ -118,9 +117,9 @@ impl<C: ClientContext + 'static> Calls for FutureProducer<C> {
         self.client().fatal_error().map(|(code, _)| code)
     }
 
-    fn reaches_the_cluster(&self) -> bool {
+    fn metadata(&self) -> Option<Metadata> {
         // Asking about one topic would create it on some clusters.
-        self.client().fetch_metadata(None, ANSWER_TIME).is_ok()
+        self.client().fetch_metadata(None, ANSWER_TIME).ok()
     }
 
     fn drain(&self) {

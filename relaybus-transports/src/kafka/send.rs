@@ -54,12 +54,11 @@ pub(super) async fn publish(connection: &Arc<Connection>, request: SendRequest<'
         .run_until_cancelled(within(limit, run.send()))
         .await;
     sent.ok_or_else(closed)?.unwrap_or_else(|| {
+        topic.faults.has_timed_out.store(true, Relaxed);
         connection.health.doubt.notify_one();
-        Err(publish_timeout(
-            request.destination,
-            limit,
-            &connection.health.cause(),
-        ))
+        let fault = topic.faults.problem().filter(|_| connection.health.is_up());
+        let cause: String = fault.unwrap_or_else(|| connection.health.cause());
+        Err(publish_timeout(request.destination, limit, &cause))
     })
 }
 

@@ -16,6 +16,7 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 use tokio::sync::watch;
 
 use super::close::{Client, Life};
+use super::partition_faults::PartitionFaults;
 use super::producer::ANSWER_TIME;
 use super::unconfirmed_sends::Pending;
 
@@ -29,6 +30,7 @@ pub(super) struct Topic {
     /// A refusal of it has stopped a producer, and it has taken no record since.
     pub(super) is_refusing: AtomicBool,
     pub(super) pending: Pending,
+    pub(super) faults: PartitionFaults,
     /// The age at which a record may be deleted. `None` if its own timestamp does not decide that.
     retention: OnceLock<Option<Duration>>,
     has_warned_of_age: AtomicBool,
@@ -81,6 +83,9 @@ impl Topic {
             .await
             .flatten();
         let setting = |name: &str| settings.as_ref()?.get(name)?.value.as_deref();
+        if let Some(count) = setting("min.insync.replicas").and_then(|count| count.parse().ok()) {
+            self.faults.min_in_sync.store(count, Relaxed);
+        }
         if let Some(millis) = setting("retention.ms") {
             let is_deleted_by_age: bool = setting("message.timestamp.type")
                 != Some("LogAppendTime")

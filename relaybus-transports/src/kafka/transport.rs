@@ -151,8 +151,14 @@ impl Transport for KafkaTransport {
                 self.0.connection.health.cause()
             ));
         }
-        let status = self.0.subscription.get()?.borrow();
-        status.stoppage().or_else(|| status.access.problem())
+        let of_consumer = self.0.subscription.get().and_then(|status| {
+            let status = status.borrow();
+            status.stoppage().or_else(|| status.access.problem())
+        });
+        let problems = of_consumer
+            .into_iter()
+            .chain(self.0.connection.partition_problem());
+        problems.reduce(|first, second| format!("{first}; {second}"))
     }
 
     fn close(&self) -> BoxFuture<'_, Result<()>> {

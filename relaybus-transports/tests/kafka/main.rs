@@ -9,6 +9,7 @@
 )]
 
 mod bus;
+mod cluster;
 mod contract;
 mod damaged_logs;
 mod groups;

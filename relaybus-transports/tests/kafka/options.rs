@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rdkafka::producer::FutureProducer;
 use relaybus::transport::Transport;
+use relaybus_servers::malformed_urls::{self, SECRET};
 use relaybus_transports::kafka::{KafkaTransport, Sasl};
 
 use crate::kit::*;
@@ -43,6 +44,16 @@ fn wrong_options_are_named_and_secrets_are_not() {
         let error = options.clone().build().unwrap_err();
         assert_error(&error, "RELAYBUS_CONFIGURATION", words);
         assert!(!format!("{options:?} {error:?}").contains("hunter2"));
+    }
+}
+
+#[test]
+fn a_url_as_the_broker_list_is_rejected_without_its_password() {
+    let mut urls = malformed_urls::all("kafka", "app", "localhost:1");
+    urls.push(format!("localhost?password={SECRET}"));
+    for options in urls.into_iter().map(KafkaTransport::builder) {
+        let error = options.clone().build().unwrap_err();
+        assert!(!format!("{options:?} {error} {error:?}").contains(SECRET));
     }
 }
 

@@ -57,7 +57,7 @@ enum Kind<'a> {
     Open,
     Guarded,
     Secured(&'a Certificates),
-    Second { controller: u16 },
+    Joining { controller: u16, id: u8 },
 }
 
 impl Kafka {
@@ -90,7 +90,16 @@ impl Kafka {
     /// # Errors
     /// When it does not start.
     pub fn second(&self) -> Result<Self> {
-        Self::launch(Kind::Second {
+        self.join(2)
+    }
+
+    /// Starts another broker of this cluster, with an unused `id`.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn join(&self, id: u8) -> Result<Self> {
+        Self::launch(Kind::Joining {
+            id,
             controller: self.ports.controller,
         })
     }
@@ -101,7 +110,7 @@ impl Kafka {
             plain: free_port()?,
             behind_proxy: free_port()?,
             controller: match kind {
-                Kind::Second { controller } => controller,
+                Kind::Joining { controller, .. } => controller,
                 Kind::Open | Kind::Guarded | Kind::Secured(_) => free_port()?,
             },
             sasl: free_port()?,
@@ -230,7 +239,7 @@ fn properties(kind: Kind<'_>, ports: Ports, proxy: u16, folder: &Path) -> Result
     }
     let controller = address(ports.controller);
     let (id, roles, own) = match kind {
-        Kind::Second { .. } => (2, "broker", String::new()),
+        Kind::Joining { id, .. } => (id, "broker", String::new()),
         Kind::Open | Kind::Guarded | Kind::Secured(_) => (
             1,
             "broker,controller",
