@@ -40,7 +40,7 @@ const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relayb
 
 /// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
 /// names. An empty filter selects the whole target.
-const GATED: [(&str, &str, &str); 29] = [
+const GATED: [(&str, &str, &str); 31] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     (
@@ -56,6 +56,8 @@ const GATED: [(&str, &str, &str); 29] = [
     ("collector", "telemetry", "collector::"),
     ("catalog", "commands", "catalog::"),
     ("brokers: RabbitMQ", "exchange", "rabbitmq_each_event_"),
+    ("brokers: RabbitMQ", "rabbitmq", "cluster::"),
+    ("brokers: Kafka", "kafka", "cluster::"),
     ("brokers: Kafka", "kafka", "a_broker_that_does_not_answer"),
     ("brokers: Kafka", "kafka", "security::"),
     ("brokers: Kafka", "kafka", "damaged_logs::"),

@@ -4,8 +4,9 @@
 //! never answers. So the socket is opened here and a second handle of it is kept. Shutting that down ends
 //! the client's thread and all its calls, in a handshake too.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -15,11 +16,12 @@ use async_compat::Compat;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use lapin::tcp::OwnedTLSConfig;
+use lapin::types::ShortString;
 use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties, ErrorKind, Event};
 use relaybus::{BoxError, Error, Result};
 
-use super::error::{cannot, unavailable};
+use super::error::{ACCESS_REFUSED, NOT_ALLOWED, cannot, reply_code, unavailable};
 use crate::shared::background::{lock, pause, within};
 
 /// Seconds between heartbeats unless the URL says otherwise. A silent broker is noticed after two.
@@ -48,34 +50,41 @@ pub(super) struct Endpoint {
 impl Endpoint {
     pub(super) fn check(&self) -> Result<()> {
         match &self.url {
-            Url::Fixed(url) => self.parse(url).map(drop),
+            Url::Fixed(list) => urls_in(list)
+                .iter()
+                .try_for_each(|url| self.parse(url).map(drop)),
             Url::Asked(_) => Ok(()),
         }
     }
 
     /// Whether another attempt may reach another node.
     pub(super) fn may_vary(&self) -> bool {
-        matches!(self.url, Url::Asked(_))
+        !matches!(&self.url, Url::Fixed(list) if urls_in(list).len() == 1)
     }
 
-    async fn uri(&self) -> Result<AMQPUri> {
-        match &self.url {
-            Url::Fixed(url) => self.parse(url),
-            Url::Asked(find) => match ask(find.as_ref()).await {
-                Ok(url) => self.parse(&url),
-                Err(error) => Err(unavailable(format!(
-                    "cannot get the RabbitMQ URL ({error})"
-                ))),
-            },
-        }
+    /// Returns the URL for this connection attempt, and the number of earlier passes through the list.
+    async fn url_for(&self, attempt: usize) -> Result<(String, usize)> {
+        let list: String = match &self.url {
+            Url::Fixed(list) => list.clone(),
+            Url::Asked(find) => ask(find.as_ref())
+                .await
+                .map_err(|error| unavailable(format!("cannot get the RabbitMQ URL ({error})")))?,
+        };
+        let urls: Vec<&str> = urls_in(&list);
+        Ok((urls[attempt % urls.len()].to_owned(), attempt / urls.len()))
     }
 
     /// No error quotes the URL: it has a password.
     fn parse(&self, url: &str) -> Result<AMQPUri> {
         let refuse = |why: &str| Err(Error::configuration(format!("the URL of RabbitMQ {why}")));
-        let Ok(mut uri) = url.parse::<AMQPUri>() else {
+        // The broker quotes an unknown virtual host in its error, which the client logs.
+        let vhost: &str = after_host(url).split('?').next().unwrap_or_default();
+        let has_password: bool = (vhost.contains('@')
+            && (vhost.contains(':') || vhost.rfind('/') > vhost.find('@')))
+            || vhost.to_ascii_lowercase().contains("password=");
+        let (Ok(mut uri), false) = (url.parse::<AMQPUri>(), has_password) else {
             return refuse(
-                "is not valid: use the form `amqp://user:password@host:5672/vhost`, with special characters percent-encoded",
+                "is not valid: use the form `amqp://user:password@host:5672/vhost`, with special characters percent-encoded and commas between several URLs",
             );
         };
         let has_certificates = self.tls.identity.is_some() || self.tls.cert_chain.is_some();
@@ -96,6 +105,25 @@ impl Endpoint {
     }
 }
 
+/// Splits a list only at commas that precede a scheme, because a password or a virtual host can contain one too.
+fn urls_in(list: &str) -> Vec<&str> {
+    let (mut urls, mut start) = (Vec::new(), 0);
+    for (comma, _) in list.match_indices(',') {
+        let next: String = list[comma + 1..].trim_start().to_ascii_lowercase();
+        if next.starts_with("amqp://") || next.starts_with("amqps://") {
+            urls.push(list[start..comma].trim());
+            start = comma + 1;
+        }
+    }
+    urls.push(list[start..].trim());
+    urls
+}
+
+fn after_host(url: &str) -> &str {
+    let rest: &str = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.find(['/', '?', '#']).map_or("", |end| &rest[end..])
+}
+
 /// A panic of the user's function would end the task that reconnects.
 async fn ask(find: &FindUrl) -> Result<String, BoxError> {
     let asked = AssertUnwindSafe(async { find().await }).catch_unwind();
@@ -108,15 +136,64 @@ async fn ask(find: &FindUrl) -> Result<String, BoxError> {
 pub(super) struct Link {
     connection: Connection,
     socket: Socket,
+    /// The queues whose declaration the broker has rejected on this connection.
+    pub(super) undeclarable: Mutex<BTreeSet<ShortString>>,
 }
 
 impl Link {
     /// Connects under a name that the broker's tools show.
-    pub(super) async fn open(endpoint: &Endpoint, name: String, limit: Duration) -> Result<Self> {
-        let uri = endpoint.uri().await?;
-        let (host, port) = (&uri.authority.host, uri.authority.port);
-        let what = format!("connect to RabbitMQ at `{host}:{port}`");
-        match within(limit, Self::handshake(uri, &endpoint.tls, name)).await {
+    ///
+    /// It tries each address of the host. Each `attempt` starts at another node, because a node that is cut off from
+    /// its cluster can still accept connections.
+    pub(super) async fn open(
+        endpoint: &Endpoint,
+        attempt: usize,
+        name: &str,
+        limit: Duration,
+    ) -> Result<Self> {
+        let (url, pass) = endpoint.url_for(attempt).await?;
+        let uri: AMQPUri = endpoint.parse(&url)?;
+        let (host, port) = (uri.authority.host.as_str(), uri.authority.port);
+        let what: String = if after_host(&url).contains('@') {
+            // The host and the port may be parts of the password.
+            "connect to RabbitMQ, whose URL may have an unescaped `/` or `?` in its password"
+                .to_owned()
+        } else {
+            format!("connect to RabbitMQ at `{host}:{port}`")
+        };
+        let connecting = async {
+            let mut addresses = Vec::from_iter(tokio::net::lookup_host((host, port)).await?);
+            let first: usize = pass % addresses.len().max(1);
+            addresses.rotate_left(first);
+            let mut failure: Option<lapin::Error> = None;
+            for (index, address) in addresses.iter().enumerate() {
+                let share: Duration = if index + 1 < addresses.len() {
+                    limit / 3
+                } else {
+                    Duration::MAX
+                };
+                match within(
+                    share,
+                    Self::handshake(*address, uri.clone(), &endpoint.tls, name),
+                )
+                .await
+                {
+                    Some(Ok(link)) => return Ok(link),
+                    Some(Err(error))
+                        if matches!(reply_code(&error), Some(ACCESS_REFUSED | NOT_ALLOWED)) =>
+                    {
+                        return Err(error);
+                    }
+                    // An address without a listener must not hide another address's TLS error.
+                    Some(Err(error)) if failure.as_ref().is_none_or(is_unreachable) => {
+                        failure = Some(error)
+                    }
+                    _ => {}
+                }
+            }
+            Err(failure.unwrap_or_else(|| io::Error::other("the host has no address").into()))
+        };
+        match within(limit, connecting).await {
             Some(link) => link.map_err(|error| cannot(&what, &error)),
             None => Err(unavailable(format!(
                 "cannot {what}: it did not respond within {limit:?}; check its address, or raise `startup_timeout`"
@@ -124,9 +201,14 @@ impl Link {
         }
     }
 
-    async fn handshake(uri: AMQPUri, tls: &OwnedTLSConfig, name: String) -> lapin::Result<Self> {
+    async fn handshake(
+        address: SocketAddr,
+        uri: AMQPUri,
+        tls: &OwnedTLSConfig,
+        name: &str,
+    ) -> lapin::Result<Self> {
         let host = uri.authority.host.as_str();
-        let stream = tokio::net::TcpStream::connect((host, uri.authority.port)).await?;
+        let stream = tokio::net::TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let socket = Socket(stream.into_std()?);
         let stream = tokio::net::TcpStream::from_std(socket.0.try_clone()?)?;
@@ -142,7 +224,11 @@ impl Link {
         let properties = ConnectionProperties::default().with_connection_name(name.into());
         let runtime = lapin::runtime::default_runtime()?;
         let connection = Connection::connector(uri, runtime, hand_over, properties).await?;
-        Ok(Self { connection, socket })
+        Ok(Self {
+            connection,
+            socket,
+            undeclarable: Mutex::default(),
+        })
     }
 
     pub(super) async fn channel(&self) -> lapin::Result<Channel> {
@@ -235,6 +321,11 @@ impl Link {
     pub(super) fn cut(&self) {
         self.socket.cut();
     }
+}
+
+fn is_unreachable(error: &lapin::Error) -> bool {
+    use io::ErrorKind::{AddrNotAvailable, ConnectionRefused, NetworkUnreachable};
+    matches!(error.kind(), ErrorKind::IOError(error) if matches!(error.kind(), AddrNotAvailable | ConnectionRefused | NetworkUnreachable))
 }
 
 /// Closes a channel and waits briefly for the broker, so that the channel's number is free again.

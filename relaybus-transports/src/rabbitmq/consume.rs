@@ -22,8 +22,9 @@ use lapin::{Channel, Consumer};
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
+use super::admission::Admission;
 use super::connection::Link;
-use super::error::{ACCESS_REFUSED, cannot, reply_code, unavailable};
+use super::error::{ACCESS_REFUSED, RESOURCE_LOCKED, cannot, reply_code, unavailable};
 use super::message::is_suspect;
 use super::reconnect::Duty;
 use super::settle::Settler;
@@ -32,6 +33,7 @@ use crate::shared::gather::gather;
 
 pub(super) struct Consuming {
     settler: Settler,
+    admission: Option<Admission>,
     patterns: Vec<ShortString>,
     /// Why it is not consuming.
     problem: Mutex<Option<String>>,
@@ -48,21 +50,17 @@ pub(super) enum Opening {
 
 impl Duty for Consuming {
     const ROLE: &'static str = "consumer";
-    type Session = (Link, Channel, lapin::Result<Opening>);
+    type Session = (Link, Channel, lapin::Result<Option<Opening>>);
 
     async fn prepare(&self, link: Link) -> Result<Self::Session> {
-        let channel = self.settler.topology.declare(&link, &self.patterns).await?;
+        let mut channel = self.settler.topology.declare(&link, &self.patterns).await?;
         let options = &self.settler.options;
         if options.rebind_every().is_some()
             && let Err(error @ Error::Configuration { .. }) = self.bind(&link, None).await
         {
             return Err(error);
         }
-        let opening = if options.keeps_order() || options.prefetch_count() == 1 {
-            self.stream(&channel).await
-        } else {
-            self.single(&channel).await
-        };
+        let opening = self.open(&link, &mut channel).await;
         // Any other failure may be that of a message, which must not keep a service from starting.
         if let Err(error) = &opening
             && reply_code(error) == Some(ACCESS_REFUSED)
@@ -108,6 +106,7 @@ impl Duty for Consuming {
 impl Consuming {
     pub(super) fn new(settler: Settler, patterns: Vec<ShortString>) -> Self {
         Self {
+            admission: Admission::of(&settler.options, &settler.topology.queue),
             settler,
             patterns,
             problem: Mutex::new(Some("the consumer has not started".to_owned())),
@@ -124,10 +123,50 @@ impl Consuming {
         problem.or_else(|| lock(&self.unbound).clone())
     }
 
-    async fn consume(&self, link: &Link, channel: &Channel, opening: Opening) -> lapin::Result<()> {
+    /// Returns `None` if this member must wait for its admission.
+    async fn open(&self, link: &Link, channel: &mut Channel) -> lapin::Result<Option<Opening>> {
+        if let Some(admission) = &self.admission
+            && !admission.try_enter(link, channel).await?
+        {
+            return Ok(None);
+        }
+        let options = &self.settler.options;
+        if !options.keeps_order() && options.prefetch_count() > 1 {
+            match self.single(channel).await {
+                // A quorum queue with a single active consumer rejects `basic.get`.
+                Err(error) if reply_code(&error) == Some(RESOURCE_LOCKED) => {
+                    *channel = link.channel().await?
+                }
+                opening => return opening.map(Some),
+            }
+        }
+        self.stream(channel).await.map(Some)
+    }
+
+    async fn open_when_admitted(&self, link: &Link, channel: &Channel) -> lapin::Result<Opening> {
+        if let Some(admission) = &self.admission {
+            admission.enter(link, channel).await?;
+        }
+        self.stream(channel).await
+    }
+
+    async fn consume(
+        &self,
+        link: &Link,
+        channel: &Channel,
+        mut opening: Option<Opening>,
+    ) -> lapin::Result<()> {
         let Settler {
             options, stopping, ..
         } = &self.settler;
+        if opening.is_none() {
+            let admitted = stopping.run_until_cancelled(self.open_when_admitted(link, channel));
+            opening = admitted.await.transpose()?;
+        }
+        let Some(opening) = opening else {
+            link.close(Some(channel)).await;
+            return Ok(());
+        };
         let mut deliveries = self.past_suspects(channel, opening).await?.fuse();
         // The client cancels a consumer that is dropped. This is dropped before it.
         let _cut = CutOnDrop(link);

@@ -12,8 +12,9 @@ pub(super) const MALFORMED: ErrorClass = ErrorClass {
 
 pub(super) const ACCESS_REFUSED: u16 = 403;
 pub(super) const NOT_FOUND: u16 = 404;
+pub(super) const RESOURCE_LOCKED: u16 = 405;
 pub(super) const PRECONDITION_FAILED: u16 = 406;
-const NOT_ALLOWED: u16 = 530;
+pub(super) const NOT_ALLOWED: u16 = 530;
 
 /// The code with which the broker has closed a channel or a connection.
 pub(super) fn reply_code(error: &lapin::Error) -> Option<u16> {
@@ -21,6 +22,11 @@ pub(super) fn reply_code(error: &lapin::Error) -> Option<u16> {
         ErrorKind::ProtocolError(error) => Some(error.get_id()),
         _ => None,
     }
+}
+
+/// Whether a queue exists but its node is down. Only the text distinguishes that from a missing queue or exchange.
+pub(super) fn is_queue_down(error: &lapin::Error) -> bool {
+    reply_code(error) == Some(NOT_FOUND) && !error.to_string().contains("NOT_FOUND - no ")
 }
 
 /// A failure while connecting or declaring. What no waiting mends is an error of the configuration.

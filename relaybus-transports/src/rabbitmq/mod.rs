@@ -18,6 +18,7 @@
 //! space blocks every connection that publishes, and consumers must keep running to drain its queues. Each
 //! connection reconnects independently when it is lost.
 
+mod admission;
 mod channels;
 mod connection;
 mod consume;

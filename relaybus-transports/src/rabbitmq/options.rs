@@ -96,7 +96,7 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Consumes a queue that was declared outside relaybus, whatever its type and arguments are.
+    /// Consumes a classic or quorum queue that was declared outside relaybus, whatever its arguments are.
     ///
     /// The transport neither declares nor binds this queue, so the destinations in `receive_from` have no effect. It
     /// uses no retry queues: a message that cannot be stored waits in memory. The queue's own arguments decide what
@@ -285,8 +285,8 @@ impl RabbitMqOptions {
 
     /// Sets the timeout for one attempt to connect and to declare the exchanges and queues. Defaults to 30 s.
     ///
-    /// With [`builder_with`](super::RabbitMqTransport::builder_with), startup makes further attempts within this time,
-    /// and one node may take a quarter of it to accept the connection.
+    /// With several URLs or [`builder_with`](super::RabbitMqTransport::builder_with), startup makes further attempts
+    /// within this time, and one node may take a quarter of it to accept the connection.
     pub fn startup_timeout(mut self, timeout: Duration) -> Self {
         self.startup_timeout = timeout;
         self

@@ -1,11 +1,13 @@
 //! The connection that publishes: events, and the consumer's copies. It has a writer for each address.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use lapin::ExchangeKind;
+use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +21,7 @@ use super::options::RabbitMqOptions;
 use super::reconnect::Duty;
 use super::topology::name;
 use super::writer::{Address, Answer, Run, Writer};
-use crate::shared::background::{lock, spawn};
+use crate::shared::background::{lock, pause, spawn};
 
 /// Runs that wait for a writer; further senders wait for room.
 const WAITING_RUNS: usize = 1024;
@@ -32,6 +34,10 @@ pub(super) struct Publishing {
     pub(super) exchange: Exchange,
     /// The publisher of the moment, or why there is none.
     current: Mutex<Result<Arc<Publisher>, String>>,
+    /// The error for an `existing_exchange` that this connection has not found yet. The connection stays open
+    /// meanwhile, because the consumer needs it for dead letters and retries.
+    missing_exchange: Mutex<Option<String>>,
+    has_connected: AtomicBool,
 }
 
 impl Publishing {
@@ -40,6 +46,8 @@ impl Publishing {
         Ok(Self {
             exchange: Exchange::new(name(&options.exchange)?, kind),
             options,
+            missing_exchange: Mutex::default(),
+            has_connected: AtomicBool::new(false),
             current: Mutex::new(Err("the transport has not started".to_owned())),
         })
     }
@@ -48,6 +56,25 @@ impl Publishing {
         let current = lock(&self.current).clone();
         current.map_err(|why| unavailable(format!("not connected to RabbitMQ: {why}")))
     }
+
+    /// Like `current`, but also fails while the exchange for events is missing.
+    pub(super) fn for_events(&self) -> Result<Arc<Publisher>> {
+        let publisher = self.current()?;
+        let missing = lock(&self.missing_exchange).clone();
+        missing.map_or(Ok(publisher), |why| Err(unavailable(why)))
+    }
+
+    async fn wait_for_exchange(&self, publisher: &Publisher) {
+        let mut backoff = self.options.reconnect_backoff;
+        while let Err(error) = self.for_events() {
+            let wait: Duration = backoff.next_wait();
+            tracing::warn!(transport = self.options.name, error = %Escaped(&error), ?wait, "cannot send events to RabbitMQ: retrying");
+            pause(wait).await;
+            let _reserved = publisher.channels.reserve().await;
+            let found = self.exchange.ensure(&publisher.link, "").await;
+            *lock(&self.missing_exchange) = found.err().map(|error| error.to_string());
+        }
+    }
 }
 
 impl Duty for Publishing {
@@ -55,16 +82,27 @@ impl Duty for Publishing {
     type Session = Owned;
 
     async fn prepare(&self, link: Link) -> Result<Owned> {
-        let advice = if self.options.fail_on_connect_error {
+        let fails_start: bool =
+            self.options.fail_on_connect_error && !self.has_connected.load(Relaxed);
+        let advice = if fails_start {
             "; with `fail_on_connect_error(false)`, this service can start first"
         } else {
             ""
         };
-        if let Err(error) = self.exchange.ensure(&link, advice).await {
-            // The client logs several errors for a connection that is cut.
-            link.close(None).await;
-            return Err(error);
-        }
+        let may_wait: bool = self.exchange.is_foreign() && !fails_start;
+        let missing: Option<String> = match self.exchange.ensure(&link, advice).await {
+            Ok(()) => None,
+            Err(error @ Error::Transport { .. }) if may_wait && link.is_up() => {
+                Some(error.to_string())
+            }
+            Err(error) => {
+                // The client logs several errors for a connection that is cut.
+                link.close(None).await;
+                return Err(error);
+            }
+        };
+        *lock(&self.missing_exchange) = missing;
+        self.has_connected.store(true, Relaxed);
         let publisher = Arc::new(Publisher {
             channels: Arc::new(Channels::new(link.channel_max())),
             link: Arc::new(link),
@@ -79,7 +117,13 @@ impl Duty for Publishing {
     }
 
     async fn serve(&self, session: Owned) -> Result<()> {
-        Err(session.0.link.lost(&self.options.name).await)
+        let waiting = self
+            .wait_for_exchange(&session.0)
+            .then(|()| std::future::pending());
+        tokio::select! {
+            error = session.0.link.lost(&self.options.name) => Err(error),
+            never = waiting => never,
+        }
     }
 
     fn went_down(&self, why: &Error) {

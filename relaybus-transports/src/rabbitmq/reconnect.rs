@@ -41,26 +41,31 @@ pub(super) async fn start<D: Duty>(
     options: Arc<RabbitMqOptions>,
     stopping: CancellationToken,
 ) -> Result<impl Future<Output = ()> + Send> {
-    match open_first(&*duty, &options).await {
+    let mut attempt: usize = 0;
+    match open_first(&*duty, &options, &mut attempt).await {
         Err(error)
             if options.fail_on_connect_error || matches!(error, Error::Configuration { .. }) =>
         {
             Err(error)
         }
-        first => Ok(async move { keep(&*duty, &options, &stopping, first).await }),
+        first => Ok(async move { keep(&*duty, &options, &stopping, first, attempt).await }),
     }
 }
 
-/// With a function for the URL, one node that is down must not fail the start.
-async fn open_first<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::Session> {
+/// With several URLs or a function for the URL, one node that is down must not fail the start.
+async fn open_first<D: Duty>(
+    duty: &D,
+    options: &RabbitMqOptions,
+    attempt: &mut usize,
+) -> Result<D::Session> {
     if !options.endpoint.may_vary() || !options.fail_on_connect_error {
-        return open(duty, options).await;
+        return open(duty, options, attempt).await;
     }
     let mut last: Error = silent(options);
     let attempts = async {
         let mut backoff = options.reconnect_backoff;
         loop {
-            match open(duty, options).await {
+            match open(duty, options, attempt).await {
                 Err(error) if !matches!(error, Error::Configuration { .. }) => {
                     tracing::warn!(transport = options.name, role = D::ROLE, error = %Escaped(&error), "not connected to RabbitMQ: retrying");
                     last = error;
@@ -80,6 +85,7 @@ async fn keep<D: Duty>(
     options: &RabbitMqOptions,
     stopping: &CancellationToken,
     mut opened: Result<D::Session>,
+    mut attempt: usize,
 ) {
     let (transport, role) = (options.name.as_str(), D::ROLE);
     let mut backoff = options.reconnect_backoff;
@@ -104,7 +110,7 @@ async fn keep<D: Duty>(
         tracing::warn!(transport, role, error = %Escaped(&error), ?wait, "not connected to RabbitMQ: retrying");
         let again = async {
             pause(wait).await;
-            open(duty, options).await
+            open(duty, options, &mut attempt).await
         };
         match stopping.run_until_cancelled(again).await {
             Some(next) => opened = next,
@@ -113,7 +119,11 @@ async fn keep<D: Duty>(
     }
 }
 
-async fn open<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::Session> {
+async fn open<D: Duty>(
+    duty: &D,
+    options: &RabbitMqOptions,
+    attempt: &mut usize,
+) -> Result<D::Session> {
     let name = format!("relaybus {} {}", options.name, D::ROLE);
     let limit: Duration = options.startup_timeout;
     let per_node: Duration = if options.endpoint.may_vary() {
@@ -121,8 +131,9 @@ async fn open<D: Duty>(duty: &D, options: &RabbitMqOptions) -> Result<D::Session
     } else {
         limit
     };
+    let number: usize = std::mem::replace(attempt, attempt.wrapping_add(1));
     let opening = async {
-        duty.prepare(Link::open(&options.endpoint, name, per_node).await?)
+        duty.prepare(Link::open(&options.endpoint, number, &name, per_node).await?)
             .await
     };
     within(limit, Box::pin(opening))

@@ -1,18 +1,22 @@
 //! The exchanges, queues and bindings that the transport declares. It alters and removes none.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use lapin::options::{QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable, ShortString};
-use lapin::{Channel, ExchangeKind};
+use lapin::{Channel, ExchangeKind, Queue};
+use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
 use super::connection::Link;
-use super::error::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, cannot, reply_code};
+use super::error::{
+    ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, cannot, is_queue_down, reply_code,
+};
 use super::exchange::Exchange;
 use super::message::{short, text};
 use super::options::RabbitMqOptions;
+use crate::shared::background::lock;
 
 /// Marks the queue of `ordered_batches`, as a limit that no queue reaches. The broker compares only arguments that it
 /// knows, and rejects a member that declares the queue without this one.
@@ -29,6 +33,8 @@ pub(super) struct Topology {
     is_verified: Arc<AtomicBool>,
     pub(super) dead_exchange: Exchange,
     dead_queue: ShortString,
+    /// The length of the dead-letter queue at the last check. Clones share it.
+    dead_letters: Arc<AtomicU32>,
     /// With their delays in milliseconds.
     retry_queues: Vec<(u64, ShortString)>,
 }
@@ -78,6 +84,7 @@ impl Topology {
             is_verified: Arc::default(),
             dead_exchange: Exchange::new(dead_exchange, Some(ExchangeKind::Direct)),
             dead_queue,
+            dead_letters: Arc::default(),
             retry_queues,
         }))
     }
@@ -102,7 +109,7 @@ impl Topology {
         let queue: &ShortString = &self.queue;
         let channel: Channel = self.declare_all(link, patterns).await.map_err(|error| {
             match reply_code(&error) {
-                Some(NOT_FOUND) if self.arguments.is_none() => Error::configuration(format!(
+                Some(NOT_FOUND) if self.arguments.is_none() && !is_queue_down(&error) => Error::configuration(format!(
                     "the queue `{queue}` does not exist ({error}): create it, or use `queue` instead of `existing_queue`"
                 )),
                 Some(PRECONDITION_FAILED) if error.to_string().contains(BATCHES_MARKER.0) => Error::configuration(format!(
@@ -166,14 +173,38 @@ impl Topology {
         Ok(())
     }
 
+    /// A dead-letter queue whose node is down must not keep the valid messages from being consumed.
     async fn declare_dead_queue(&self, link: &Link, channel: &mut Channel) -> lapin::Result<()> {
+        let queue: &str = self.dead_queue.as_str();
+        match self.bind_dead_queue(link, channel).await {
+            // The broker notifies no consumer when it dead-letters a message, so the length is the only sign.
+            Ok(messages) if self.dead_letters.swap(messages, Relaxed) < messages => {
+                tracing::warn!(
+                    queue,
+                    messages,
+                    "the dead-letter queue has unhandled messages: inspect and replay them; RabbitMQ itself moved those with an `x-death` header, usually at the `delivery_limit`"
+                );
+            }
+            Ok(_) => {}
+            Err(error) if is_queue_down(&error) => {
+                tracing::warn!(queue, error = %Escaped(&error), "the dead-letter queue is unavailable");
+                *channel = link.channel().await?;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Declares and binds the dead-letter queue, and returns its length.
+    async fn bind_dead_queue(&self, link: &Link, channel: &mut Channel) -> lapin::Result<u32> {
         // Without a limit of its own, RabbitMQ 4 drops a dead letter that was looked at twenty times.
         let mut arguments = FieldTable::default();
         arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
         match ensure_queue(link, channel, &self.dead_queue, arguments).await {
             // It exists with arguments of its owner's choice.
             Err(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => {
-                *channel = link.channel().await?
+                lock(&link.undeclarable).insert(self.dead_queue.clone());
+                *channel = link.channel().await?;
             }
             declared => drop(declared?),
         }
@@ -183,7 +214,8 @@ impl Topology {
             &self.dead_exchange.name,
             &self.queue,
         )
-        .await
+        .await?;
+        Ok(find_queue(channel, &self.dead_queue).await?.message_count())
     }
 }
 
@@ -213,12 +245,19 @@ fn passing_on(exchange: &str, routing_key: &ShortString) -> FieldTable {
 
 /// Declares a queue, or finds it if the user may not declare it. Returns whether the broker has checked the arguments.
 /// A refusal closes `channel`, which is then replaced.
-async fn ensure_queue(
+pub(super) async fn ensure_queue(
     link: &Link,
     channel: &mut Channel,
     queue: &ShortString,
     mut arguments: FieldTable,
 ) -> lapin::Result<bool> {
+    // The client and the broker log each rejection as an error, so it is repeated only if the queue has been deleted.
+    if lock(&link.undeclarable).contains(queue) {
+        if find_queue(channel, queue).await.is_ok() {
+            return Ok(false);
+        }
+        *channel = link.channel().await?;
+    }
     arguments.insert("x-queue-type".into(), text("quorum"));
     let options = QueueDeclareOptions {
         durable: true,
@@ -229,17 +268,19 @@ async fn ensure_queue(
         .await
     {
         Err(refusal) if reply_code(&refusal) == Some(ACCESS_REFUSED) => {
+            lock(&link.undeclarable).insert(queue.clone());
             *channel = link.channel().await?;
-            find_queue(channel, queue)
-                .await
-                .map(|()| false)
-                .or(Err(refusal))
+            match find_queue(channel, queue).await {
+                Ok(_) => Ok(false),
+                Err(error) if is_queue_down(&error) => Err(error),
+                Err(_) => Err(refusal),
+            }
         }
         declared => declared.map(|_| true),
     }
 }
 
-async fn find_queue(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
+pub(super) async fn find_queue(channel: &Channel, queue: &ShortString) -> lapin::Result<Queue> {
     let options = QueueDeclareOptions {
         passive: true,
         ..Default::default()
@@ -247,7 +288,6 @@ async fn find_queue(channel: &Channel, queue: &ShortString) -> lapin::Result<()>
     channel
         .queue_declare(queue.clone(), options, FieldTable::default())
         .await
-        .map(drop)
 }
 
 async fn bind(

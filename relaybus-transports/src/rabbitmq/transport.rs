@@ -49,12 +49,14 @@ impl RabbitMqTransport {
     /// Returns a builder for a transport that connects to a URL such as
     /// `amqp://user:password@host:5672/vhost?heartbeat=30`. An `amqps://` URL requires the Cargo feature
     /// `rabbitmq-tls`.
+    ///
+    /// For a cluster, separate the complete URLs of its nodes with commas. Each connection attempt uses the next one.
     pub fn builder(url: impl Into<String>) -> RabbitMqOptions {
         RabbitMqOptions::new(Url::Fixed(url.into()))
     }
 
     /// Like [`builder`](Self::builder), but calls `url` to get the URL before every connection attempt. Use this
-    /// for rotating passwords, or to cycle through the nodes of a cluster.
+    /// for rotating passwords, or to discover the nodes of a cluster.
     pub fn builder_with<F>(url: impl Fn() -> F + Send + Sync + 'static) -> RabbitMqOptions
     where
         F: Future<Output = Result<String, BoxError>> + Send + 'static,
@@ -153,14 +155,11 @@ impl Transport for RabbitMqTransport {
     }
 
     fn is_ready(&self) -> bool {
-        let can_send =
-            self.is_connected() && !self.0.is_blocked() && !self.0.stopping.is_cancelled();
-        let consuming = self.0.consuming.get();
-        can_send && consuming.is_none_or(|consuming| consuming.problem().is_none())
+        self.is_connected() && !self.0.stopping.is_cancelled() && self.problem().is_none()
     }
 
     fn problem(&self) -> Option<String> {
-        if let Err(error) = self.0.publishing.current() {
+        if let Err(error) = self.0.publishing.for_events() {
             return Some(error.to_string());
         }
         if self.0.is_blocked() {
@@ -203,7 +202,7 @@ impl Inner {
             Box::pin(self.unless_closed(self.connect())).await?;
         }
         let sending = Sending {
-            publisher: &*self.publishing.current()?,
+            publisher: &*self.publishing.for_events()?,
             wire: &self.wire,
             to,
             max_message_size: self.options.max_message_size,

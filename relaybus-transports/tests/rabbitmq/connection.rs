@@ -3,10 +3,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use relaybus::transport::Transport;
+use relaybus_servers::malformed_urls::{self, SECRET};
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 use relaybus_transports::rabbitmq::RabbitMqTransport;
 use tokio::io::AsyncReadExt;
 
+use crate::logs::Logs;
 use crate::rig::*;
 
 #[test]
@@ -186,4 +188,51 @@ async fn closing_waits_for_a_send_and_closing_by_force_ends_it() {
     tokio::join!(biased; fails_with(&forced, UNAVAILABLE), async { forced.force_close() });
     let closing = async { gentle.close().await.unwrap() };
     tokio::join!(biased; send_all(&gentle, THERE, &events), closing, async { rig.proxy.resume() });
+}
+
+#[tokio::test]
+async fn a_list_of_urls_fails_over_at_the_start_and_later() {
+    let [down, first, second] = [(); 3].map(|()| Rig::new());
+    down.proxy.refuse();
+    let list = format!("{},{}, {}", down.url, first.url, second.url);
+    let (transport, heard) = listening(first.options_at(&list)).await;
+    first.proxy.refuse();
+    deliver(&transport, &events(3)).await;
+    heard.until(3).await;
+    assert!(second.proxy.accepted() >= 2);
+}
+
+#[test]
+fn a_comma_or_an_at_sign_inside_one_url_stays_valid() {
+    for url in ["amqp://user:a,b@host/c,d", "amqp://user:a@b@host/team@eu"] {
+        RabbitMqTransport::builder(url).build().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_url_does_not_reveal_its_password() {
+    let (rig, logs) = (Rig::new(), Logs::capture());
+    let (login, address) = rig.url.split('/').nth(2).unwrap().rsplit_once('@').unwrap();
+    let urls = malformed_urls::all("amqp", login, address);
+    let options = urls.into_iter().flat_map(|url| {
+        let fixed = RabbitMqTransport::builder(&url);
+        [
+            fixed,
+            RabbitMqTransport::builder_with(move || std::future::ready(Ok(url.clone()))),
+        ]
+    });
+    let starts = options.map(async |options| {
+        let options = options.exchange(&rig.exchange);
+        // `Debug` includes the source chain.
+        let error = async { options.clone().build()?.connect().await }
+            .await
+            .err();
+        format!(
+            "{options:?} {error:?} {:?}",
+            error.as_ref().map(ToString::to_string)
+        )
+    });
+    let mut leaks: Vec<String> = futures_util::future::join_all(starts).await;
+    leaks.retain(|output| output.contains(SECRET));
+    assert_eq!([leaks, logs.with(&[SECRET])].concat(), [""; 0]);
 }

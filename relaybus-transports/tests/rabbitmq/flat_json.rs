@@ -89,7 +89,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::logged_errors::LoggedErrors;
+    use crate::logs::Logs;
     use crate::rig::*;
 
     const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -114,12 +114,12 @@ mod tests {
 
     #[tokio::test]
     async fn events_are_exchanged_in_key_order_if_the_owner_starts_first() {
-        let (rig, errors) = (Rig::new(), LoggedErrors::capture());
+        let (rig, logs) = (Rig::new(), Logs::capture());
         let owner = start_owner(&rig).await;
         let (bus, handled) = start_billing(&rig).await;
         assert!(bus.is_ready());
         exchange_events(&rig, &owner, &bus, &handled).await;
-        assert_eq!(errors.about(&rig), [""; 0]);
+        assert_eq!(logs.errors_about(&rig), [""; 0]);
     }
 
     #[tokio::test]

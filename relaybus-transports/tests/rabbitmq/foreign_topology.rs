@@ -6,16 +6,16 @@ use relaybus::transport::Transport;
 use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 
-use crate::logged_errors::LoggedErrors;
+use crate::logs::Logs;
 use crate::rig::*;
 
 #[tokio::test]
 async fn a_first_start_logs_no_error() {
-    let (rig, errors) = (Rig::new(), LoggedErrors::capture());
+    let (rig, logs) = (Rig::new(), Logs::capture());
     let (transport, heard) = listening(rig.options()).await;
     send_all(&transport, THERE, &events(1)).await;
     heard.until(1).await;
-    assert_eq!(errors.about(&rig), [""; 0]);
+    assert_eq!(logs.errors_about(&rig), [""; 0]);
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn a_consumer_is_unready_without_its_existing_exchange_and_binds_without_a
 
 #[tokio::test]
 async fn exchanges_of_another_type_are_used_as_they_are() {
-    let (rig, errors) = (Rig::new(), LoggedErrors::capture());
+    let (rig, logs) = (Rig::new(), Logs::capture());
     let options = ExchangeDeclareOptions {
         durable: true,
         ..Default::default()
@@ -97,7 +97,11 @@ async fn exchanges_of_another_type_are_used_as_they_are() {
     let (transport, heard) = listening(rig.options()).await;
     send_all(&transport, THERE, &events(3)).await;
     heard.until(3).await;
-    assert_eq!(errors.about(&rig).len(), 2, "each is declared only once");
+    assert_eq!(
+        logs.errors_about(&rig).len(),
+        2,
+        "each is declared only once"
+    );
 }
 
 #[tokio::test]
@@ -134,4 +138,47 @@ async fn a_classic_queue_takes_an_option_and_loses_no_dead_letter() {
     tokio::time::sleep(SOON * 6).await;
     let _declares_it_again = listening(options).await;
     assert_eq!(rig.take(&rig.queue(".dead"), 1).await[0].data, b"?");
+}
+
+#[tokio::test]
+async fn an_existing_queue_with_a_single_active_consumer_is_consumed() {
+    for kind in ["quorum", "classic"] {
+        let rig = Rig::new();
+        let sender = connected(rig.options()).await;
+        let arguments = [
+            ("x-queue-type", text(kind)),
+            ("x-single-active-consumer", true.into()),
+        ];
+        rig.plain_queue(table(arguments)).await;
+        send_all(&sender, THERE, &events(20)).await;
+        let (_receiver, heard) = listening(rig.options().existing_queue(rig.queue(""))).await;
+        heard.until(20).await;
+        assert_eq!(rig.proxy.accepted(), 3, "the consumer does not reconnect");
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_message_is_dead_lettered_while_the_existing_exchange_is_missing() {
+    let rig = Rig::new();
+    let sender = connected(rig.options()).await;
+    rig.plain_queue(table([])).await;
+    rig.put_plain(THERE, b"?", BasicProperties::default()).await;
+    send_all(&sender, THERE, &events(600)).await;
+    let (owner, name) = (rig.plain().await, rig.exchange.as_str().into());
+    owner
+        .exchange_delete(name, Default::default())
+        .await
+        .unwrap();
+
+    let options = rig
+        .options()
+        .existing_exchange(&rig.exchange)
+        .existing_queue(rig.queue(""));
+    let (receiver, heard) = listening(options.fail_on_connect_error(false)).await;
+    heard.until(600).await;
+    assert_eq!(rig.take(&rig.queue(".dead"), 1).await[0].data, b"?");
+    assert!(!receiver.is_ready() && receiver.problem().unwrap().contains("does not exist"));
+    fails_with(&receiver, UNAVAILABLE).await;
+    let _declares_the_exchange = connected(rig.options()).await;
+    until("ready", async || receiver.is_ready()).await;
 }

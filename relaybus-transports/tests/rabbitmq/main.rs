@@ -6,11 +6,13 @@
     reason = "tests of a real broker, in real time: a failed expectation is their result"
 )]
 
+mod cluster;
 mod connection;
 mod flat_json;
 mod foreign_topology;
 mod harmed;
-mod logged_errors;
+mod large_groups;
+mod logs;
 mod ordered_batches;
 mod receiving;
 mod restricted;

@@ -7,6 +7,7 @@ use relaybus_servers::rabbitmq::RabbitMq;
 use relaybus_servers::{Certificates, free_port};
 use relaybus_testing::transport_suite::kit::{Listener, event, send, send_all};
 
+use crate::logs::Logs;
 use crate::rig::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,6 +26,7 @@ async fn what_a_broker_refuses_is_blamed_on_the_right_thing() {
     unknown_users_and_hosts(&broker).await;
     permissions(&broker).await;
     without_the_right_to_declare(&broker).await;
+    rejected_declarations_are_not_repeated(&broker).await;
     more_routing_keys_than_channels(&broker).await;
     tls(&broker, &files, tls_port).await;
     consumer_timeout(&broker).await;
@@ -132,6 +134,26 @@ async fn without_the_right_to_declare(broker: &RabbitMq) {
     heard.fail_next(4);
     send_all(&clerk, THERE, &events(3)).await;
     heard.until(3).await;
+}
+
+/// The user may not declare anything, and the queues are those of release 0.7.0, which has no `.members`.
+async fn rejected_declarations_are_not_repeated(broker: &RabbitMq) {
+    let (rig, logs) = (Rig::at(&broker.url()).ordered(), Logs::capture());
+    listening(rig.options()).await.0.close().await.unwrap();
+    rig.delete_queue(".members").await;
+    let as_clerk = rig.options_at(&rig.url.replace("guest:", "clerk:"));
+    let (clerk, heard) = listening(as_clerk.redeclare_interval(SOON)).await;
+    assert_eq!(logs.with(&["cannot count", &rig.exchange]).len(), 1);
+    let (at_start, mut round_trips) = (logs.errors_about(&rig), 0);
+    rig.proxy.take_round_trips();
+    until("several redeclarations have run", async || {
+        round_trips += rig.proxy.take_round_trips();
+        round_trips > 60
+    })
+    .await;
+    assert_eq!(logs.errors_about(&rig), at_start);
+    send_all(&clerk, THERE, &events(1)).await;
+    heard.until(1).await;
 }
 
 async fn more_routing_keys_than_channels(broker: &RabbitMq) {

@@ -26,6 +26,7 @@ pub const SERVICE: Service = Service {
 };
 
 const VERSION: &str = "4.2";
+const COOKIE: &str = ".erlang.cookie";
 const MEMORY: &str = "2GB";
 /// Schedulers that spin while they wait would take the cores from the tests.
 const ERLANG_OPTIONS: &str = "+S 2:2 +sbwt none +sbwtdcpu none +sbwtdio none -start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
@@ -34,7 +35,7 @@ const ERLANG_OPTIONS: &str = "+S 2:2 +sbwt none +sbwtdcpu none +sbwtdio none -st
 #[derive(Debug)]
 pub struct RabbitMq {
     process: Process,
-    _mapper: Process,
+    _mapper: Option<Process>,
     port: u16,
     place: Place,
 }
@@ -45,9 +46,34 @@ impl RabbitMq {
     /// # Errors
     /// When it cannot be installed or does not start.
     pub fn start(settings: &str) -> Result<Self> {
+        Self::launch("rabbit", settings, None)
+    }
+
+    /// Starts a cluster of three nodes. A node can be killed and restarted while the other two run.
+    ///
+    /// # Errors
+    /// When RabbitMQ cannot be installed, or a node does not start.
+    pub fn cluster() -> Result<[Self; 3]> {
+        let first = Self::start("")?;
+        let join = |name: &str| {
+            let settings = format!(
+                "cluster_formation.peer_discovery_backend = classic_config\n\
+                 cluster_formation.classic_config.nodes.1 = rabbit@localhost\n\
+                 cluster_formation.classic_config.nodes.2 = {name}@localhost"
+            );
+            Self::launch(name, &settings, Some(&first.place))
+        };
+        let (second, third) = (join("second")?, join("third")?);
+        first.control(&["await_online_nodes", "3"])?;
+        Ok([first, second, third])
+    }
+
+    /// The nodes of a cluster use the port mapper and the Erlang cookie of the `first` one.
+    fn launch(name: &str, settings: &str, first: Option<&Place>) -> Result<Self> {
         let place = Place {
+            node: format!("{name}@localhost"),
             programs: install()?,
-            mapper_port: free_port()?,
+            mapper_port: first.map_or_else(free_port, |first| Ok(first.mapper_port))?,
             folder: Folder::new("rabbitmq")?,
         };
         let (port, folder) = (free_port()?, place.folder.path());
@@ -57,9 +83,15 @@ impl RabbitMq {
         );
         fs::write(folder.join("rabbitmq.conf"), settings)?;
         fs::write(folder.join("plugins"), "[].\n")?;
-        // The node would start one that outlives it.
-        let mut mapper = Process::start(place.command("epmd")?, folder)?;
-        mapper.wait_until(|| listens(place.mapper_port))?;
+        let mapper = if let Some(first) = first {
+            fs::copy(first.folder.path().join(COOKIE), folder.join(COOKIE))?;
+            None
+        } else {
+            // The node would start one that outlives it.
+            let mut mapper = Process::start(place.command("epmd")?, folder)?;
+            mapper.wait_until(|| listens(place.mapper_port))?;
+            Some(mapper)
+        };
         let mut server = place.command("rabbitmq-server")?;
         server.env("RABBITMQ_DIST_PORT", free_port()?.to_string());
         let mut process = Process::start(server, folder)?;
@@ -123,6 +155,15 @@ impl RabbitMq {
         self.control(&["eval", "[ok = dets:sync(Table) || Table <- dets:all()]."])
     }
 
+    /// Puts the node into maintenance mode, which closes its client connections, or ends that mode.
+    ///
+    /// # Errors
+    /// When `rabbitmq-upgrade` fails.
+    pub fn set_maintenance(&self, enabled: bool) -> Result<()> {
+        let action = if enabled { "drain" } else { "revive" };
+        run(self.place.command("rabbitmq-upgrade")?.arg(action))
+    }
+
     /// Runs `rabbitmqctl`.
     ///
     /// # Errors
@@ -135,6 +176,7 @@ impl RabbitMq {
 /// What keeps a node and its tools apart from all others on the machine.
 #[derive(Debug)]
 struct Place {
+    node: String,
     programs: Vec<PathBuf>,
     mapper_port: u16,
     folder: Folder,
@@ -159,7 +201,7 @@ impl Place {
             .env("LC_ALL", "C.UTF-8")
             .env("ERL_EPMD_ADDRESS", "127.0.0.1")
             .env("ERL_EPMD_PORT", self.mapper_port.to_string())
-            .env("RABBITMQ_NODENAME", "rabbit@localhost")
+            .env("RABBITMQ_NODENAME", &self.node)
             .env("RABBITMQ_CONF_ENV_FILE", folder.join("environment"))
             .env("RABBITMQ_CONFIG_FILE", folder.join("rabbitmq.conf"))
             .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))

@@ -1,4 +1,4 @@
-//! The errors that this process logs. The AMQP client logs on its own threads, so the subscriber is global.
+//! The lines that this process logs. The AMQP client logs on its own threads, so the subscriber is global.
 
 use std::io;
 use std::sync::{Mutex, Once};
@@ -7,25 +7,30 @@ use crate::rig::Rig;
 
 static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-pub(crate) struct LoggedErrors;
+pub(crate) struct Logs;
 
-impl LoggedErrors {
+impl Logs {
     pub(crate) fn capture() -> Self {
         static INSTALLED: Once = Once::new();
-        let errors = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR);
-        INSTALLED.call_once(|| errors.with_writer(|| Self).init());
+        let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
+        INSTALLED.call_once(|| subscriber.with_writer(|| Self).init());
         Self
     }
 
     /// The errors that name one of the rig's exchanges or queues.
-    pub(crate) fn about(&self, rig: &Rig) -> Vec<String> {
+    pub(crate) fn errors_about(&self, rig: &Rig) -> Vec<String> {
+        self.with(&["ERROR", &rig.exchange])
+    }
+
+    /// The lines that contain all of these texts.
+    pub(crate) fn with(&self, texts: &[&str]) -> Vec<String> {
         let mut lines = LINES.lock().unwrap().clone();
-        lines.retain(|line| line.contains(&rig.exchange));
+        lines.retain(|line| texts.iter().all(|text| line.contains(text)));
         lines
     }
 }
 
-impl io::Write for LoggedErrors {
+impl io::Write for Logs {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         LINES
             .lock()
