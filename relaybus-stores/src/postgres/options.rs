@@ -10,8 +10,7 @@ use relaybus::{Error, Result};
 use sqlx::Connection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 
-use super::background::{instant, timed_out, timeout};
-use super::connection::pooled::PING_TIMEOUT;
+use super::background::{instant, timed_out};
 use super::connection::pooler::ServerLink;
 use super::connection::silence::Origin;
 use super::encoding::args::cache_tid_types;
@@ -336,7 +335,7 @@ impl PostgresStoreBuilder {
         link: &Arc<ServerLink>,
         opened: fn(&ServerLink),
     ) -> PgPool {
-        let [link, released] = [(); 2].map(|()| Arc::clone(link));
+        let [link, checked, released] = [(); 3].map(|()| Arc::clone(link));
         PgPoolOptions::new()
             .after_connect(move |connection, _| {
                 opened(&link);
@@ -355,10 +354,11 @@ impl PostgresStoreBuilder {
             .acquire_timeout(CONNECTION_WAIT)
             // A ping costs a round trip, so `before_acquire` pings only connections that have been idle for a while.
             .test_before_acquire(false)
-            .before_acquire(|connection, idle| {
+            .before_acquire(move |connection, idle| {
+                let watchdog = Arc::clone(&checked.watchdog);
                 Box::pin(async move {
                     if idle.idle_for > TEST_AFTER {
-                        timeout(PING_TIMEOUT, connection.ping()).await.unwrap_or_else(timed_out)?;
+                        watchdog.ping(Box::pin(connection.ping())).await.unwrap_or_else(timed_out)?;
                     }
                     Ok(true)
                 })

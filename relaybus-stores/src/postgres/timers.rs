@@ -21,6 +21,7 @@ use sqlx::Row;
 use super::append::atomicity::{Required, explain_rejection};
 use super::append::limits::check;
 use super::append::rows::MAX_DELAY;
+use super::background::{timed_out, timeout};
 use super::connection::handle::{PgColumn, PgHandle, number};
 use super::connection::transaction::unusable;
 use super::connection::values::{PgValue, Values};
@@ -31,6 +32,8 @@ use crate::statements::Statement;
 use crate::timer_errors::require_enabled;
 
 const LISTING: &str = "list timers";
+/// Limits how long a server that has stopped responding can delay the timers.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Rows = Vec<Vec<PgValue<'static>>>;
 
@@ -185,7 +188,10 @@ impl Inner {
             .replace("$3", &format!("'{}'", Time::from(query.due_by)))
             .replace("$4", &query.limit.min(i32::MAX as usize).to_string());
         let failed = |error| self.failed(LISTING, Some(error));
-        let rows = self.internal(LISTING).await?.send(&text).await;
+        let mut connection = self.internal(LISTING).await?;
+        let rows = timeout(LIST_TIMEOUT, connection.send(&text)).await;
+        connection.is_reusable = rows.is_some();
+        let rows = rows.unwrap_or_else(timed_out);
         each_row(LISTING, &rows.map_err(failed)?, |row| {
             let due_at: Timestamp = Time(row.try_get(1)?).into();
             Ok(StoredTimer::new(row.try_get(0)?, due_at, row.try_get(2)?))

@@ -10,7 +10,7 @@ use relaybus_stores::PostgresStore;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{AssertSqlSafe, Executor};
 
-use crate::ledger::{Books, Ledger, entry, in_time, until, without_timeouts};
+use crate::ledger::{Books, Ledger, entry, in_time, sleep, until, without_timeouts};
 use crate::outage::Server;
 
 const BEGIN: &str = "SET LOCAL relaybus.transaction";
@@ -30,11 +30,10 @@ async fn work_resumes_after_silence_at_any_round_trip_and_slow_work_is_left_alon
     server.cluster.stop("fast").unwrap();
     server.cluster.start().unwrap();
     let mut cases = Vec::new();
-    // A transaction sends `BEGIN`, its statement, which a publish first prepares, `COMMIT`, the end of the empty
-    // transaction, and the pool's ping.
+    // A transaction sends `BEGIN`, its statement, `COMMIT`, the end of the empty transaction, and the pool's ping.
     for (call, round_trips) in [
         (Call::Detached, 1),
-        (Call::Transaction, 6),
+        (Call::Transaction, 5),
         (Call::Attempt, 5),
     ] {
         for round_trip in 0..round_trips {
@@ -49,11 +48,15 @@ async fn work_resumes_after_silence_at_any_round_trip_and_slow_work_is_left_alon
             }
         }
     }
-    let healthy = database(&server, "healthy").await;
-    tokio::join!(
-        join_all(cases),
-        slow_handlers_share_their_questions(healthy)
+    let queries = slow_handlers_share_their_questions(
+        database(&server, "queries").await,
+        "SELECT pg_sleep(25)",
+        0,
     );
+    let pauses =
+        slow_handlers_share_their_questions(database(&server, "pauses").await, "SELECT 1", 25);
+    let lock = a_publish_waits_for_its_key(database(&server, "keys").await);
+    tokio::join!(join_all(cases), queries, pauses, lock);
 }
 
 async fn database(server: &Server, name: &str) -> PgConnectOptions {
@@ -70,6 +73,12 @@ async fn resumes(options: PgConnectOptions, call: Call, round_trip: usize, deliv
     let store = PostgresStore::with_options(options.port(proxy.port())).max_connections(1);
     let dispatcher = DispatcherOptions::default().enabled(call == Call::Attempt);
     let ledger = Ledger::start(store, |bus| without_timeouts(bus).dispatcher(dispatcher)).await;
+    // Prepare the statements.
+    ledger.publish(entry("first", 1)).await.unwrap();
+    if call == Call::Attempt {
+        books.check().await;
+    }
+    until(&name, async || ledger.pool.num_idle() == 1).await;
     let marker = if call == Call::Detached {
         "account"
     } else {
@@ -78,7 +87,7 @@ async fn resumes(options: PgConnectOptions, call: Call, round_trip: usize, deliv
     proxy.go_silent(marker, round_trip, delivers);
     let mut stored = 1;
     if call == Call::Transaction {
-        const COMMIT: usize = 3;
+        const COMMIT: usize = 2;
         let published = in_time(ledger.publish(entry("account", 1))).await;
         let is_retryable = published.err().map(|error| error.is_retryable());
         assert_eq!(
@@ -101,11 +110,30 @@ async fn resumes(options: PgConnectOptions, call: Call, round_trip: usize, deliv
         ledger.bus.drain().await.unwrap();
     }
     books.check().await;
-    assert_eq!(books.count("booked").await, stored + 1, "{name}");
+    assert_eq!(books.count("booked").await, stored + 2, "{name}");
     ledger.bus.stop().await.unwrap();
 }
 
-async fn slow_handlers_share_their_questions(options: PgConnectOptions) {
+async fn a_publish_waits_for_its_key(options: PgConnectOptions) {
+    let books = Books::create(options.clone()).await;
+    let ledger = Ledger::start(PostgresStore::with_options(options), without_timeouts).await;
+    let mut holder = ledger.pool.begin().await.unwrap();
+    ledger
+        .bus
+        .publish(&mut holder, entry("key", 1))
+        .await
+        .unwrap();
+    let release = async {
+        sleep(25).await;
+        holder.commit().await.unwrap();
+    };
+    tokio::join!(ledger.publish(entry("key", 2)), release)
+        .0
+        .unwrap();
+    books.check().await;
+}
+
+async fn slow_handlers_share_their_questions(options: PgConnectOptions, query: &str, pause: u64) {
     let books = Books::create(options.clone()).await;
     let questions = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&questions);
@@ -120,7 +148,6 @@ async fn slow_handlers_share_their_questions(options: PgConnectOptions) {
     )
     .await;
     for key in 0..10 {
-        let (query, pause) = [("SELECT pg_sleep(25)", 0), ("SELECT 1", 25)][key % 2];
         ledger
             .publish(entry(key, 1).running(query, pause))
             .await

@@ -12,7 +12,9 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::client::{Object, Pool, PoolError, StatementCache, Transaction};
 use crate::background::timeout;
-use crate::postgres::clients::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
+use crate::postgres::clients::pool::{
+    BEGIN_TIMEOUT, ClientResult, PgClientPool, get_from, unanswered,
+};
 use crate::postgres::clients::tokio_postgres::{
     Parameter, failed, parameter, read, run_unprepared, send_ahead, sqlstate,
 };
@@ -107,11 +109,13 @@ impl PgClientPool for Pool {
         modes: &str,
         settings: &str,
     ) -> ClientResult<DeadpoolTransaction> {
-        let client: Object = self.get().await.map_err(|error| match error {
-            PoolError::Backend(error) if error.code().is_some() => failed(error),
-            PoolError::Closed => PgClientError::new(None::<String>, error),
-            error => PgClientError::new(Some(PgClientError::NO_CONNECTION), error),
-        })?;
+        let client: Object = get_from(|| self.status().available > 0, || self.get())
+            .await
+            .map_err(|error| match error {
+                PoolError::Backend(error) if error.code().is_some() => failed(error),
+                PoolError::Closed => PgClientError::new(None::<String>, error),
+                error => PgClientError::new(Some(PgClientError::NO_CONNECTION), error),
+            })?;
         let client = Checkout::new(client, |client| drop(Object::take(client)));
         let text = format!("BEGIN {modes}; {settings}");
         let begun = timeout(BEGIN_TIMEOUT, client.batch_execute(&text))

@@ -15,7 +15,7 @@ use relaybus::store::{HandleOf, Lends};
 
 use super::diesel_query::{Sql, UntypedRow, answer, depth, failed, require_outermost};
 use super::diesel_sqlstate::sqlstate;
-use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
+use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, get_from, unanswered};
 use crate::background::timeout;
 use crate::postgres::connection::checkout::Checkout;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
@@ -105,7 +105,9 @@ impl PgClientPool for Pool<AsyncPgConnection> {
     }
 
     async fn begin_transaction(&self, modes: &str, settings: &str) -> ClientResult<Open> {
-        let connection = self.get().await.map_err(not_connected)?;
+        let connection = get_from(|| self.status().available > 0, || self.get())
+            .await
+            .map_err(not_connected)?;
         let mut open: Open = Checkout::new(connection, |pooled| drop(Object::take(pooled)));
         let text: String = format!("BEGIN {modes}; {settings}");
         let begin = Manager::begin_transaction_sql::<AsyncPgConnection>(&mut open, &text);

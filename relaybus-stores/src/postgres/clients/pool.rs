@@ -92,3 +92,21 @@ pub(super) fn unanswered() -> PgClientError {
         "the server did not respond in time",
     )
 }
+
+/// Repeats a deadpool's `get` that does not return. It may be testing a silent connection, which dropping it discards.
+#[cfg(any(
+    feature = "deadpool-postgres-0_14",
+    feature = "deadpool-postgres-0_15",
+    feature = "diesel-async-0_10"
+))]
+pub(super) async fn get_from<F: Future>(
+    has_idle: impl Fn() -> bool,
+    get: impl Fn() -> F,
+) -> F::Output {
+    while has_idle() {
+        if let Some(result) = crate::background::timeout(BEGIN_TIMEOUT, get()).await {
+            return result;
+        }
+    }
+    get().await
+}

@@ -11,14 +11,17 @@ use sqlx_core_0_8::executor::Executor;
 use sqlx_core_0_8::pool::PoolConnection;
 use sqlx_core_0_8::query::{Query, query};
 use sqlx_core_0_8::row::Row;
+use sqlx_core_0_8::transaction::TransactionManager;
 use sqlx_core_0_8::types::Type;
 use sqlx_postgres_0_8::types::Oid;
 use sqlx_postgres_0_8::{
     PgArgumentBuffer, PgArguments, PgConnection, PgHasArrayType, PgPool, PgRow, PgTransaction,
-    PgTypeInfo, Postgres,
+    PgTransactionManager as Manager, PgTypeInfo, Postgres,
 };
 
-use super::pool::{ClientResult, PgClientPool};
+use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
+use crate::background::{detach, timeout};
+use crate::postgres::connection::checkout::Checkout;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
 
@@ -114,8 +117,18 @@ fn failed(error: Error) -> PgClientError {
     PgClientError::new(PgPool::sqlstate(&error), error)
 }
 
-/// An open sqlx 0.8 transaction, wrapped so that it can be borrowed as its connection.
-pub struct Open(PgTransaction<'static>);
+/// A connection with an open transaction. Unlike sqlx's `Transaction`, it frees its place in the pool if it is silent.
+pub struct Open(PoolConnection<Postgres>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        Manager::start_rollback(&mut self.0);
+        let returning = Box::pin(self.0.return_to_pool());
+        detach(async move {
+            timeout(BEGIN_TIMEOUT / 2, returning).await;
+        });
+    }
+}
 
 impl Borrow<PgConnection> for Open {
     fn borrow(&self) -> &PgConnection {
@@ -137,25 +150,30 @@ impl PgClientPool for PgPool {
         self.options().get_max_connections()
     }
 
-    fn __acquire_timeout(&self) -> Option<std::time::Duration> {
-        Some(self.options().get_acquire_timeout())
-    }
-
     async fn begin_transaction(&self, modes: &str, settings: &str) -> ClientResult<Open> {
-        let begun = self.begin_with(format!("BEGIN {modes}; {settings}")).await;
-        begun.map(Open).map_err(failed)
+        let connection = self.acquire().await.map_err(failed)?;
+        let mut connection = Checkout::new(connection, |connection| drop(connection.detach()));
+        let begin = Manager::begin(
+            &mut connection,
+            Some(format!("BEGIN {modes}; {settings}").into()),
+        );
+        timeout(BEGIN_TIMEOUT, begin)
+            .await
+            .ok_or_else(unanswered)?
+            .map_err(failed)?;
+        Ok(Open(connection.release()))
     }
 
     async fn execute_batch(open: &mut Open, statements: &str) -> ClientResult<()> {
         open.0.execute(statements).await.map(drop).map_err(failed)
     }
 
-    async fn roll_back(open: Open) {
-        drop(open.0.rollback().await);
+    async fn roll_back(mut open: Open) {
+        drop(Manager::rollback(&mut open.0).await);
     }
 
-    async fn end_empty(open: Open) {
-        drop(open.0.commit().await);
+    async fn end_empty(mut open: Open) {
+        drop(Manager::commit(&mut open.0).await);
     }
 
     fn sqlstate(error: &(dyn std::error::Error + 'static)) -> Option<String> {

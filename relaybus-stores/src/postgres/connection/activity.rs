@@ -15,7 +15,8 @@ use crate::postgres::error::sqlstate;
 const ACTIVITY: &str = "SET LOCAL ROLE NONE; \
     WITH a AS (SELECT * FROM pg_stat_activity WHERE datname = current_database() AND usesysid IS NOT NULL) \
     SELECT kind, concat(pid, ' ', extract(epoch FROM began)), extract(epoch FROM clock_timestamp() - began)::float8 \
-    FROM a, LATERAL (VALUES ('transaction', xact_start, state NOT IN ('idle', 'disabled')), \
+    FROM a, LATERAL (VALUES ('transaction', xact_start, xact_start IS NOT NULL), \
+      ('aborted', state_change, state = 'idle in transaction (aborted)'), \
       ('statement', query_start, state = 'active' AND wait_event_type IS DISTINCT FROM 'Client')) v (kind, began, applies) \
     WHERE applies AND backend_type = 'client backend' AND pid <> pg_backend_pid() \
     UNION ALL SELECT 'hidden', virtualxid, NULL FROM pg_locks JOIN a USING (pid) \
@@ -33,6 +34,8 @@ pub(crate) struct Route {
 pub(super) enum Kind {
     Statement,
     Transaction,
+    /// A transaction in which a statement has failed. Its age counts from its last statement.
+    Aborted,
     /// A transaction whose details this role may not see.
     Hidden,
 }
@@ -43,8 +46,8 @@ pub(super) struct Work {
     pub(super) kind: Kind,
     /// Identifies it from one [`Activity`] to the next.
     pub(super) id: String,
-    /// Unknown for a hidden or an aborted transaction.
-    pub(super) age: Option<Duration>,
+    /// Zero if it is hidden.
+    pub(super) age: Duration,
 }
 
 #[derive(Debug)]
@@ -135,6 +138,7 @@ fn work(row: &PgRow) -> Option<Work> {
     let kind = match row.try_get(0).ok()? {
         "statement" => Kind::Statement,
         "transaction" => Kind::Transaction,
+        "aborted" => Kind::Aborted,
         "hidden" => Kind::Hidden,
         _ => return None,
     };
@@ -142,6 +146,6 @@ fn work(row: &PgRow) -> Option<Work> {
     Some(Work {
         kind,
         id: row.try_get(1).ok()?,
-        age: seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
+        age: Duration::try_from_secs_f64(seconds.unwrap_or_default()).unwrap_or_default(),
     })
 }

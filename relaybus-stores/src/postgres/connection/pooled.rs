@@ -2,17 +2,14 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, PgRow};
 use sqlx::{AssertSqlSafe, Postgres};
 
-use super::silence::{Origin, Watchdog};
-use crate::postgres::background::{SERVER_TIMEOUT, detach, timed_out, timeout};
+use super::silence::{Origin, PING_TIMEOUT, Watchdog};
+use crate::postgres::background::{detach, timed_out, timeout};
 
-/// How long an idle connection may take to answer a ping. Closing a healthy one by mistake loses nothing.
-pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Begins a transaction that runs no application code. The timeout releases its locks if this process vanishes.
 pub(crate) const BEGIN_INTERNAL: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '30s'";
@@ -32,7 +29,7 @@ impl Pooled {
         let connection = match timeout(PING_TIMEOUT, &mut acquiring).await {
             Some(acquired) => acquired?,
             None => {
-                test_idle(pool);
+                test_idle(pool, watchdog);
                 acquiring.await?
             }
         };
@@ -85,7 +82,12 @@ impl Pooled {
 impl Drop for Pooled {
     fn drop(&mut self) {
         if self.is_reusable {
-            give_back(&mut self.connection, SERVER_TIMEOUT);
+            // sqlx would do the same, but wait forever for its ping. Dropping this future closes the connection.
+            let mut returning = Box::pin(self.connection.return_to_pool());
+            let watchdog = Arc::clone(&self.watchdog);
+            detach(async move {
+                watchdog.watch(Origin::now(), returning.as_mut()).await;
+            });
         } else {
             self.connection.close_on_drop();
         }
@@ -93,17 +95,11 @@ impl Drop for Pooled {
 }
 
 /// Pings all idle connections at once. They usually go silent together, and would otherwise delay one call each.
-pub(super) fn test_idle(pool: &PgPool) {
+pub(super) fn test_idle(pool: &PgPool, watchdog: &Arc<Watchdog>) {
     for mut idle in (0..pool.num_idle()).map_while(|_| pool.try_acquire()) {
-        give_back(&mut idle, PING_TIMEOUT);
+        let (returning, watchdog) = (Box::pin(idle.return_to_pool()), Arc::clone(watchdog));
+        detach(async move {
+            watchdog.ping(returning).await;
+        });
     }
-}
-
-/// Does what sqlx does when a connection is dropped, with a timeout for its ping. The timeout closes the connection,
-/// and frees its place in the pool.
-fn give_back(connection: &mut PoolConnection<Postgres>, limit: Duration) {
-    let returning = Box::pin(connection.return_to_pool());
-    detach(async move {
-        timeout(limit, returning).await;
-    });
 }

@@ -66,7 +66,7 @@ impl PooledTransaction {
         let begin = Some(AssertSqlSafe(begin).into_sql_str());
         let begun = open.run(|on| PgTransactionManager::begin(on, begin)).await;
         if begun.as_ref().is_err_and(is_connection_lost) {
-            test_idle(&pool);
+            test_idle(&pool, &watchdog);
         }
         begun?;
         let pooled = Self {

@@ -197,6 +197,9 @@ impl ServerLink {
                 warn();
             }
             features.prepared &= self.wants_prepared;
+            self.watchdog
+                .pings_queue
+                .store(!features.listens, Ordering::Relaxed);
             found(features);
             Ok::<_, sqlx::Error>((features, server))
         };

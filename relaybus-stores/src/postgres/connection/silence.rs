@@ -21,6 +21,7 @@
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -30,7 +31,7 @@ use futures_util::stream::FuturesUnordered;
 use relaybus::Error;
 
 use super::activity::{Activity, Answer, Kind, Route, Work};
-use crate::postgres::background::{instant, lock, run_to_completion, sleep, timed_out};
+use crate::postgres::background::{instant, lock, run_to_completion, sleep, timed_out, timeout};
 
 /// A call that returns within this time costs only a timer.
 const QUICK: Duration = Duration::from_secs(1);
@@ -38,6 +39,8 @@ const QUICK: Duration = Duration::from_secs(1);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// The minimum time between two questions. All of a store's calls share the answers.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How long an idle connection may take to answer a ping. Closing a healthy one by mistake loses nothing.
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_UNREACHABLE: Duration = Duration::from_secs(60);
 /// How far the server's and the store's measurements of one duration may differ.
 const TOLERANCE: Duration = Duration::from_secs(2);
@@ -78,6 +81,8 @@ pub(crate) struct Watchdog {
     /// The store's first role, and a function that returns `None` once the store is gone.
     router: OnceLock<(String, Router)>,
     latest: tokio::sync::Mutex<Option<Arc<Activity>>>,
+    /// Whether even a ping can be slow, because it waits in the queue of a pooler in transaction mode.
+    pub(super) pings_queue: AtomicBool,
 }
 
 impl std::fmt::Debug for Watchdog {
@@ -89,6 +94,14 @@ impl std::fmt::Debug for Watchdog {
 impl Watchdog {
     pub(crate) fn start(&self, role: String, router: Router) {
         self.router.get_or_init(|| (role, router));
+    }
+
+    /// Awaits the ping of an idle connection, or returns `None` if the connection is silent.
+    pub(crate) async fn ping<T: Send>(self: &Arc<Self>, mut ping: BoxFuture<'_, T>) -> Option<T> {
+        match self.pings_queue.load(Ordering::Relaxed) {
+            true => self.watch(Origin::now(), ping.as_mut()).await,
+            false => timeout(PING_TIMEOUT, ping).await,
+        }
     }
 
     /// Like [`Watchdog::watch`], for sqlx calls on an idle connection of the store.
@@ -164,10 +177,11 @@ impl Watchdog {
         latest_start: &(dyn Fn() -> Instant + Sync),
     ) {
         loop {
-            let mut search = Search::new(kind, origin, latest_start());
+            let start = latest_start();
+            let mut search = Search::new(kind, origin, start);
             loop {
                 sleep(search.due.saturating_duration_since(instant())).await;
-                if latest_start() != search.latest_start {
+                if latest_start() != start {
                     break;
                 }
                 let asking = run_to_completion(Arc::clone(self).activity_since(search.due));
@@ -177,7 +191,7 @@ impl Watchdog {
                 };
                 // After a rotation of the credentials, older connections still have the previous role.
                 search.origin.is_foreign |= activity.role != *role;
-                if search.gives_up(&activity) && latest_start() == search.latest_start {
+                if search.gives_up(&activity) && latest_start() == start {
                     return;
                 }
             }
@@ -236,6 +250,11 @@ impl Search {
         }
         self.reached = activity.answered;
         let Answer::Running(running) = &activity.answer else {
+            // The statement may still be in a pooler's queue, and start before the next answer.
+            if self.kind == Kind::Statement {
+                self.latest_start = activity.answered + INTERVAL + PATIENCE;
+                self.candidates.take_if(|ids| ids.is_empty());
+            }
             return false;
         };
         let found = running.iter().filter(|work| self.may_be(work, activity));
@@ -249,17 +268,17 @@ impl Search {
     }
 
     fn may_be(&self, work: &Work, activity: &Activity) -> bool {
-        if work.kind != self.kind && !(work.kind == Kind::Hidden && self.origin.is_foreign) {
-            return false;
-        }
         let is_known = self.candidates.as_ref().map(|ids| ids.contains(&work.id));
-        let Some(age) = work.age else {
-            // A transaction loses its start time, and so its id, when a statement aborts it.
-            return work.kind != Kind::Hidden || is_known != Some(false);
-        };
-        let is_old_enough = self.latest_start + age + TOLERANCE >= activity.asked;
-        let is_young_enough = |since: Instant| since + age <= activity.answered + TOLERANCE;
-        is_known == Some(true) || is_old_enough && self.origin.since.is_none_or(is_young_enough)
+        let is_old_enough = self.latest_start + work.age + TOLERANCE >= activity.asked;
+        let is_young_enough = (self.origin.since)
+            .is_none_or(|since| since + work.age <= activity.answered + TOLERANCE);
+        match work.kind {
+            Kind::Hidden => self.origin.is_foreign && is_known != Some(false),
+            Kind::Aborted => self.kind == Kind::Transaction && is_young_enough,
+            kind => {
+                kind == self.kind && (is_known == Some(true) || is_old_enough && is_young_enough)
+            }
+        }
     }
 }
 
@@ -288,7 +307,7 @@ mod tests {
     }
 
     fn one(kind: Kind, id: u64, age: Option<u64>) -> Answer {
-        let (id, age) = (id.to_string(), age.map(Duration::from_secs));
+        let (id, age) = (id.to_string(), Duration::from_secs(age.unwrap_or_default()));
         Answer::Running(vec![Work { kind, id, age }])
     }
 
@@ -329,6 +348,15 @@ mod tests {
             Some(60)
         );
         assert_eq!(gives_up_at(false, |_| one(Kind::Hidden, 1, None)), Some(40));
+    }
+
+    #[test]
+    fn a_statement_may_start_late_after_waiting_in_a_pooler() {
+        let answer = |now: u64| match now {
+            ..50 => Answer::Unknown,
+            _ => one(Kind::Statement, 1, Some(now - 50)),
+        };
+        assert_eq!(gives_up_at(false, answer), None);
     }
 
     #[test]

@@ -80,7 +80,7 @@ impl Inner {
                 "transactional handlers use a slower completion, because some of the store's SQL functions are missing or forbidden: \
                  run `relaybus setup` as the owner of the tables, let this role execute the functions, and restart the worker"
             );
-});
+        });
     }
 
     async fn functions(&self) -> Result<Functions> {

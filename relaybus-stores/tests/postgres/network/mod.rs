@@ -92,6 +92,13 @@ impl Network {
         self
     }
 
+    fn pooler_logins(&self) -> usize {
+        let log = std::fs::read_to_string(self.server.folder().join("pooler/pgbouncer.log"));
+        let logins = log.unwrap().matches("login attempt").count();
+        assert!(logins > 0);
+        logins
+    }
+
     fn store(&self) -> PostgresStoreBuilder {
         PostgresStore::with_options(self.options.clone())
     }

@@ -30,6 +30,9 @@ async fn keys_resume(network: &Network, failure: Failure, publish: impl AsyncFn(
         let keys = format!("(SELECT DISTINCT key FROM booked WHERE number >= {latest:?}) k");
         network.books.until(25, &keys).await;
         println!("all keys resumed after {:.0?}", began.elapsed());
+        // A crippled service could get that far too, but could not keep up the pace.
+        let booked = network.books.count("booked").await;
+        network.books.until(booked + 150, "booked").await;
         is_done.store(true, SeqCst);
     };
     tokio::join!(join_all((0..25).map(publisher)), outage);
@@ -158,6 +161,10 @@ fn a_commit_without_a_response_counts_once_and_frees_its_key() {
 #[test]
 fn a_handler_without_a_timeout_runs_again_if_the_host_is_replaced_during_its_query() {
     isolated(async |network| {
+        // An older, aborted transaction must not be mistaken for the handler's.
+        let mut aborted = network.books.0.begin().await.unwrap();
+        aborted.execute("SELECT 1/0").await.unwrap_err();
+        sleep(15).await;
         let ledger = Ledger::start(network.store(), without_timeouts).await;
         let gate = network.close_gate().await;
         ledger

@@ -183,6 +183,17 @@ fn a_transaction_waits_in_pgbouncers_queue() {
         tokio::join!(ledger.publish(entry("key", 2)), release)
             .0
             .unwrap();
+        // A ping waits in the queue too, which must not close its connection.
+        sleep(2).await;
+        let (last, logins) = (connection.begin().await.unwrap(), network.pooler_logins());
+        let release = async {
+            sleep(6).await;
+            last.commit().await.unwrap();
+        };
+        tokio::join!(ledger.publish(entry("key", 3)), release)
+            .0
+            .unwrap();
+        assert_eq!(network.pooler_logins(), logins);
     });
 }
 

@@ -1,6 +1,6 @@
 //! A worker's host vanishes while its transaction holds locks, and another worker takes over.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{AT_GATE, GATE, Network, isolated};
 use crate::ledger::{Entry, Ledger, entry, with_timeouts};
@@ -33,7 +33,10 @@ async fn is_taken_over(network: Network, setup: &str, entries: Vec<Entry>) {
         )
         .await;
     let _second = Ledger::start(network.store(), with_timeouts).await;
-    network.books.until(1, "booked").await;
+    // The documented 33 s count from the second worker's start. The rest allows for a busy machine.
+    let taken_over =
+        tokio::time::timeout(Duration::from_secs(40), network.books.until(1, "booked"));
+    taken_over.await.unwrap();
     println!("taken over after {:.0?}", began.elapsed());
     network.books.check().await;
 }
