@@ -1,8 +1,7 @@
-//! The PostgreSQL store on a server that fails: restarted, its connections ended, read-only, out of
-//! connections, disk or patience.
+//! The PostgreSQL store on a failing server: restarts, terminated connections, read-only mode, exhausted connections, a
+//! full disk and timeouts.
 //!
-//! Each test has a server of its own, of the programs that `cargo xtask services up`
-//! finds or installs.
+//! Each test starts its own server, from the programs that `cargo xtask services up` finds or installs.
 #![cfg(all(unix, feature = "postgres"))]
 #![allow(
     clippy::disallowed_methods,
@@ -23,12 +22,19 @@ mod failures;
 mod held_back;
 #[path = "postgres/idle.rs"]
 mod idle;
+#[path = "postgres/ledger.rs"]
+mod ledger;
+#[cfg(target_os = "linux")]
+#[path = "postgres/network/mod.rs"]
+mod network;
 #[path = "postgres/outage.rs"]
 mod outage;
 #[path = "postgres/production.rs"]
 mod production;
 #[path = "postgres/read_only.rs"]
 mod read_only;
+#[path = "postgres/silence.rs"]
+mod silence;
 #[path = "postgres/switchover.rs"]
 mod switchover;
 #[path = "postgres/vacuum_holders.rs"]

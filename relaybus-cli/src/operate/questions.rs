@@ -1,4 +1,4 @@
-//! The commands that only read.
+//! The commands that query the store without changing it.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 use super::arguments::{DeadListing, Filter, Paging, Question, Status};
 use super::output::Output;
 use super::subscriptions::{self, SubscriptionView};
+use super::suggestions::in_prose;
 use super::tables::Tables;
 use super::text::{Text, Tone};
 use super::{recurring, scans, selection, views};
@@ -49,7 +50,8 @@ pub(super) async fn ask(
         }
         Question::Workers { ended: false } => {
             let workers = admin.workers().await?;
-            // The lease of a dead process is said to have ended just now.
+            // Read the time again, because the store reports a dead worker's lease as expiring at the time of the
+            // query.
             let tables = self::tables(admin, out).await?;
             let mut text = tables.workers(&workers);
             text.line("").append(tables.sessions(&workers));
@@ -207,7 +209,7 @@ async fn handlers(
     for need in needs {
         text.line("")
             .toned(Tone::Trouble, need.headline.clone())
-            .line(&need.detail);
+            .line(in_prose(&need.detail));
         if let Some(remedy) = need.safe_remedy() {
             text.toned(Tone::Command, format!("  {}", remedy.command()));
         }

@@ -1,15 +1,17 @@
-//! Lines and tables for a terminal. Whatever goes in is made printable, so no event can move the cursor.
+//! Formats lines and tables for a terminal. All text is made printable, so event data cannot inject escape sequences.
 
 use relaybus::admin::words::printable;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// The width of a column of prose, where there is no room for more.
+use super::suggestions;
+
+/// The width to which a free-text column can shrink on a narrow terminal.
 const NARROWEST: usize = 12;
-/// The same where there is room for everything.
+/// The maximum width of a free-text column.
 const WIDEST: usize = 100;
 const GAP: &str = "  ";
 
-/// How a line stands out. The words say the same without it.
+/// The style of a line. The text must also be understandable without its style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tone {
     Plain,
@@ -33,8 +35,11 @@ impl Text {
     }
 
     pub(super) fn toned(&mut self, tone: Tone, line: impl AsRef<str>) -> &mut Self {
-        self.0
-            .push((tone, printable(line.as_ref()).trim_end().to_owned()));
+        let mut line: String = printable(line.as_ref());
+        if tone == Tone::Command {
+            line = suggestions::command(&line);
+        }
+        self.0.push((tone, line.trim_end().to_owned()));
         self
     }
 
@@ -55,14 +60,14 @@ impl Text {
 /// A column with its title.
 #[derive(Clone, Copy)]
 pub(super) enum Column {
-    /// What is copied into a command, and so never cut.
+    /// An identifier that users may copy into a command, so it is never truncated.
     Name(&'static str),
     Number(&'static str),
     Prose(&'static str),
 }
 
-/// A line of titles and one for each row; or `empty`. Where they are too wide, prose is cut, and then the last
-/// columns are left out.
+/// Formats a table with a header, or returns `empty` if there are no rows. To fit `width`, it first truncates the
+/// free-text columns and then drops columns from the right.
 pub(super) fn table<const N: usize>(
     columns: [Column; N],
     rows: impl Iterator<Item = [String; N]>,

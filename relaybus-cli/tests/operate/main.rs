@@ -1,4 +1,5 @@
-//! The real program on real stores with real workers: in a shell, on a terminal, and through a browser.
+//! End-to-end tests of the CLI with real stores and workers: in a shell, on a terminal, and through
+//! a browser.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
@@ -14,10 +15,12 @@ mod commands;
 mod find;
 mod incident_drill;
 mod incidents;
+mod malformed_urls;
 mod managed;
 mod rate_limits;
 mod recurring;
 mod releases;
 mod subscriptions;
+mod suggestions;
 mod terminal;
 mod timers;

@@ -1,13 +1,18 @@
 //! The options of the store: the URL or pool, the schema, the table prefix and the wake-up mode.
 
+use std::pin::pin;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use relaybus::{Error, Result};
-use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
+use sqlx::Connection;
+use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 
+use super::background::{instant, timed_out};
 use super::connection::pooler::ServerLink;
+use super::connection::silence::Origin;
 use super::encoding::args::cache_tid_types;
 use super::schema::{
     DEFAULT_SCHEMA, OPTIONAL_FUNCTIONS, REVISIONS, Revision, SCHEDULING, Step, TIMERS, UpgradeStep,
@@ -350,21 +355,35 @@ impl PostgresStoreBuilder {
             // A ping costs a round trip, so `before_acquire` pings only connections that have been idle for a while.
             .test_before_acquire(false)
             .before_acquire(move |connection, idle| {
-                let is_retired = checked.read_only.is_retired(idle.age);
+                let watchdog = Arc::clone(&checked.watchdog);
                 Box::pin(async move {
                     if idle.idle_for > TEST_AFTER {
-                        sqlx::Connection::ping(connection).await?;
+                        watchdog.ping(Box::pin(connection.ping())).await.unwrap_or_else(timed_out)?;
                     }
-                    Ok(!is_retired)
+                    Ok(true)
                 })
             })
-            .after_release(move |_, used| {
-                let closes: bool = released.closes_on_release.load(std::sync::atomic::Ordering::SeqCst)
-                    || released.read_only.is_retired(used.age);
-                Box::pin(std::future::ready(Ok(!closes)))
-            })
+            .after_release(move |connection, used| Box::pin(keeps(Arc::clone(&released), connection, used.age)))
             .connect_lazy_with(options)
     }
+}
+
+/// Whether the store's pool takes a connection back. It first awaits the responses to any statements that the application
+/// has dropped, for which sqlx would wait forever on a silent connection.
+async fn keeps(
+    link: Arc<ServerLink>,
+    connection: &mut PgConnection,
+    age: Duration,
+) -> sqlx::Result<bool> {
+    if link.closes_on_release.load(Ordering::SeqCst) {
+        return Ok(false);
+    }
+    let origin = Origin {
+        since: instant().checked_sub(age),
+        ..Origin::now()
+    };
+    let flushed = link.watchdog.watch(origin, pin!(connection.flush())).await;
+    flushed.unwrap_or_else(timed_out).map(|()| true)
 }
 
 /// Parses the URL. The error leaves out the parser's message, which may quote the URL and so reveal a password.
@@ -374,6 +393,8 @@ fn read_url(url: &str) -> Result<PgConnectOptions> {
         url.get(..scheme.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(scheme))
     });
+    let ours = ours && !crate::urls::has_misplaced_password(url);
+    let url = &crate::urls::without_ignored_passwords(url);
     ours.then(|| PgConnectOptions::from_str(url).ok()).flatten().ok_or_else(|| {
         Error::configuration(
             "the URL of the PostgreSQL store is not valid: use the form `postgres://user:password@host:port/database`, and percent-encode special characters in the password, such as `%2F` for `/`",
@@ -409,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_checked() {
+    fn invalid_schema_names_and_overlong_prefixes_are_rejected() {
         for good in ["mybus", "_x", "a1", &"s".repeat(63)] {
             assert!(of(good, "relaybus_").is_ok(), "{good}");
         }
@@ -435,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_url_is_refused_without_showing_it() {
+    fn a_bad_url_is_rejected_without_showing_it() {
         for url in [
             "mysql://app:secret@h/d",
             "postgres://app:secret@h:port/d",
@@ -451,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn outside_of_a_runtime_it_is_an_error() {
+    fn building_a_store_outside_a_tokio_runtime_is_an_error() {
         let error = PostgresStore::builder("postgresql://h/d")
             .build()
             .unwrap_err();

@@ -16,7 +16,7 @@ use relaybus::clock::Timestamp;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{AppendBatch, NewEvent};
 use relaybus::{Error, Result};
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::Row;
 
 use super::append::atomicity::{Required, explain_rejection};
 use super::append::limits::check;
@@ -143,11 +143,17 @@ impl Inner {
             let required: Required = self.require_open(handle, call.event).await?;
             call.values.push("required", PgValue::Int2(required as i16));
             let prepared: bool = call.prepares && self.prepared();
-            let result = handle.run(call.statement, &call.values, call.columns, prepared);
+            let result = handle.run_as(
+                call.statement,
+                &call.values,
+                call.columns,
+                prepared,
+                &self.link,
+            );
             match result.await.map_err(|error| error.into_error(call.what)) {
                 Ok(result) => Ok(result.rows),
                 Err(error) if required == Required::Mark => {
-                    Err(explain_rejection(handle, error).await)
+                    Err(explain_rejection(handle, &self.link, error).await)
                 }
                 Err(error) => Err(error),
             }
@@ -182,13 +188,10 @@ impl Inner {
             .replace("$3", &format!("'{}'", Time::from(query.due_by)))
             .replace("$4", &query.limit.min(i32::MAX as usize).to_string());
         let failed = |error| self.failed(LISTING, Some(error));
-        let pool = self.internal_pool().await?;
-        let mut connection = pool.acquire().await.map_err(failed)?;
-        let reading = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(&mut *connection);
-        let rows = timeout(LIST_TIMEOUT, reading).await.unwrap_or_else(|| {
-            drop(connection.detach());
-            timed_out()
-        });
+        let mut connection = self.internal(LISTING).await?;
+        let rows = timeout(LIST_TIMEOUT, connection.send(&text)).await;
+        connection.is_reusable = rows.is_some();
+        let rows = rows.unwrap_or_else(timed_out);
         each_row(LISTING, &rows.map_err(failed)?, |row| {
             let due_at: Timestamp = Time(row.try_get(1)?).into();
             Ok(StoredTimer::new(row.try_get(0)?, due_at, row.try_get(2)?))

@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A proxy on a port of this machine. It has threads of its own, and ends with the value.
+/// A proxy on a local port. It runs on its own threads, and stops on drop.
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
@@ -36,6 +36,18 @@ struct State {
     server: String,
     accepted: usize,
     open: HashMap<usize, Arc<Connection>>,
+    silence: Option<Silence>,
+    /// Keeps the silent connections open.
+    silent: Vec<Arc<Connection>>,
+}
+
+/// The arguments of [`Proxy::go_silent`], and the connection that has sent the marker.
+#[derive(Debug)]
+struct Silence {
+    marker: &'static str,
+    round_trips: usize,
+    delivers: bool,
+    connection: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -72,10 +84,7 @@ struct Connection {
 }
 
 impl Proxy {
-    /// Starts one in front of `server`, a `host:port` on which nothing needs to listen yet.
-    ///
-    /// # Errors
-    /// When there is no port.
+    /// Starts a proxy in front of `server`, a `host:port` on which nothing needs to listen yet.
     pub fn start(server: &str) -> Result<Self> {
         Self::listen(server, Shared::default())
     }
@@ -83,7 +92,7 @@ impl Proxy {
     /// Starts a proxy that delays each request by `latency`. The delays of pipelined requests overlap.
     ///
     /// # Errors
-    /// When there is no port.
+    /// When no local port is free.
     pub fn with_latency(server: &str, latency: Duration) -> Result<Self> {
         Self::listen(
             server,
@@ -97,7 +106,7 @@ impl Proxy {
     /// Starts a proxy that marks each connection whose client sends `marker`, for [`Self::refuse_marked`].
     ///
     /// # Errors
-    /// When there is no port.
+    /// When no local port is free.
     pub fn with_marker(server: &str, marker: &'static [u8]) -> Result<Self> {
         let shared = Shared {
             marker: Some(marker),
@@ -108,11 +117,11 @@ impl Proxy {
 
     /// Starts a proxy that parses the requests of PostgreSQL clients, which must not use TLS.
     ///
-    /// `loses_response` receives the body of each message. If it returns `true`, the server still gets the
-    /// message, but the proxy closes the connection instead of forwarding the response.
+    /// `loses_response` receives the body of each message. If it returns `true`, the server still gets the message, but
+    /// the proxy closes the connection instead of forwarding the response.
     ///
     /// # Errors
-    /// When there is no port.
+    /// When no local port is free.
     pub fn for_postgres(
         server: &str,
         loses_response: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
@@ -140,7 +149,7 @@ impl Proxy {
                 .incoming()
                 .take_while(|_| shared.state().mode != Mode::Ended);
             for client in clients.flatten() {
-                // A server that is away shows as a connection that is closed.
+                // If the server is unavailable, the client sees its connection close.
                 let _ = shared.join(client);
             }
         });
@@ -168,12 +177,12 @@ impl Proxy {
         self.shared.postgres_queries.load(SeqCst)
     }
 
-    /// Closes the connections that there are. What was kept back is lost.
+    /// Closes all open connections, and discards any bytes that were held back.
     pub fn cut(&self) {
         self.shared.close(|_| true);
     }
 
-    /// Closes the connections that there are, and every new one until [`Self::resume`].
+    /// Closes all open connections, and every new one until [`Self::resume`].
     pub fn refuse(&self) {
         self.close_in(Mode::Refusing);
     }
@@ -189,19 +198,35 @@ impl Proxy {
         self.shared.state().server = server.to_owned();
     }
 
-    /// Keeps back what either side sends. Connections stay open.
+    /// Holds back the bytes of both directions. Connections stay open.
     pub fn stall(&self) {
         self.set(Mode::Stalled);
     }
 
-    /// Keeps back what the server sends: it does what it is asked, and nobody learns of it.
+    /// Holds back the server's responses, so that requests take effect without the client knowing.
     pub fn stall_answers(&self) {
         self.set(Mode::AnswersStalled);
     }
 
-    /// Passes everything on again, beginning with what was kept back.
+    /// Resumes forwarding, starting with the bytes that were held back.
     pub fn resume(&self) {
         self.set(Mode::Passing);
+    }
+
+    /// Silences the next connection that sends `marker`, at that request or `round_trips` later. With `delivers`, the
+    /// server still gets that request. Only the server learns that the connection has ended.
+    pub fn go_silent(&self, marker: &'static str, round_trips: usize, delivers: bool) {
+        self.shared.state().silence = Some(Silence {
+            marker,
+            round_trips,
+            delivers,
+            connection: None,
+        });
+    }
+
+    /// How many connections have gone silent.
+    pub fn silenced(&self) -> usize {
+        self.shared.state().silent.len()
     }
 
     fn close_in(&self, mode: Mode) {
@@ -218,8 +243,25 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.close_in(Mode::Ended);
-        // Wakes the thread that accepts.
+        // Wake the thread that is blocked accepting connections.
         let _ = TcpStream::connect(("127.0.0.1", self.port));
+    }
+}
+
+impl State {
+    /// Counts a request, and sets its connection aside if it goes silent now.
+    fn silence_at(&mut self, id: usize, request: &[u8]) -> Option<Silence> {
+        let silence = self.silence.as_mut()?;
+        match silence.connection {
+            None if String::from_utf8_lossy(request).contains(silence.marker) => {
+                silence.connection = Some(id)
+            }
+            Some(marked) if marked == id => silence.round_trips -= 1,
+            _ => return None,
+        }
+        let silence = self.silence.take_if(|silence| silence.round_trips == 0)?;
+        self.silent.extend(self.open.remove(&id));
+        Some(silence)
     }
 }
 
@@ -284,6 +326,14 @@ impl Shared {
         self.read(connection, false, |bytes| {
             if !connection.awaits_response.swap(true, SeqCst) {
                 self.round_trips.fetch_add(1, SeqCst);
+                if let Some(silence) = self.state().silence_at(connection.id, bytes) {
+                    connection.loses_response.store(true, SeqCst);
+                    if silence.delivers {
+                        send(bytes);
+                    }
+                    let _ = connection.server.shutdown(Shutdown::Write);
+                    return false;
+                }
             }
             if let Some(LosesResponse(loses_response)) = &self.postgres {
                 unparsed.extend_from_slice(bytes);
@@ -330,7 +380,7 @@ impl Shared {
         let mut buffer = vec![0; 65_536];
         loop {
             let count = from.read(&mut buffer).unwrap_or(0);
-            // The end of a connection is kept back like its bytes.
+            // A stall also delays the closing of a connection.
             drop(self.changed.wait_while(self.state(), |state| {
                 let passes = matches!(state.mode, Mode::Passing | Mode::RefusingMarked)
                     || (state.mode == Mode::AnswersStalled && !answers);
@@ -345,7 +395,7 @@ impl Shared {
     fn close(&self, which: impl Fn(&Connection) -> bool) {
         for (_, connection) in self.state().open.extract_if(|_, open| which(open)) {
             for side in [&connection.client, &connection.server] {
-                // It fails for a side that is closed already.
+                // This fails if the socket is already closed.
                 let _ = side.shutdown(Shutdown::Both);
             }
         }
@@ -370,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_kept_back_arrives_later_or_is_lost_with_its_connection() {
+    fn stalled_bytes_arrive_after_a_resume_and_are_lost_if_the_connection_closes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Proxy::start(&listener.local_addr().unwrap().to_string()).unwrap();
         let connect = || TcpStream::connect(("127.0.0.1", proxy.port())).unwrap();

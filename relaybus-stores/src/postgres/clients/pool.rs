@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::borrow::BorrowMut;
 use std::error::Error;
+use std::time::Duration;
 
 use relaybus::store::HandleOf;
 
@@ -42,6 +43,13 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// Returns the maximum number of connections in the pool.
     fn max_connections(&self) -> u32;
 
+    /// Not public API. How long `begin_transaction` can wait for a free connection, if that is limited. The store then
+    /// limits the whole call.
+    #[doc(hidden)]
+    fn __acquire_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// Begins a transaction as `BEGIN {modes}; {settings}` would. `modes` is empty or an `ISOLATION LEVEL` clause, and
     /// `settings` are `SET LOCAL` statements.
     fn begin_transaction(
@@ -73,4 +81,32 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
 
     /// Returns the SQLSTATE of `error` if it is one of this client's errors. See [`PgClientError::sqlstate`].
     fn sqlstate(error: &(dyn Error + 'static)) -> Option<String>;
+}
+
+/// How long another client's `BEGIN` may take. It is slow only in a pooler's queue, which the server cannot show.
+pub(super) const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) fn unanswered() -> PgClientError {
+    PgClientError::new(
+        Some(PgClientError::LOST),
+        "the server did not respond in time",
+    )
+}
+
+/// Repeats a deadpool's `get` that does not return. It may be testing a silent connection, which dropping it discards.
+#[cfg(any(
+    feature = "deadpool-postgres-0_14",
+    feature = "deadpool-postgres-0_15",
+    feature = "diesel-async-0_10"
+))]
+pub(super) async fn get_from<F: Future>(
+    has_idle: impl Fn() -> bool,
+    get: impl Fn() -> F,
+) -> F::Output {
+    while has_idle() {
+        if let Some(result) = crate::background::timeout(BEGIN_TIMEOUT, get()).await {
+            return result;
+        }
+    }
+    get().await
 }

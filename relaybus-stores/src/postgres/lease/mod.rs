@@ -1,6 +1,9 @@
 //! Opens and closes sessions, and looks up the state of a lease after a commit with an unknown outcome.
 //!
 //! A session whose lease has expired continues to work until another worker takes it over (`takeover`).
+//!
+//! Other workers first *halt* a session whose liveness lock is free, which frees only its idle lanes. They take it over
+//! 1.5 seconds later, because the lock's connection can fail while its process is alive.
 
 mod failover;
 pub(super) mod halt;
@@ -61,6 +64,7 @@ impl Inner {
             self.detect_additions().await?;
             self.require_queues()?;
         }
+        self.warn_about_slow_completion();
         self.invalidate_numbers();
         let numbers = self.handler_numbers(request.handlers.iter()).await?;
         let mut handlers: Vec<SessionHandler> = numbers
@@ -121,7 +125,7 @@ impl Inner {
         // The BRIN index on `created_at` supports only bitmap scans, which are disabled on this connection.
         let result = async {
             connection
-                .run("BEGIN; SET LOCAL enable_bitmapscan = on")
+                .run("BEGIN; SET LOCAL enable_bitmapscan = on; SET LOCAL idle_in_transaction_session_timeout = '30s'")
                 .await?;
             let rows = connection.rows(&self.sql.newest, newest).await?;
             connection.run("COMMIT").await.map(|()| rows)

@@ -1,5 +1,4 @@
-//! The store with a planted fault: everything goes to an in-memory store, through one
-//! place that spoils it.
+//! A wrapper that forwards every call to an in-memory store and applies one planted fault.
 
 use std::any::{Any, TypeId};
 use std::collections::{HashMap, HashSet};
@@ -18,39 +17,24 @@ use relaybus::store::{
 use relaybus::{
     Result, clock::Timestamp, event::OrderingKey, registry::HandlerId, store::EventStore,
 };
-use relaybus_testing::StoreFactory;
 
 use super::fault::Fault;
+use crate::erased::Erased;
 
-/// Makes stores with this fault.
-pub(crate) struct Mutants(pub(crate) Fault);
-
-impl StoreFactory for Mutants {
-    type Store = Mutant;
-
-    async fn create(&self) -> Mutant {
-        let inner = MemoryStore::new()
-            .completion_history(self.0 == Fault::HasNoHistory)
-            .timers(true);
-        Mutant {
-            fault: self.0,
-            inner,
-            notes: Mutex::default(),
-            sessions: tokio::sync::Mutex::default(),
-        }
-    }
-
-    fn early_ends(&self) -> &'static [&'static str] {
-        &["a rollback"]
-    }
-
-    async fn end_early(&self, transaction: &mut MutantTransaction, _way: &'static str) {
-        transaction.has_ended = self.0 != Fault::IgnoresEarlyEnds;
-    }
-
-    async fn peer(&self, _store: &Mutant) -> Option<Mutant> {
-        None
-    }
+/// The factory of stores with this fault.
+pub(crate) fn mutants(fault: Fault) -> Erased {
+    let factory = Erased::new(move || Mutant {
+        fault,
+        inner: MemoryStore::new()
+            .completion_history(fault == Fault::HasNoHistory)
+            .timers(true),
+        notes: Mutex::default(),
+        sessions: tokio::sync::Mutex::default(),
+    });
+    factory.with_early_rollback(|transaction| {
+        let transaction = transaction.downcast_mut::<MutantTransaction>().unwrap();
+        transaction.has_ended = transaction.fault != Fault::IgnoresEarlyEnds;
+    })
 }
 
 /// An in-memory store with a fault.
@@ -61,7 +45,7 @@ pub(crate) struct Mutant {
     pub(crate) sessions: tokio::sync::Mutex<Sessions>,
 }
 
-/// What the faults need to remember.
+/// State that the faults keep between calls.
 #[derive(Default)]
 pub(crate) struct Notes {
     /// The events by id, as they were stored.
@@ -70,11 +54,11 @@ pub(crate) struct Notes {
     pub(crate) keys: HashMap<String, OrderingKey>,
     /// The last lease of each delivery.
     pub(crate) leases: HashMap<DeliveryId, Lease>,
-    /// Deliveries that show an attempt too many.
+    /// Deliveries whose attempt count is reported one too high.
     pub(crate) overcharged: HashSet<DeliveryId>,
-    /// Deliveries that stay with a session which does not know of them.
+    /// Deliveries that remain claimed by a session that no longer tracks them.
     pub(crate) forgotten: HashSet<DeliveryId>,
-    /// Runs that were claimed.
+    /// The number of claimed runs.
     pub(crate) claimed: usize,
 }
 
@@ -182,7 +166,8 @@ impl EventStore for Mutant {
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
         if self.is(Fault::CancelsByDeleting) && timer.body.is_none() {
-            // Like a plain `DELETE`, a take does not see an uncommitted set.
+            // Like a plain `DELETE`, `take_timers` does not see a timer that another transaction
+            // has not committed.
             let deleted: Vec<StoredTimer> = self
                 .inner
                 .take_timers(handle, &[timer.name], Timestamp::MAX)

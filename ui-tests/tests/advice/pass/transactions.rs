@@ -1,4 +1,4 @@
-//! The forms that the errors about publishing and transactions advise.
+//! Compiles the fixes that error messages about publishing and transactions suggest.
 
 #![allow(dead_code, reason = "these forms only need to compile")]
 
@@ -27,6 +27,12 @@ async fn publish_the_enum(bus: &Bus, event: Orders, value: Orders) -> Result {
         Ok(())
     })
     .await
+}
+
+async fn publish_after_begin(bus: &Bus) -> Result {
+    let mut tx = bus.begin().await?;
+    bus.publish(tx.store_transaction(), OrderPlaced {}).await?;
+    tx.commit().await
 }
 
 #[transaction(isolation = "repeatable read", attempts = 5)]
