@@ -29,9 +29,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::EventStore;
-use relaybus::store::{AppendBatch, Completed};
+use relaybus::store::{AppendBatch, Completed, StoreTransaction, TransactionOptions};
 use relaybus::{RelayBus, handlers};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
@@ -190,6 +191,7 @@ async fn round(budgets: &mut Budgets) -> bool {
     store.close().await.unwrap();
     rows(&mut watch, &schema.name, budgets).await;
     main_job(budgets).await;
+    busy_pool(budgets).await;
     one_key_per_event(budgets, "one key per event", PostgresStore::with_options).await;
     one_key_per_event(budgets, "supplied pool", supplied).await;
     one_key_per_event(budgets, "supplied pool with chaining", |options| {
@@ -246,6 +248,41 @@ async fn main_job(budgets: &mut Budgets) {
         }
         bus.stop().await.unwrap();
     }
+}
+
+/// Counts a commit and the next `BEGIN` while eight publishers and ten handlers compete for the default pool.
+async fn busy_pool(budgets: &mut Budgets) {
+    let proxy = Proxy::start(options()).await;
+    let store = PostgresStore::with_options(proxy.options())
+        .build()
+        .unwrap();
+    let defaults = TransactionOptions::default();
+    let mut open = Vec::new();
+    for _ in 0..14 {
+        open.push(store.begin(&defaults).await.unwrap());
+    }
+    // The test polls each waiting call only when its turn has come, so that a slow machine cannot end its wait.
+    let mut waiting = Vec::from_iter((0..4).map(|_| Box::pin(store.begin(&defaults))));
+    for begin in &mut waiting {
+        assert!(begin.now_or_never().is_none());
+    }
+    let before = proxy.counts();
+    for begin in waiting {
+        open.pop().unwrap().commit().await.unwrap();
+        open.push(begin.await.unwrap());
+    }
+    let round_trips = proxy.counts().since(&before).answered;
+    budgets.check(
+        "busy pool: round trips around a transaction",
+        round_trips as f64 / 4.0,
+    );
+    // The application's query waits for no commit, and transactions can still use the whole pool.
+    sqlx::query("SELECT 1").execute(store.pool()).await.unwrap();
+    for _ in 14..16 {
+        open.push(store.begin(&defaults).await.unwrap());
+    }
+    drop(open);
+    store.close().await.unwrap();
 }
 
 /// A pool with sqlx's defaults, which test a connection both when it is taken and when it returns.

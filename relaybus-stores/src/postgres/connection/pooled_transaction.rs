@@ -20,6 +20,7 @@ use std::time::Instant;
 use sqlx::postgres::PgTransactionManager;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, SqlSafeStr};
 use sqlx_core::transaction::TransactionManager;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::checkout::Checkout;
 use super::pooled::{Pooled, test_idle};
@@ -49,6 +50,8 @@ pub(crate) struct PooledTransaction {
     /// open. The commit has already removed the store's read-only setting from the connection, so there is nothing to
     /// undo.
     pub(super) is_empty: bool,
+    /// See `reuse`.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
     pool: PgPool,
     is_guarded: bool,
 }
@@ -73,6 +76,7 @@ impl PooledTransaction {
             open: Registered::new(open, |open| &*open.connection),
             since: instant(),
             is_empty: false,
+            permit: None,
             pool,
             is_guarded,
         };

@@ -5,16 +5,19 @@
 //! locks or a snapshot. Its next user ends that transaction and begins its own in one round trip.
 //!
 //! Only connections of the store's own pool are kept, and none behind a pooler. Nothing is kept while the pool is
-//! exhausted, so the application's own queries get their turn.
+//! exhausted, so the application's own queries get their turn. sqlx does not reveal who is waiting, so the store avoids
+//! exhausting the pool itself: before a transaction takes one of the last connections, it waits briefly for another
+//! transaction to end, and then finds that one's connection kept.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use sqlx::PgPool;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::checkout::Checkout;
 use super::pooled_transaction::PooledTransaction;
-use crate::postgres::background::{detach, elapsed_since, instant, sleep};
+use crate::postgres::background::{detach, elapsed_since, instant, sleep, timeout};
 
 /// How long the store keeps a connection after a commit, so that the next transaction can reuse it. Reuse avoids the
 /// ping that sqlx sends whenever a connection returns to the pool. An unused connection returns to the pool after one
@@ -22,6 +25,8 @@ use crate::postgres::background::{detach, elapsed_since, instant, sleep};
 const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
+/// How long a transaction waits for a permit before it goes to the pool without one.
+const MAX_WAIT: Duration = Duration::from_millis(20);
 
 /// The connections that the store keeps for reuse after their commits, each with the time at which it became idle,
 /// oldest first.
@@ -30,6 +35,8 @@ type Idle = Vec<(Checkout<PooledTransaction>, Instant)>;
 #[derive(Debug)]
 pub(crate) struct ReusableConnections {
     pool: PgPool,
+    /// One permit for each connection, except for the last eighth of the pool.
+    permits: Arc<Semaphore>,
     /// The connections that are kept after a commit for the next transaction, or `None` while the task that returns
     /// unused ones to the pool is not running.
     idle: Mutex<Option<Idle>>,
@@ -38,11 +45,23 @@ pub(crate) struct ReusableConnections {
 impl ReusableConnections {
     pub(crate) fn new(pool: PgPool) -> Arc<Self> {
         let idle = Mutex::default();
-        Arc::new(Self { pool, idle })
+        let size = (pool.options().get_max_connections() as usize).min(Semaphore::MAX_PERMITS);
+        let permits = Arc::new(Semaphore::new(size - size / 8));
+        Arc::new(Self {
+            pool,
+            permits,
+            idle,
+        })
     }
 
     fn idle(&self) -> MutexGuard<'_, Option<Idle>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
+        timeout(MAX_WAIT, Arc::clone(&self.permits).acquire_owned())
+            .await?
+            .ok()
     }
 
     /// Takes the most recently used connection.
@@ -55,12 +74,14 @@ impl ReusableConnections {
 
     /// Keeps a connection briefly after its commit, so that the next transaction can skip the pool. The connection
     /// returns to the pool instead if the pool is exhausted or the connection has been checked out for too long.
-    pub(crate) fn put(self: &Arc<Self>, pooled: Checkout<PooledTransaction>) {
+    pub(crate) fn put(self: &Arc<Self>, mut pooled: Checkout<PooledTransaction>) {
         let pool = &self.pool;
         let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
         if !has_spare || elapsed_since(pooled.since) >= MAX_CHECKOUT {
             return;
         }
+        // Release the permit only when the next transaction can find this connection.
+        let _permit = pooled.permit.take();
         let mut idle = self.idle();
         let needs_task = idle.is_none();
         idle.get_or_insert_default().push((pooled, instant()));

@@ -131,7 +131,10 @@ impl Inner {
                 format!("BEGIN READ WRITE{modes}; {settings}"),
                 Some(format!("BEGIN; {text}")),
             );
-            (self.begin_guarded(&text).await?, chain)
+            let permit = self.kept.permit().await;
+            let mut pooled = self.begin_guarded(&text).await?;
+            pooled.permit = permit;
+            (pooled, chain)
         } else {
             let begin = format!(
                 "BEGIN{modes}; {settings}{}",
