@@ -368,7 +368,7 @@ const OLDEST_POSTGRES: &str = "13";
 /// Tests that need a newer server.
 const NEED_NEWER_POSTGRES: [&str; 2] = [
     // It waits with `pg_terminate_backend`, which takes a timeout since version 14.
-    "numbers_that_changed_places_are_read_again",
+    "handler_numbers_are_read_again_after_they_were_swapped",
     // The server checks for a lost client during a statement since version 14.
     "a_transaction_whose_process_is_gone_ends_in_the_middle_of_a_statement",
 ];

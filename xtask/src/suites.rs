@@ -66,7 +66,7 @@ const GATED: [(&str, &str, &str); 31] = [
     ("mongodb-sharded", "mongodb", "sharded::"),
     ("mongodb-sharded", "crash", "chunk_migrations_"),
     ("mongodb-sharded", "exchange", "bus_per_shard::"),
-    ("mongodb-failover", "crash", "fail_overs_of_a_set_of_three"),
+    ("mongodb-failover", "crash", "replica_set_failovers"),
     ("interop", "interop", ""),
     ("collector", "telemetry", "collector::"),
     ("catalog", "commands", "catalog::"),
@@ -78,8 +78,16 @@ const GATED: [(&str, &str, &str); 31] = [
     ("brokers: Kafka", "kafka", "damaged_logs::"),
     ("drills", "quickstart", "metrics::prometheus_answers_"),
     ("drills", "quickstart", "mongodb::workers_on_one_database_"),
-    ("drills", "operate", "the_evening_is_mended_on_mongodb"),
-    ("drills", "operate", "the_evening_is_mended_without_"),
+    (
+        "drills",
+        "operate",
+        "the_incident_drill_is_resolved_on_mongodb",
+    ),
+    (
+        "drills",
+        "operate",
+        "the_incident_drill_is_resolved_without_",
+    ),
     ("drills", "operate", "every_cause_is_named_on_mongodb"),
     ("drills", "operate", "a_hung_attempt_is_named_"),
     ("drills", "features", "::mongodb"),
@@ -96,7 +104,7 @@ const QUICKSTART: [&str; 4] = [
     "metrics::",
     "mongodb::",
     "postgres::",
-    "what_cannot_run_says_why",
+    "invalid_arguments_and_files_get_specific_errors",
 ];
 
 /// The suites that a part of the release gate runs instead of the full suite.

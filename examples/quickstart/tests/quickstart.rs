@@ -282,7 +282,7 @@ fn a_custom_file_with_unusual_payloads_is_imported() {
 }
 
 #[test]
-fn what_cannot_run_says_why() {
+fn invalid_arguments_and_files_get_specific_errors() {
     let folder = Folder::new("refused");
     std::fs::write(
         folder.0.join("bad.jsonl"),

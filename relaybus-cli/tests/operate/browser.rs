@@ -157,6 +157,6 @@ fn the_incident_drill_is_resolved_with_only_the_keyboard() {
 }
 
 #[test]
-fn the_evening_is_mended_without_javascript() {
+fn the_incident_drill_is_resolved_without_javascript() {
     every_action("off");
 }

@@ -247,7 +247,7 @@ fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
 }
 
 #[test]
-fn the_evening_is_mended_on_mongodb() {
+fn the_incident_drill_is_resolved_on_mongodb() {
     drill(&evening_in(&TestDatabase::mongodb()));
     let database = TestDatabase::mongodb();
     let evening = evening_in(&database);

@@ -66,7 +66,7 @@ const SWAP: &str = "UPDATE {handlers} SET name = CASE name WHEN 'a' THEN 'x' ELS
 /// A restore swaps the numbers of two handlers. New deliveries must still reach the right handler, whether they come
 /// from a detached publish that finds its connection closed, a transaction of the store, or a transaction on its pool.
 #[tokio::test]
-async fn numbers_that_changed_places_are_read_again() {
+async fn handler_numbers_are_read_again_after_they_were_swapped() {
     let schema = Schema::new();
     let (store, name) = named_store(&schema).await;
     // Warm up first, because the store reloads the numbers whenever it opens a connection.
