@@ -6,10 +6,15 @@ pub(crate) fn has_misplaced_password(url: &str) -> bool {
     let rest: &str = url.split_once("://").map_or(url, |(_, rest)| rest);
     let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let database: &str = rest.split_once('/').map_or("", |(_, database)| database);
+    let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let is_login = |(before, after): (&str, &str)| {
+        before.contains([':', '/'])
+            || after.contains('/')
+            || after.contains(':') && !authority.contains('@')
+    };
     let after_login: &str = rest.rsplit('@').next().unwrap_or(rest);
     let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
-    (database.contains('@') && database.contains([':', '/']))
+    database.rsplit_once('@').is_some_and(is_login)
         || after_login.to_ascii_lowercase().contains("password=")
         || names.any(|name| name.contains('@'))
         || fragment.contains('@')

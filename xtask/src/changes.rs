@@ -77,18 +77,6 @@ pub(crate) const OPERATOR_TOOLS: &[Paths] = &[
 pub(crate) const POSTGRES: &[Paths] = &[Path("relaybus-stores/src/postgres")];
 pub(crate) const MONGODB: &[Paths] = &[Path("relaybus-stores/src/mongodb")];
 const SQLITE: &[Paths] = &[Path("relaybus-stores/src/sqlite")];
-/// The manifests of the published crates. The root manifest and the lock file select every part.
-const MANIFESTS: &[Paths] = &[
-    Path("relaybus/Cargo.toml"),
-    Path("relaybus-cli/Cargo.toml"),
-    Path("relaybus-lint/Cargo.toml"),
-    Path("relaybus-macros/Cargo.toml"),
-    Path("relaybus-otel/Cargo.toml"),
-    Path("relaybus-stores/Cargo.toml"),
-    Path("relaybus-testing/Cargo.toml"),
-    Path("relaybus-transports/Cargo.toml"),
-    Path("relaybus-web/Cargo.toml"),
-];
 /// The text files that the published crates include.
 pub(crate) const TEXTS: &[Paths] = &[
     Path("README.md"),
@@ -161,7 +149,6 @@ pub(crate) const LIBRARIES: &[Paths] = &[
     Group(TELEMETRY),
     Group(OPERATOR_TOOLS),
     Group(STORES),
-    Group(MANIFESTS),
     Path("relaybus/src/lib.rs"),
     Path("relaybus/src/memory"),
     Path("relaybus-testing/src"),

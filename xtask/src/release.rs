@@ -110,6 +110,7 @@ const PARTS: &[Part] = &[
         checks: "Every benchmark, briefly",
         paths: &[
             Path("bench"),
+            Path("examples/quickstart/data"),
             Path("xtask/src/bench.rs"),
             Path("xtask/src/peers.rs"),
         ],
@@ -138,7 +139,8 @@ const PARTS: &[Part] = &[
         checks: "The PostgreSQL store under real packet loss (needs root)",
         paths: &[
             Group(POSTGRES),
-            Path("relaybus/src/attempt"),
+            Group(STORE_API),
+            Path("relaybus/src/bus/transaction.rs"),
             Group(POSTGRES_TESTS),
         ],
         run: with_packet_loss,
@@ -249,7 +251,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "brokers",
-        checks: "The transports' slow tests, such as authentication, damaged logs and frozen brokers",
+        checks: "The transports' slow tests, such as authentication, frozen brokers and three-node clusters",
         paths: &[
             Group(TRANSPORTS),
             Group(EXCHANGE_TESTS),
@@ -328,6 +330,7 @@ const PARTS: &[Part] = &[
             Group(STORE_API),
             Group(PUBLISHING),
             Group(ADMIN),
+            Path("relaybus/src/envelope.rs"),
             Path("tests/releases"),
         ],
         run: beside_older_releases,

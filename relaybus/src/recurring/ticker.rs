@@ -137,10 +137,16 @@ impl Ticker {
     /// store may still complete it. Each step is timed separately, so that a long catch-up is not reported.
     async fn watched<T>(&self, step: impl Future<Output = T>) -> T {
         let mut step = Box::pin(step);
+        // Several sleeps, so that a test that advances its clock during a step causes no report.
+        let minute = async {
+            for _ in 0..12 {
+                self.engine.clock.sleep(MINUTE / 12).await;
+            }
+        };
         tokio::select! {
             biased;
             result = &mut step => return result,
-            () = self.engine.clock.sleep(MINUTE) => {}
+            () = minute => {}
         }
         self.report_problem(&Error::store(NO_RESPONSE, None));
         step.await

@@ -36,7 +36,7 @@ fn killed_processes_lose_nothing_and_do_nothing_twice() {
 }
 
 #[test]
-fn replica_set_failovers_servers_lose_and_duplicate_nothing() {
+fn replica_set_failovers_lose_and_duplicate_nothing() {
     crash(3, false);
 }
 

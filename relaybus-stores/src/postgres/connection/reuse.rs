@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::checkout::Checkout;
 use super::pooled_transaction::PooledTransaction;
-use crate::postgres::background::{detach, elapsed_since, instant, sleep, timeout};
+use crate::postgres::background::{detach, elapsed_since, instant, lock, sleep, timeout};
 
 /// How long the store keeps a connection after a commit, so that the next transaction can reuse it. Reuse avoids the
 /// ping that sqlx sends whenever a connection returns to the pool. An unused connection returns to the pool after one
@@ -25,7 +25,8 @@ use crate::postgres::background::{detach, elapsed_since, instant, sleep, timeout
 const MAX_IDLE: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
-/// How long a transaction waits for a permit before it goes to the pool without one.
+/// A transaction goes to the pool without a permit if its turn has not come this long after the previous grant. It
+/// therefore does not wait at all while long transactions hold the permits.
 const MAX_WAIT: Duration = Duration::from_millis(20);
 
 /// The connections that the store keeps for reuse after their commits, each with the time at which it became idle,
@@ -37,6 +38,7 @@ pub(crate) struct ReusableConnections {
     pool: PgPool,
     /// One permit for each connection, except for the last eighth of the pool.
     permits: Arc<Semaphore>,
+    granted_at: Mutex<Instant>,
     /// The connections that are kept after a commit for the next transaction, or `None` while the task that returns
     /// unused ones to the pool is not running.
     idle: Mutex<Option<Idle>>,
@@ -50,6 +52,7 @@ impl ReusableConnections {
         Arc::new(Self {
             pool,
             permits,
+            granted_at: Mutex::new(instant()),
             idle,
         })
     }
@@ -59,9 +62,17 @@ impl ReusableConnections {
     }
 
     pub(crate) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
-        timeout(MAX_WAIT, Arc::clone(&self.permits).acquire_owned())
-            .await?
-            .ok()
+        let permit = match Arc::clone(&self.permits).try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) => {
+                let left = MAX_WAIT.checked_sub(elapsed_since(*lock(&self.granted_at)))?;
+                timeout(left, Arc::clone(&self.permits).acquire_owned())
+                    .await?
+                    .ok()?
+            }
+        };
+        *lock(&self.granted_at) = instant();
+        Some(permit)
     }
 
     /// Takes the most recently used connection.
