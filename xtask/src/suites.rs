@@ -58,7 +58,7 @@ const GATED: [(&str, &str, &str); 31] = [
     ("brokers: RabbitMQ", "exchange", "rabbitmq_each_event_"),
     ("brokers: RabbitMQ", "rabbitmq", "cluster::"),
     ("brokers: Kafka", "kafka", "cluster::"),
-    ("brokers: Kafka", "kafka", "a_broker_that_does_not_answer"),
+    ("brokers: Kafka", "kafka", "an_unresponsive_broker_"),
     ("brokers: Kafka", "kafka", "security::"),
     ("brokers: Kafka", "kafka", "damaged_logs::"),
     ("drills", "quickstart", "metrics::prometheus_answers_"),

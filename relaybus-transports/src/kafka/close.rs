@@ -1,8 +1,8 @@
-//! The end of a transport, within a time.
+//! Closes the transport within a timeout.
 //!
-//! First nothing new begins, and the sends and the batch in hand end. Then the clients are dropped.
-//! Dropping one blocks, for as long as a frozen broker likes, so it happens on a thread of its own. Not
-//! on a blocking thread of the runtime: a runtime waits for those when it shuts down.
+//! The transport first stops accepting work and finishes its sends and its current batch. Then it drops the clients.
+//! Dropping a client blocks while a broker is frozen, so it happens on a dedicated thread. The runtime's blocking
+//! threads are unsuitable, because the runtime waits for them when it shuts down.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 pub(super) struct Life {
-    /// Nothing new begins.
+    /// Cancelled when the transport stops accepting new work.
     pub(super) closing: CancellationToken,
-    /// What still runs is cut off. It implies `closing`.
+    /// Cancelled to abort the remaining work. It also cancels `closing`.
     pub(super) ended: CancellationToken,
-    /// Sends, and the loop of the consumer.
+    /// Counts the running sends and the consumer's loop.
     pub(super) work: Count,
     /// Clients that are not destroyed yet.
     pub(super) clients: Count,
@@ -33,11 +33,11 @@ impl Life {
     }
 }
 
-/// Counts things, for one who waits until all are gone.
+/// A counter of guards that lets a task wait until all of them are dropped.
 #[derive(Default)]
 pub(super) struct Count(watch::Sender<()>);
 
-/// Counts until it is dropped.
+/// A guard that is counted until it is dropped.
 pub(super) type Counted = watch::Receiver<()>;
 
 impl Count {
@@ -85,7 +85,7 @@ impl Drop for DropElsewhere {
     }
 }
 
-/// Makes a call that blocks, whether or not anybody waits for its answer.
+/// Runs a blocking call on a new thread. The call continues even if the receiver is dropped.
 pub(super) fn on_a_thread<T: Send + 'static>(
     call: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<T> {

@@ -1,5 +1,5 @@
-//! The producers of a transport, made when they are first needed and replaced when they have stopped,
-//! and the task that finds out whether the cluster is there.
+//! Creates the transport's producers on demand, replaces those that fail fatally, and probes whether the cluster is
+//! reachable.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Once};
@@ -18,29 +18,29 @@ use super::unconfirmed_sends::Load;
 use crate::shared::background::{lock, pause, spawn, within};
 use crate::shared::wire::Wire;
 
-/// Least time between two questions to the cluster.
+/// The minimum time between two probes of the cluster.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The time between two metadata requests while a partition is unavailable.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The client's default of `batch.size`.
 const BATCH_BYTES: usize = 1_000_000;
 
-/// How a record travels. Each way has a producer.
+/// How a record is batched. Each value has its own producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Way {
-    /// In batches of at most so many bytes. The producer stops at the first that is refused.
+    /// In batches of at most this many bytes. The first rejected batch stops the producer.
     Batched(usize),
-    /// In a batch of its own, so that a refusal is about this record and stops nothing.
+    /// In a batch of its own, so that a rejection concerns only this record and does not stop the producer.
     Alone,
 }
 
-/// What sends and the consumer share.
+/// The state that sends and the consumer share.
 pub(super) struct Connection {
     pub(super) options: KafkaOptions,
     pub(super) wire: Wire,
     pub(super) health: Health,
     pub(super) life: Life,
-    /// What a topic may leave unanswered.
+    /// The limit on one topic's unacknowledged records.
     pub(super) share: Load,
     config: ClientConfig,
     producers: Mutex<HashMap<Way, Arc<Producer>>>,
@@ -66,7 +66,8 @@ impl Connection {
         })
     }
 
-    /// Waits for the first word of the cluster. One that is away is no error: the outbox keeps the events.
+    /// Waits for the result of the first probe. An unreachable cluster is not an error, because the outbox keeps the
+    /// events.
     pub(super) async fn connect(self: &Arc<Self>) -> Result<()> {
         self.begin()?;
         self.producer(Way::Alone)?;
@@ -86,7 +87,8 @@ impl Connection {
         }
     }
 
-    /// Comes before any use. A bus that only drains sends without having connected.
+    /// Starts the probe task. Every operation calls this, because a bus that only drains sends without calling
+    /// `connect`.
     pub(super) fn begin(self: &Arc<Self>) -> Result<()> {
         if self.life.closing.is_cancelled() {
             return Err(closed());
@@ -162,8 +164,8 @@ impl Connection {
         let mut config = self.config.clone();
         match way {
             Way::Batched(bytes) => config.set("batch.size", bytes.to_string()),
-            // Sequence numbers would tie each record to the fate of the one before. Without them it also
-            // needs no right to write, which a service that only receives may lack.
+            // With sequence numbers, one rejected record would fail the following ones. Idempotence also needs a write
+            // permission, which a service that only receives may lack.
             Way::Alone => config
                 .set("batch.num.messages", "1")
                 .set("enable.idempotence", "false")
@@ -189,7 +191,8 @@ impl Connection {
         Ok(topic.clone())
     }
 
-    /// In a task, because the send that asks may be cut off while others wait for the answer.
+    /// Reads the topic's settings in a separate task, because the calling send may be cancelled while others wait for
+    /// the result.
     pub(super) fn measure(self: &Arc<Self>, name: &str, topic: &Arc<Topic>, at_most: usize) {
         let (this, name, topic) = (self.clone(), name.to_owned(), topic.clone());
         spawn(async move {
@@ -199,7 +202,7 @@ impl Connection {
         });
     }
 
-    /// Cuts off what runs and lets go of the producers. What they still hold is in the outbox too.
+    /// Aborts the running work and drops the producers. Their unsent records are still in the outbox.
     pub(super) fn end(&self) {
         self.life.ended.cancel();
         lock(&self.producers).clear();

@@ -1,19 +1,19 @@
-//! Receiving: one loop, one batch at a time.
+//! The consumer's loop, which stores one batch of records at a time.
 //!
-//! **An offset is marked for commit only when each record before it is stored or put aside.** The client
-//! commits nothing but these marks. What threatens that:
+//! **An offset is marked for commit only when every earlier record is stored or handled as invalid.** The client
+//! commits only marked offsets. These cases need care:
 //!
-//! - *The store fails.* The same batch is offered until it is taken; nothing behind it is looked at.
-//! - *A record cannot be put aside.* Its partition is paused, so nothing behind it comes that could be
-//!   marked. The consumer polls on: the other partitions flow, and it stays in its group. Giving the
-//!   partition up ends the attempts, and the next owner meets the record again.
-//! - *The process dies, or the group drops it, with a batch in hand.* The next owner starts at the last
-//!   commit. Both may store the same stretch, each in order and from a point whose predecessors are
-//!   stored, so each event is first stored in order. The inbox drops the rest.
+//! - *The store fails.* The consumer retries the same batch until it is stored, and reads no later record.
+//! - *An invalid record cannot be dead-lettered.* Its partition is paused, so no later offset can be marked. The
+//!   consumer keeps polling, so it reads the other partitions and stays in its group. A revocation ends the attempts,
+//!   and the partition's next owner receives the record again.
+//! - *The process dies or is removed from the group while it stores a batch.* The next owner starts at the last commit.
+//!   Both may store the same records, but each does so in order and without a gap, so events are first stored in order.
+//!   The inbox drops the duplicates.
 //! - *The client cannot decompress a batch.* It fetches that batch again and again, so only its partition waits.
-//! - *A batch has a wrong checksum or an unknown format,* and the client goes on behind it. Polling stops at
-//!   the error, and the consumer is replaced and starts at the last commit again.
-//! - *A topic is recreated,* and the client goes on at its old offset. The consumer is replaced in the same way.
+//! - *A batch has a wrong checksum or an unknown format,* and the client skips it. Polling stops at the error, and a
+//!   new consumer starts at the last commit.
+//! - *A topic is recreated,* and the client continues at its old offset. The consumer is replaced in the same way.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -51,21 +51,22 @@ use crate::shared::batch::Batch;
 use crate::shared::gather::gather;
 use crate::shared::invalid::Invalid;
 
-/// How long all partitions wait for the dead letters of one. Pausing it throws away what was fetched.
+/// How long dead-lettering may block all partitions before its own partition is paused. Pausing discards prefetched
+/// records.
 const PAUSE_AFTER: Duration = Duration::from_secs(1);
 /// How often an idle consumer marks its positions, which the markers of transactions advance.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay before a failed question about offsets is asked again.
+/// The delay before a failed offset query is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Ends a consumer whose topic was recreated.
 const RECREATED: KafkaError = KafkaError::MessageConsumption(Code::InconsistentTopicId);
 
 type Consumer = Arc<Client<StreamConsumer<Member>>>;
 
-/// What is left to do for a partition that is paused.
+/// The remaining work of a paused partition.
 type Paused<'c> = BoxFuture<'c, ()>;
 
-/// The invalid records that a batch has of one partition.
+/// A batch's invalid records from one partition.
 type Invalids<'c> = Vec<(BorrowedMessage<'c>, Invalid)>;
 
 /// Starts receiving, and waits until the consumer is in its group. If that fails or is dropped, no
@@ -151,7 +152,7 @@ struct Subscription {
     status: watch::Sender<Status>,
     /// With `from_beginning(false)`: where the topics ended at the start, until the group has offsets for them.
     ends: Mutex<Option<TopicPartitionList>>,
-    /// No batch and no attempt begins after it. The functions below then return `None`.
+    /// Once it is cancelled, no new batch or attempt starts, and the methods below return `None`.
     stop: CancellationToken,
 }
 
@@ -256,7 +257,7 @@ impl Subscription {
         }
     }
 
-    /// Stores batch after batch, up to an error that this consumer does not get over.
+    /// Stores batches until the subscription stops or an error requires a new consumer.
     async fn consume(&self, consumer: &Consumer, restarts: &mut Backoff) -> Option<KafkaError> {
         let options = &self.connection.options;
         let mut stream = consumer.stream();
@@ -302,7 +303,7 @@ impl Subscription {
             });
             if !records.is_empty() {
                 let mut settling = pin!(self.settle(consumer, records));
-                // A user's callback for a paused partition may hold what the store waits for.
+                // Keep polling the callbacks of paused partitions, because one may hold a lock that the store needs.
                 let more = loop {
                     tokio::select! {
                         more = &mut settling => break more?,
@@ -316,7 +317,7 @@ impl Subscription {
             if failure.is_some() {
                 return failure;
             }
-            // With a backlog that no handler wants, nothing above ever waits.
+            // Yield to other tasks: nothing above waits while the consumer reads records that no handler accepts.
             tokio::task::consume_budget().await;
         }
         paused.collect::<()>().await;
@@ -378,7 +379,8 @@ impl Subscription {
         Some(())
     }
 
-    /// Repeats an attempt until it succeeds. A slow one is reported and not cut off: it may yet succeed.
+    /// Repeats an attempt until it succeeds. A slow attempt is reported but not cancelled, because it may still
+    /// succeed.
     async fn insist<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Option<T> {
         let options = &self.connection.options;
         let mut backoff = options.store_backoff;
@@ -415,7 +417,7 @@ fn bytes_of(polled: &KafkaResult<BorrowedMessage<'_>>) -> usize {
     polled.as_ref().map_or(0, BorrowedMessage::payload_len)
 }
 
-/// The client gets over the other errors by itself, and has reported them to `Health`.
+/// The client recovers from all other errors by itself, and has reported them to `Health`.
 fn ends_the_consumer(error: &KafkaError) -> bool {
     matches!(
         error,

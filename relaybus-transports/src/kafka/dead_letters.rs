@@ -1,4 +1,4 @@
-//! What becomes of a record that can never be stored. Its offset moves only when that has succeeded.
+//! Handles records that can never be stored. The offset advances past such a record only after it has been handled.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -102,7 +102,7 @@ impl fmt::Debug for OnInvalid {
 /// The policy, applied to the topics of a subscription.
 pub(super) struct DeadLetters {
     policy: OnInvalid,
-    /// For each topic, where its copies go.
+    /// The dead-letter topic of each source topic.
     targets: HashMap<String, String>,
 }
 
@@ -127,7 +127,7 @@ impl DeadLetters {
         })
     }
 
-    /// One attempt to do with the record what the policy says.
+    /// Makes one attempt to apply the policy to the record.
     pub(super) async fn put_aside(
         &self,
         record: &BorrowedMessage<'_>,
@@ -139,7 +139,7 @@ impl DeadLetters {
                 answer_of(producer.queue(|| copy_of(record, why, target)).await?.await)
             };
             let sent = match send(Some(why)).await {
-                // A record that just fitted into its topic has no room for more headers. The log has them.
+                // The added headers can exceed the size limit, so retry without them. The log has the same information.
                 Err(Code::MessageSizeTooLarge) => send(None).await,
                 sent => sent,
             };

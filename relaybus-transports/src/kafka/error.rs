@@ -1,4 +1,4 @@
-//! The errors of the Kafka transport, with their codes. Only `unencodable` buries an event.
+//! The errors of the Kafka transport, with their codes. Only `unencodable` dead-letters an event.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) fn unencodable(topic: &str, reason: impl Display) -> Error {
     }
 }
 
-/// The broker has refused this very record, which has `bytes`.
+/// The error for a record of `bytes` bytes that the broker has rejected permanently.
 pub(super) fn refused_for_good(topic: &str, code: Code, bytes: usize) -> Error {
     let advice = advice(code);
     unencodable(
@@ -116,7 +116,7 @@ pub(super) fn unusable(error: KafkaError) -> Error {
     )
 }
 
-/// Refuses what is no name of a topic. The client would take some as patterns, and panic on others.
+/// Rejects an invalid topic name. The client would treat some as patterns, and panic on others.
 pub(super) fn check_topic(name: &str) -> Result<(), Error> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.len() > 249 || matches!(name, "" | "." | "..") || !name.bytes().all(is_legal) {

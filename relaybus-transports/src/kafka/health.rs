@@ -1,7 +1,7 @@
-//! What the clients say about the cluster: it goes to the log, into errors and into readiness.
+//! Tracks the cluster's health from the clients' reports, for logs, error messages and readiness.
 //!
-//! A client reports when a connection fails, and never when one is back. So an error raises a doubt,
-//! and `connection.rs` asks the cluster until it answers. A healthy cluster is not asked at all.
+//! A client reports a failed connection, but not its recovery. An error therefore signals `doubt`, and `connection.rs`
+//! probes the cluster until it responds. A healthy cluster is not probed.
 
 use std::sync::{Arc, Mutex};
 
@@ -53,7 +53,7 @@ impl Health {
         }
     }
 
-    /// A rejection stays: it says more.
+    /// Marks the cluster as down, unless the state is `Rejected`, which is more specific.
     pub(super) fn unreachable(&self) {
         let is_news = self.reach.send_if_modified(|reach| {
             let is_news = matches!(reach, Reach::Unknown | Reach::Up);
@@ -82,7 +82,7 @@ impl Health {
 
 impl ClientContext for Health {
     fn log(&self, level: Level, facility: &str, text: &str) {
-        // Failures come to `error` too, and the warnings about settings are about ours.
+        // `error` also receives the failures, and the configuration warnings concern the transport's own settings.
         let is_known = matches!(facility, "FAIL" | "FATAL" | "CONFWARN");
         if is_known || matches!(level, Level::Notice | Level::Info | Level::Debug) {
             tracing::debug!(transport = %Escaped(&self.transport), facility, "{text}", text = Escaped(&text));
@@ -104,7 +104,7 @@ impl ClientContext for Health {
             Code::Authentication | Code::SSL if !self.is_up() => {
                 self.reach.send_replace(Reach::Rejected(reason.to_owned()));
             }
-            // These are answers of the cluster.
+            // These errors come from a broker's response, so the cluster is reachable.
             Code::UnknownTopicOrPartition
             | Code::TopicAuthorizationFailed
             | Code::GroupAuthorizationFailed

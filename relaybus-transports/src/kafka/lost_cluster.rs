@@ -1,8 +1,8 @@
-//! Noticing a consumer that will never reach its cluster again.
+//! Detects a consumer that will never reach its cluster again.
 //!
 //! A broker that was frozen, or cut off from its controller, answers for a moment that the cluster has no
 //! brokers. librdkafka then forgets them, and bootstraps again when the last is destroyed. A consumer may
-//! hold on to that one for ever, and reports nothing (librdkafka's issue 5301). It has to be replaced.
+//! hold on to that one forever, and reports nothing (librdkafka's issue 5301). It has to be replaced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,11 @@ use super::rebalance::Member;
 use crate::shared::background::pause;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// What a client says that has no connection to ask on. One that is only slow times out instead.
+/// The error of a client that has no broker connection. A slow broker causes a timeout instead.
 const NO_BROKER: KafkaError = KafkaError::MetadataFetch(Code::BrokerTransportFailure);
 
-/// Resolves when the consumer finds no broker, before and after a new one with its settings has had an answer.
+/// Resolves when the consumer finds no broker, both before and after a new client with the same settings has reached
+/// one.
 pub(super) async fn until_lost(
     consumer: &Arc<Client<StreamConsumer<Member>>>,
     config: &ClientConfig,
@@ -32,7 +33,7 @@ pub(super) async fn until_lost(
         let is_lost = on_a_thread(move || {
             let topic = topic.as_deref();
             let has_none = || consumer.fetch_metadata(topic, ANSWER_TIME).err() == Some(NO_BROKER);
-            // It never subscribes, so the group does not hear of it.
+            // This client never subscribes, so it causes no rebalance.
             let newcomer = || {
                 config
                     .create::<BaseConsumer>()?

@@ -1,4 +1,4 @@
-//! Between the client's records and the messages of codecs.
+//! Converts between Kafka records and codec messages.
 
 use std::panic::catch_unwind;
 
@@ -28,7 +28,7 @@ pub(super) fn record_of<'m>(topic: &'m str, message: &'m Message<'_>) -> Record<
     }
 }
 
-/// A header without a value, or with a name that is no text, is left out.
+/// Omits headers that have no value or whose name is not UTF-8.
 pub(super) fn message_of<'m>(record: &'m BorrowedMessage<'_>) -> Message<'m> {
     let mut message = Message::kafka(record.topic());
     message.position = Some(Position {

@@ -1,6 +1,6 @@
 //! Where the consumer starts in a partition, and which offsets it commits.
 //!
-//! **No record that a topic still has is skipped once the group has started.** What threatens that:
+//! **No record that a topic still has is skipped once the group has started.** These cases need care:
 //!
 //! - *A partition has no valid offset,* because it is new or retention has passed the offset. The client then always
 //!   starts at the beginning. `from_beginning(false)` only commits the end offsets of topics that are new to the group.

@@ -111,7 +111,7 @@ pub(super) async fn watch(
     }
 }
 
-/// It blocks. The consumer never subscribes or commits, so the group does not hear of it.
+/// Tries a blocking fetch from the topic. Its consumer never subscribes or commits, so the group is unaffected.
 fn fetch(config: &ClientConfig, topic: &str) -> KafkaResult<()> {
     let mut config: ClientConfig = config.clone();
     config

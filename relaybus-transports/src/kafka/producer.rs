@@ -1,4 +1,4 @@
-//! One producer of the client, ours or the application's: records go into its queue, answers come back.
+//! Wraps a librdkafka producer, which belongs to the transport or to the application.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use super::health::Health;
 use super::message::Record;
 use crate::shared::background::pause;
 
-/// How often the first in line looks for room in a full queue.
+/// How often the first waiting send checks a full queue for space.
 const ROOM_INTERVAL: Duration = Duration::from_millis(5);
-/// How long the cluster may take to answer a question.
+/// The timeout of a metadata or offset request.
 pub(super) const ANSWER_TIME: Duration = Duration::from_secs(3);
 
 pub(super) struct Producer {
@@ -37,7 +37,7 @@ impl Producer {
         Ok(Self::of::<Health>(client, life))
     }
 
-    /// One that no closing waits for.
+    /// Wraps the application's producer. Closing the transport does not wait for it.
     pub(super) fn lent<C: ClientContext + 'static>(client: FutureProducer<C>) -> Self {
         Self::of(client, &Life::new())
     }
@@ -54,7 +54,7 @@ impl Producer {
         self.client.offer(record)
     }
 
-    /// Queues a record when there is room. However many wait, only one of them looks.
+    /// Waits for space and queues a record. Only the first waiting send polls the queue.
     pub(super) async fn queue<'m>(
         &self,
         record: impl Fn() -> Record<'m>,
@@ -69,7 +69,7 @@ impl Producer {
         }
     }
 
-    /// Why it has stopped for good, if it has.
+    /// Returns the producer's fatal error, if it has one.
     pub(super) fn stopped(&self) -> Option<Code> {
         self.client.stopped()
     }
@@ -78,17 +78,17 @@ impl Producer {
         on_a_thread(move || self.client.metadata()).await.ok()?
     }
 
-    /// Sees to it that each record of a stopped producer is answered.
+    /// Ensures that every record of a stopped producer gets a delivery report.
     pub(super) fn retire(self: Arc<Self>) {
         drop(on_a_thread(move || self.client.drain()));
     }
 }
 
-/// The broker's answer to a queued record.
+/// Converts a delivery report to a result.
 pub(super) fn answer_of(delivered: <DeliveryFuture as Future>::Output) -> Result<(), Code> {
     let answer = delivered.map_err(|_| Code::PurgeQueue)?;
     let delivery = answer.map_err(|(error, _)| code_of(&error))?;
-    // Without an offset it is the client's guess, and not the broker's word: see `send.rs`.
+    // Without an offset, the client has only inferred the success: see `send.rs`.
     if delivery.offset < 0 {
         return Err(Code::Inconsistent);
     }
@@ -99,7 +99,7 @@ fn code_of(error: &KafkaError) -> Code {
     error.rdkafka_error_code().unwrap_or(Code::Unknown)
 }
 
-/// A `FutureProducer`, whatever its context. The last two block.
+/// A `FutureProducer` with its context type erased. `metadata` and `drain` block.
 trait Calls: Send + Sync {
     fn offer(&self, record: Record<'_>) -> Result<DeliveryFuture, Code>;
     fn stopped(&self) -> Option<Code>;
@@ -123,7 +123,7 @@ impl<C: ClientContext + 'static> Calls for FutureProducer<C> {
     }
 
     fn drain(&self) {
-        // What is on the wire gets its true answer if that comes soon, and is then not sent twice.
+        // Wait briefly for the acknowledgements of in-flight records, so that they are not sent twice.
         if self.flush(Duration::from_millis(500)).is_err() {
             self.purge(PurgeConfig::default().queue().inflight());
         }

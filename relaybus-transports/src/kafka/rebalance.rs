@@ -1,8 +1,8 @@
-//! The consumer as a member of its group: taking partitions, and giving them up.
+//! Handles the assignment and revocation of partitions in a consumer group.
 //!
-//! The client calls back inside a poll, so a revocation can come while a batch is being gathered. It is
-//! then put off until that batch is stored. Giving a partition up commits its offset, and the next
-//! owner begins behind the batch. A partition that is paused is given up without its batch.
+//! The client runs its callbacks inside a poll, so a revocation can arrive while a batch is being collected. It is then
+//! deferred until that batch is stored. Releasing a partition commits its offset, so the next owner starts after the
+//! batch. A paused partition is released without waiting for its invalid records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -29,13 +29,13 @@ use crate::shared::background::lock;
 /// The client fetches a batch that it cannot unpack again and again. After this long without an error, it has stopped.
 const UNPACK_ERROR_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How a subscription is doing.
+/// The state of a subscription.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Status {
     pub(super) has_joined: bool,
-    /// Batches that cannot be stored for now, and records that cannot be put aside.
+    /// The number of batches and invalid records whose processing is currently stalled.
     pub(super) stalls: usize,
-    /// What the broker has forbidden since the consumer last joined.
+    /// The broker's last authorization error since the consumer joined.
     pub(super) forbidden: Option<String>,
     pub(super) access: Access,
     /// Whether `access` must be checked again.
@@ -90,7 +90,7 @@ impl Status {
     }
 }
 
-/// Counts among the stalls until it is dropped.
+/// Increments `Status::stalls` until it is dropped.
 pub(super) struct Stall<'s>(&'s watch::Sender<Status>);
 
 impl<'s> Stall<'s> {
@@ -129,11 +129,12 @@ pub(super) struct Member {
     health: Health,
     has_new_protocol: bool,
     pub(super) topic_ids: TopicIds,
-    /// `None` once it is leaving: a successor may be there before it has left.
+    /// `None` once this consumer is leaving, so that it cannot overwrite the status of its replacement.
     status: Mutex<Option<watch::Sender<Status>>>,
-    /// While a batch is in hand: the revocations that wait for it.
+    /// The deferred revocations. It is `Some` while a batch is being processed.
     put_off: Mutex<Option<Vec<TopicPartitionList>>>,
-    /// With what ends the work that each waits for, and the offset of its first invalid record.
+    /// For each paused partition, the handle that aborts its dead-lettering, and the offset of its first invalid
+    /// record.
     paused: Mutex<BTreeMap<Partition, (AbortHandle, i64)>>,
     /// Assigned partitions that await their seek. See `offsets.rs`.
     unsought: Mutex<BTreeSet<Partition>>,
@@ -164,7 +165,7 @@ impl Member {
         *lock(&self.status) = None;
     }
 
-    /// No record of the partition comes until it is resumed. The result tells when it is given up before.
+    /// Pauses the partition. The returned registration is aborted when the partition is resumed or revoked.
     pub(super) fn pause(
         &self,
         consumer: &impl Consumer<Self>,
@@ -185,7 +186,7 @@ impl Member {
         Ok(registration)
     }
 
-    /// It goes on behind the last record that was polled.
+    /// Resumes the partition after the last polled record.
     pub(super) fn resume(&self, consumer: &impl Consumer<Self>, partition: &Partition) {
         let Some((work, _)) = lock(&self.paused).remove(partition) else {
             return;
@@ -308,7 +309,7 @@ fn log(done: &str, partitions: &TopicPartitionList, outcome: KafkaResult<()>) {
     }
 }
 
-/// Puts revocations off until it is dropped.
+/// Defers revocations until it is dropped.
 pub(super) struct InHand<'c>(&'c StreamConsumer<Member>);
 
 impl<'c> InHand<'c> {
@@ -397,9 +398,9 @@ mod tests {
         assert!(is_so());
     }
 
-    /// Gathering takes microseconds, which no test can hit from outside.
+    /// Collecting a batch takes microseconds, so an integration test cannot time a revocation to hit it.
     #[tokio::test]
-    async fn a_revocation_waits_for_the_batch_in_hand() {
+    async fn a_revocation_waits_for_the_current_batch() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("orders", 2, 1).unwrap();
         let mut config = Settings::default().for_consumer("g").unwrap();

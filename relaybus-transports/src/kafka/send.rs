@@ -1,20 +1,20 @@
 //! Sending a run: consecutive events of one key.
 //!
-//! **No event first appears in the log before one that stands ahead of it in its run, and none is buried
-//! for the fault of another.** What threatens that:
+//! **A run's events first appear in the log in order, and no event is dead-lettered because of another.** These cases
+//! need care:
 //!
-//! - *A batch is refused, and the next one is queued.* The gapless producer stops there. Each send that
-//!   waited in it goes on with a new producer, from its own first unconfirmed event.
-//! - *A batch is refused, and the next one is on the wire.* The broker refuses that for its sequence
-//!   number, but only if it knows the producer in that partition: from a stranger it takes any number.
-//!   So the first record of a run is confirmed before the others are queued in the same producer.
-//! - *The same, where the refused batch would be retried,* as while a topic is being created. The client
+//! - *A batch is rejected while the next one is queued.* The gapless producer stops. Each waiting send continues with a
+//!   new producer, from its first unconfirmed event.
+//! - *A batch is rejected while the next one is in flight.* The broker rejects the second for its sequence number, but
+//!   only if the partition knows the producer. From a new producer, it accepts any number. The first record of a run is
+//!   therefore confirmed before the others are queued in the same producer.
+//! - *The same, where the rejected batch would be retried,* as while a topic is being created. The client
 //!   concludes from the second's success that the first was written, and reports it as delivered. Such a
 //!   report has no offset, and counts as a failure.
-//! - *A refusal names every record of its batch.* A record is buried only when it was refused alone.
-//!   One that is larger than the topic's batches goes alone from the start, and stops no producer.
-//! - *A retry finds records of its earlier attempt queued,* perhaps in another producer. It waits for
-//!   their answers before it queues anything behind them.
+//! - *A rejection applies to every record of its batch.* A record is dead-lettered only if it was rejected in a batch
+//!   of its own. A record that exceeds the topic's batch size is always sent that way, so it stops no producer.
+//! - *A retry finds records of its earlier attempt still queued,* possibly in another producer. It waits for their
+//!   delivery reports before it queues later records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,7 +35,7 @@ use super::unconfirmed_sends::Awaited;
 use crate::shared::background::within;
 
 pub(super) async fn publish(connection: &Arc<Connection>, request: SendRequest<'_>) -> Result<()> {
-    // Counted first: a close either waits for this send, or is seen by it.
+    // Count the send before checking for a close, so that either the close waits for the send or the send fails.
     let _working = connection.life.work.one_more();
     connection.begin()?;
     let topic = connection.topic(request.destination)?;
@@ -70,8 +70,8 @@ struct Run<'a> {
     rest: &'a [&'a Envelope],
     /// The producer that has had a record of this run confirmed, so the key's partition knows it.
     known: Option<Arc<Producer>>,
-    /// A batch with events of this run was refused. Any of them may have been the cause, and would stop
-    /// the next producer too, so the rest goes alone.
+    /// Whether a batch with events of this run was rejected. Any of them may be the cause and would stop the next
+    /// producer too, so the remaining events are sent individually.
     is_suspect: bool,
 }
 
@@ -85,7 +85,8 @@ struct Encoded<'a> {
 impl<'a> Run<'a> {
     async fn send(&mut self) -> Result<()> {
         while let Some(&event) = self.rest.first() {
-            // An old refusal may be out of date: the event is then sent anew.
+            // If the earlier attempt's record was rejected, send the event again, because the cause may have been
+            // fixed.
             if let Some(awaited) = Awaited::left_for(&self.topic.pending, event)
                 && self.confirm(awaited).await.is_ok()
             {
@@ -126,7 +127,7 @@ impl<'a> Run<'a> {
     }
 
     async fn way_of(&self, next: &Encoded<'_>) -> Way {
-        // A topic that goes on refusing would stop the producer of the other topics at every retry.
+        // A topic that keeps rejecting records would stop the producer of the other topics at every retry.
         let is_doubtful = self.is_suspect || self.topic.is_refusing.load(Relaxed);
         if is_doubtful || self.connection.options.producer.is_some() {
             return Way::Alone;
@@ -145,7 +146,7 @@ impl<'a> Run<'a> {
         };
         let options = &self.connection.options;
         let is_final = match options.producer {
-            // The application's producer makes batches as it likes.
+            // The application's producer may have batched this record with others.
             Some(_) => is_about_size(code) && next.bytes > options.max_record_bytes,
             None => {
                 is_about_size(code) || matches!(code, Code::InvalidRecord | Code::InvalidTimestamp)
@@ -158,7 +159,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// `Ok` also when events are left that can be tried again at once.
+    /// Also returns `Ok` if events remain that can be retried immediately.
     async fn send_batched(&mut self, next: &Encoded<'a>, bytes: usize) -> Result<()> {
         let name = self.request.destination;
         let producer = self.connection.producer(Way::Batched(bytes))?;
@@ -187,8 +188,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Sends the next event and, with `followers_up_to`, those behind it that have at most so many
-    /// bytes. A follower that cannot be queued ends the stretch, and is dealt with when it is the next.
+    /// Sends the next event and, with `followers_up_to`, the following events of at most that many bytes. It stops
+    /// before the first follower that cannot be queued, which the caller handles next.
     async fn send_through(
         &mut self,
         producer: &Producer,
@@ -215,7 +216,7 @@ impl<'a> Run<'a> {
         self.confirm(awaited).await
     }
 
-    /// Confirms records as the broker does, up to the first that it refuses.
+    /// Confirms each record that the broker acknowledges, until the first rejection.
     async fn confirm(&mut self, mut awaited: Awaited<'_>) -> Result<(), Code> {
         while let Some(answer) = awaited.next().await {
             answer?;

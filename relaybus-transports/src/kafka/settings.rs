@@ -1,12 +1,12 @@
-//! The settings of librdkafka, in three layers: our defaults, the user's, and those that the guarantees
-//! stand on.
+//! Builds librdkafka's configuration from three layers: the transport's defaults, the user's settings, and the fixed
+//! settings that the guarantees require.
 
 use rdkafka::ClientConfig;
 use relaybus::Result;
 
 use super::error::unusable;
 
-/// A larger record is not offered to the broker, which hangs up on a request of 100 MiB without a reason.
+/// Larger records are not sent, because the broker closes the connection without an error at a request of 100 MiB.
 pub(super) const LARGEST_RECORD: usize = 64 << 20;
 
 type Layer<'a> = &'a [(&'a str, &'a str)];
@@ -19,7 +19,7 @@ const CLIENT_DEFAULTS: Layer<'_> = &[
     // A topic that is made later is found soon, and a missing one is reported soon.
     ("topic.metadata.refresh.interval.ms", "5000"),
     ("topic.metadata.propagation.max.ms", "1000"),
-    // Else it would be three intervals.
+    // The default would be three refresh intervals.
     ("metadata.max.age.ms", "900000"),
 ];
 
@@ -28,7 +28,7 @@ const PRODUCER_DEFAULTS: Layer<'_> = &[
     // Records stay queued through an outage. The client's default lets them grow to 1 GiB.
     ("queue.buffering.max.kbytes", "131072"),
     ("queue.buffering.max.messages", "100000"),
-    // Java's. The client's own default puts a key into another partition.
+    // The Java client's partitioner. librdkafka's default maps keys to different partitions.
     ("partitioner", "murmur2_random"),
 ];
 
@@ -36,26 +36,27 @@ const PRODUCER_FIXED: Layer<'_> = &[
     ("acks", "all"),
     ("enable.idempotence", "true"),
     ("enable.gapless.guarantee", "true"),
-    // A record that the client gives up would leave a gap in its key.
+    // A record that expired in the client would leave a gap in its key's events.
     ("message.timeout.ms", "0"),
     ("retries", "2147483647"),
     ("delivery.report.only.error", "false"),
-    // Sizes are for the broker to judge.
+    // Leave the size check to the broker.
     ("message.max.bytes", "100000000"),
 ];
 
 const CONSUMER_DEFAULTS: Layer<'_> = &[
     ("auto.commit.interval.ms", "1000"),
-    // Else fetching pauses for a second whenever the local queue was full.
+    // Otherwise, fetching pauses for a second whenever the local queue was full.
     ("fetch.queue.backoff.ms", "10"),
     // This also limits one fetch, all of which the client decompresses at once. Its default is 64 MiB.
     ("queued.max.messages.kbytes", "4096"),
 ];
 
-/// The client refuses these with `group.protocol=consumer`, where they are the broker's.
+/// With `group.protocol=consumer`, the broker controls these settings, and the client rejects them.
 const CLASSIC_GROUP_DEFAULTS: Layer<'_> = &[
     ("partition.assignment.strategy", "cooperative-sticky"),
-    // A service that starts after a crash waits so long for its dead self, within `startup_timeout`.
+    // After a crash, a restarted service waits this long for its old session to expire. That must fit into
+    // `startup_timeout`.
     ("session.timeout.ms", "20000"),
 ];
 
@@ -68,8 +69,8 @@ const CONSUMER_FIXED: Layer<'_> = &[
     ("auto.offset.reset", "earliest"),
 ];
 
-/// Other names of settings that we make. The client applies settings in no order, so with both names
-/// chance would decide.
+/// Aliases of the settings that the transport sets. The client applies settings in an arbitrary order, so either value
+/// could win if both names were present.
 const ALIASES: Layer<'_> = &[
     ("metadata.broker.list", "bootstrap.servers"),
     ("max.in.flight.requests.per.connection", "max.in.flight"),
@@ -80,7 +81,7 @@ const ALIASES: Layer<'_> = &[
     ("delivery.timeout.ms", "message.timeout.ms"),
 ];
 
-/// What the user has set. It has secrets, so it is not `Debug`.
+/// The user's settings. They contain secrets, so the type does not implement `Debug`.
 #[derive(Clone, Default)]
 pub(super) struct Settings {
     pub(super) all: Vec<(String, String)>,
@@ -140,7 +141,7 @@ impl Settings {
 }
 
 fn usual_name(name: &str) -> &str {
-    // The client takes each setting of topics with this prefix too.
+    // The client also accepts every topic-level setting with this prefix.
     let bare = name
         .strip_prefix("topic.")
         .filter(|rest| !rest.starts_with("metadata.") && *rest != "blacklist");
@@ -184,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_of_a_setting_takes_a_guarantee_away() {
+    fn an_alias_cannot_override_a_fixed_setting() {
         let given = [
             ("request.required.acks", "0"),
             ("topic.acks", "1"),

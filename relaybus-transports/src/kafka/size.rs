@@ -4,7 +4,7 @@
 use relaybus::codec::Message;
 
 const BATCH_HEADER: usize = 61;
-/// Attributes, and the distances of time and offset from those of the batch.
+/// The attributes, the timestamp delta and the offset delta.
 const RECORD_HEADER: usize = 3;
 
 pub(super) fn size_of_record(message: &Message<'_>) -> usize {
@@ -25,7 +25,7 @@ fn with_length(bytes: usize) -> usize {
     varint(bytes) + bytes
 }
 
-/// Seven bits a byte, and one bit for the sign.
+/// The length of a zigzag varint, which has seven bits per byte and one sign bit.
 fn varint(number: usize) -> usize {
     (usize::BITS - number.leading_zeros() + 1).div_ceil(7) as usize
 }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_record_that_a_limit_of_1000_lets_pass() {
+    fn the_record_size_includes_the_batch_overhead() {
         let message = Message::kafka("t").with_key("k").with_body(&[0; 929]);
         assert_eq!(size_of_record(&message), 1000);
         assert_eq!([0, 63, 64, 8191, 8192].map(varint), [1, 1, 2, 2, 3]);

@@ -1,9 +1,8 @@
-//! What is known of a topic that is sent to: how large its batches may be, whether it refuses records, and how long it
-//! keeps them.
+//! The state of a destination topic: its batch size, its retention, and whether it rejects records.
 //!
-//! The broker refuses a batch over the topic's limit as a whole. The limit is asked for before the first
-//! send. Where that is not allowed, or the limit is lowered later, each refusal halves the batches until
-//! they fit. None of this buries an event, so a limit that is out of date costs only speed.
+//! The broker rejects a whole batch that exceeds the topic's limit, so the transport reads that limit before the first
+//! send. If it lacks the permission, or the limit is lowered later, each rejection halves the batch size until batches
+//! fit. None of this dead-letters an event, so an outdated limit only reduces throughput.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -25,9 +24,9 @@ const USUAL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
 #[derive(Default)]
 pub(super) struct Topic {
-    /// `None` while the broker is asked.
+    /// `None` while the topic's limit is being read.
     batch_bytes: watch::Sender<Option<usize>>,
-    /// A refusal of it has stopped a producer, and it has taken no record since.
+    /// Whether a rejection by this topic has stopped a producer, and the topic has accepted no record since.
     pub(super) is_refusing: AtomicBool,
     pub(super) pending: Pending,
     pub(super) faults: PartitionFaults,
@@ -43,8 +42,8 @@ impl Topic {
         known.ok().and_then(|bytes| *bytes).unwrap_or(0)
     }
 
-    /// A batch of at most `bytes` was too large. Whether that is news: then the caller must have
-    /// [`Topic::measure`] called.
+    /// Discards the batch size `bytes`, which was too large. Returns `true` to the first caller, which must then start
+    /// [`Topic::measure`].
     pub(super) fn forget_size(&self, bytes: usize) -> bool {
         self.batch_bytes
             .send_if_modified(|known| known.take_if(|known| *known == bytes).is_some())
@@ -69,7 +68,7 @@ impl Topic {
         }
     }
 
-    /// Sets the size of batches to what the topic takes, and to `at_most` bytes.
+    /// Reads the topic's settings, and chooses a batch size within both its limit and `at_most` bytes.
     pub(super) async fn measure(
         &self,
         name: &str,
@@ -90,12 +89,12 @@ impl Topic {
             let is_deleted_by_age: bool = setting("message.timestamp.type")
                 != Some("LogAppendTime")
                 && setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
-            // -1 means for ever.
+            // -1 means forever.
             let retention: Option<Duration> = millis.parse().ok().map(Duration::from_millis);
             self.retention
                 .get_or_init(|| retention.filter(|_| is_deleted_by_age));
         }
-        // Each size has a producer, so there are few sizes.
+        // Each batch size needs its own producer, so round down to a power of two.
         let bytes = match setting("max.message.bytes").and_then(|bytes| bytes.parse::<usize>().ok())
         {
             Some(limit) if limit < at_most => 1 << limit.max(1).ilog2(),

@@ -1,4 +1,4 @@
-//! Tells a recreated topic from the deleted topic of the same name, by the id that Kafka gives each topic.
+//! Distinguishes a recreated topic from the deleted topic of the same name, by the id that Kafka gives each topic.
 //!
 //! The client notices a new id, but keeps its offsets. It reveals ids only in its debug log, whose lines arrive in the
 //! same queue as the records, and ahead of the first record of the new topic. The wording is not an API, so a test on a

@@ -1,4 +1,4 @@
-//! The Kafka transport as the bus sees it.
+//! Implements `Transport` for Kafka.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -23,7 +23,7 @@ pub struct KafkaTransport(Arc<Inner>);
 
 struct Inner {
     connection: Arc<Connection>,
-    /// The settings of the consumer, if there is a group. Who subscribes holds the lock.
+    /// The consumer's settings, if a group is configured. `subscribe` holds the lock while it runs.
     consumer: Mutex<Option<ClientConfig>>,
     subscription: OnceLock<watch::Receiver<Status>>,
 }

@@ -1,11 +1,11 @@
-//! Records whose send has given up while they were queued.
+//! Tracks records that were still queued when their send timed out or was cancelled.
 //!
-//! The client sends them all the same when the broker is back. If each retry queued another copy, an
-//! outage would fill the queue and then the topic with them. So a send that ends early leaves the
-//! answers that it waited for here, and its retry waits for those.
+//! The client still sends them when the broker recovers. If each retry queued another copy, an outage would fill the
+//! queue and then the topic with duplicates. An unfinished send therefore stores its delivery futures here, and its
+//! retry awaits them.
 //!
-//! Topics share the queue of a producer, and no record in it expires. So a topic that has left its share
-//! of the queue unanswered gets no further record in: one without a leader must not stop the others.
+//! Topics share a producer's queue, in which no record expires. Once a topic's unacknowledged records fill its share,
+//! it may queue no more, so that a topic without a leader cannot block the others.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -25,13 +25,13 @@ use relaybus::event::EventId;
 use super::producer::answer_of;
 use crate::shared::background::{lock, pause};
 
-/// How long an answer waits for its retry, which another worker may have made. Twice the longest wait
-/// of a route with default settings.
+/// How long a delivery report is kept for a retry, which may run on another worker instead. This is twice a route's
+/// default maximum backoff.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the first in line looks whether its topic has been answered.
+/// How often the first waiting send recounts its topic's unacknowledged records.
 const ROOM_INTERVAL: Duration = Duration::from_millis(50);
-/// A topic's share is one of so many. What its running sends have queued comes on top.
+/// The queue's size divided by this is one topic's share. Records of running sends do not count toward it.
 const SHARES: usize = 8;
 
 /// A part of a producer's queue.
@@ -42,7 +42,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// What one topic may leave unanswered in a producer of these settings.
+    /// Returns one topic's share of a producer with these settings.
     pub(super) fn share_of(config: &ClientConfig) -> Self {
         let setting = |name| config.get(name)?.parse().ok().filter(|limit| *limit > 0);
         let share = |limit: Option<usize>| limit.unwrap_or(usize::MAX).div_ceil(SHARES);
@@ -73,7 +73,7 @@ pub(super) struct Pending {
 struct Table {
     records: HashMap<EventId, Left>,
     swept: Timestamp,
-    /// What was unanswered at the last count, and what was left since.
+    /// The records that were unacknowledged at the last count, plus those added since.
     unanswered: Load,
 }
 
@@ -91,7 +91,7 @@ impl Left {
 }
 
 impl Pending {
-    /// The answer to the record that an earlier send has queued for this event.
+    /// Removes and returns the delivery future of the record that an earlier send queued for this event.
     fn take(&self, event: &Envelope) -> Option<MaybeDone<DeliveryFuture>> {
         let mut table = lock(&self.table);
         if table.records.is_empty() {
@@ -102,7 +102,7 @@ impl Pending {
         (left.content == content_of(event)).then_some(left.delivery)
     }
 
-    /// Waits until less than `share` is unanswered. However many wait, only one of them looks.
+    /// Waits until the unacknowledged records are below `share`. Only the first waiting send polls.
     pub(super) async fn room(&self, share: Load) {
         let is_full = || lock(&self.table).unanswered.fills(share);
         if !is_full() {
@@ -135,7 +135,8 @@ impl Table {
     }
 }
 
-/// Tells another event under the same id from a retry. Headers do not count: each attempt has its own trace.
+/// A hash that distinguishes a retry from another event with the same id. It omits the headers, because each attempt
+/// has its own trace context.
 fn content_of(event: &Envelope) -> u64 {
     let mut hasher = DefaultHasher::new();
     (

@@ -1,8 +1,8 @@
-//! One connection to the broker, on a socket that the transport can cut.
+//! Opens a connection to the broker on a socket that the transport can shut down.
 //!
-//! The client can only ask the broker to close, and a broker that is frozen or blocks the connection
-//! never answers. So the socket is opened here and a second handle of it is kept. Shutting that down ends
-//! the client's thread and all its calls, in a handshake too.
+//! The client can only request a close, to which a frozen or blocking broker never responds. This module therefore
+//! opens the socket itself and keeps a second handle. Shutting that down ends the client's thread and all its calls,
+//! even during a handshake.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,9 +26,9 @@ use crate::shared::background::{lock, pause, within};
 
 /// Seconds between heartbeats unless the URL says otherwise. A silent broker is noticed after two.
 const HEARTBEAT: u16 = 30;
-/// The client does not tell of every end of a connection.
+/// How often the connection's status is polled, because the client does not report every disconnection.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A broker that is frozen must not use up the time of a stop.
+/// The timeout of a graceful close, so that a frozen broker cannot use up the shutdown timeout.
 const GOODBYE: Duration = Duration::from_secs(5);
 const REPLY_SUCCESS: u16 = 200;
 
@@ -40,7 +40,7 @@ pub(super) enum Url {
     Asked(Arc<FindUrl>),
 }
 
-/// Where the broker is, and how both sides prove who they are.
+/// The broker's URL and the TLS certificates.
 #[derive(Clone)]
 pub(super) struct Endpoint {
     pub(super) url: Url,
@@ -132,7 +132,7 @@ async fn ask(find: &FindUrl) -> Result<String, BoxError> {
         .unwrap_or_else(|_| Err("the function that provides the URL panicked".into()))
 }
 
-/// A connection. Dropping it cuts it.
+/// A connection. Dropping it shuts its socket down.
 pub(super) struct Link {
     connection: Connection,
     socket: Socket,
@@ -257,12 +257,12 @@ impl Link {
         self.connection.configuration().channel_max()
     }
 
-    /// The bytes that one frame may have.
+    /// The maximum size of a frame in bytes.
     pub(super) fn frame_max(&self) -> usize {
         self.connection.configuration().frame_max() as usize
     }
 
-    /// Resolves when the connection has ended, with the reason. Logs blocks until then.
+    /// Resolves with the reason when the connection ends. Meanwhile, it logs when the broker blocks or unblocks it.
     pub(super) async fn lost(&self, transport: &str) -> Error {
         let mut events = pin!(self.connection.events_listener());
         while self.is_up() {
@@ -293,15 +293,15 @@ impl Link {
         unavailable("the connection was lost")
     }
 
-    /// Resolves when the broker does not block the connection, or that has ended.
+    /// Resolves when the connection is unblocked or closed.
     pub(super) async fn unblocked(&self) {
         while self.is_blocked() && self.is_up() {
             pause(LOOK_EVERY).await;
         }
     }
 
-    /// Says goodbye, unless the broker is known not to listen. It answers the close of a consumer's
-    /// channel when it has dealt with the acknowledgements before.
+    /// Closes the connection gracefully, unless the broker has blocked it. The broker confirms the close of the
+    /// consumer's channel only after it has processed the earlier acknowledgements.
     pub(super) async fn close(&self, consumer: Option<&Channel>) {
         let goodbye = async {
             if let Some(channel) = consumer {
@@ -339,7 +339,7 @@ struct Socket(TcpStream);
 
 impl Socket {
     fn cut(&self) {
-        // It fails when the other side was first.
+        // This fails if the broker has already closed the socket.
         let _ = self.0.shutdown(Shutdown::Both);
     }
 }

@@ -1,14 +1,14 @@
 //! The connection that consumes: one batch at a time, until the transport stops or the broker ends it.
 //!
-//! **When ordered, the next member begins with the first message that is not stored.** A consumer is never
-//! cancelled, which would let the next one begin while this one holds a message. Its channel is closed,
-//! which gives the message back and hands the queue over in one step.
+//! **In the ordered modes, the next member starts with the first message that is not stored.** Cancelling a consumer
+//! would let the next member start while this one still holds a message. The transport closes the channel instead,
+//! which requeues the message and activates the next member in one step.
 //!
-//! **A message that kills its consumer takes no neighbour along.** The broker counts each such end against
-//! all messages that were held, so a whole prefetch would reach the delivery limit together. A new
-//! connection therefore takes messages singly for as long as they have come back repeatedly. An ordered
-//! consumer must not: the queue would put a part that it returns behind the rest. It stores them singly instead,
-//! which protects only those before the harmful message: the prefetched ones behind it are dead-lettered with it.
+//! **A poison message does not cause other messages to be dead-lettered.** The broker counts a consumer's crash against
+//! all its unacknowledged messages, so a whole prefetch would reach the delivery limit together. A new connection
+//! therefore fetches messages one at a time while they have been redelivered repeatedly. An ordered consumer cannot do
+//! that, because the queue would put a returned message behind the rest. It stores them one at a time instead, which
+//! protects only the messages before the poison message. The prefetched ones after it are dead-lettered with it.
 
 use std::convert::Infallible;
 use std::sync::Mutex;
@@ -41,9 +41,9 @@ pub(super) struct Consuming {
     unbound: Mutex<Option<String>>,
 }
 
-/// How the work of a connection begins.
+/// How a new connection starts to consume.
 pub(super) enum Opening {
-    /// With a message that was taken singly.
+    /// With one message from `basic.get`.
     Single(Box<Delivery>),
     Stream(Consumer),
 }
@@ -61,7 +61,7 @@ impl Duty for Consuming {
             return Err(error);
         }
         let opening = self.open(&link, &mut channel).await;
-        // Any other failure may be that of a message, which must not keep a service from starting.
+        // A bad message can cause any other failure, and must not prevent the service from starting.
         if let Err(error) = &opening
             && reply_code(error) == Some(ACCESS_REFUSED)
         {
@@ -168,7 +168,7 @@ impl Consuming {
             return Ok(());
         };
         let mut deliveries = self.past_suspects(channel, opening).await?.fuse();
-        // The client cancels a consumer that is dropped. This is dropped before it.
+        // Dropping `deliveries` would cancel the consumer, so this guard closes the socket first.
         let _cut = CutOnDrop(link);
         loop {
             let batch = tokio::select! {
@@ -180,7 +180,7 @@ impl Consuming {
             if batch.is_empty() {
                 return Ok(());
             }
-            // What a channel held when it ended is another member's by now. Its reason is still to come.
+            // Skip the batch of a closed channel, which the broker has requeued. The stream yields the error next.
             if channel.status().connected()
                 && let Err(error) = self.settler.settle(channel, batch).await
                 && channel.status().connected()
@@ -208,7 +208,7 @@ impl Consuming {
         }
     }
 
-    /// The next message, or the stream when none waits.
+    /// Fetches one message, or subscribes if the queue is empty.
     async fn single(&self, channel: &Channel) -> lapin::Result<Opening> {
         let queue = self.settler.topology.queue.clone();
         match channel.basic_get(queue, BasicGetOptions::default()).await? {
@@ -228,7 +228,8 @@ impl Consuming {
         consumer.await.map(Opening::Stream)
     }
 
-    /// A consumer hears when its queue is deleted, and not when anything else is.
+    /// Redeclares the topology periodically, because the broker notifies a consumer only of the deletion of its own
+    /// queue.
     async fn redeclare(&self, link: &Link) -> Infallible {
         let options = &self.settler.options;
         loop {

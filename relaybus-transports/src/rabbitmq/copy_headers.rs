@@ -1,4 +1,4 @@
-//! The copies of a received message that go to a retry queue or to the dead letters.
+//! Builds the properties of a message's copy for a retry queue or the dead-letter queue.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(super) fn for_retry(delivery: &Delivery, failed_at: Timestamp) -> BasicPrope
     copy(delivery, state)
 }
 
-/// It has no retry state, so it gets the whole time again when it is replayed.
+/// The copy has no retry state, so a replayed message gets the full `redelivery_max_age` again.
 pub(super) fn for_dead_letters(delivery: &Delivery, why: &Invalid) -> BasicProperties {
     let reasons = [
         ("x-relaybus-dead-letter-reason", text(why.reason.as_str())),
@@ -45,8 +45,8 @@ pub(super) fn for_dead_letters(delivery: &Delivery, why: &Invalid) -> BasicPrope
     copy(delivery, reasons)
 }
 
-/// Without `expiration`, by which a dead letter would vanish, and `user_id`, which the broker takes only
-/// from that user.
+/// Omits `expiration`, which would make a dead letter expire, and `user_id`, which the broker accepts only from that
+/// user.
 fn copy(
     delivery: &Delivery,
     added: impl IntoIterator<Item = (&'static str, AMQPValue)>,
@@ -90,8 +90,8 @@ fn copy(
     copy
 }
 
-/// `CC` would route the copy to further queues, and by `x-death` the broker would take its way back for a
-/// circle and stop it.
+/// `CC` would route the copy to additional queues. With `x-death`, the broker would treat the return from a retry queue
+/// as a dead-letter cycle.
 fn is_kept(header: &str) -> bool {
     !["CC", "x-death", REDELIVERIES, FIRST_FAILURE_AT].contains(&header)
         && !COUNTERS.contains(&header)

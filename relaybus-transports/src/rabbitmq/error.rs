@@ -29,7 +29,7 @@ pub(super) fn is_queue_down(error: &lapin::Error) -> bool {
     reply_code(error) == Some(NOT_FOUND) && !error.to_string().contains("NOT_FOUND - no ")
 }
 
-/// A failure while connecting or declaring. What no waiting mends is an error of the configuration.
+/// Converts a failure to connect or to declare. A failure that no retry can fix becomes a configuration error.
 pub(super) fn cannot(what: &str, error: &lapin::Error) -> Error {
     let advice = match reply_code(error) {
         Some(ACCESS_REFUSED | NOT_ALLOWED) => {

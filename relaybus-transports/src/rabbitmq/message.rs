@@ -1,4 +1,4 @@
-//! Between the messages of codecs and those of the client, with the limits of AMQP checked on the way out.
+//! Converts between codec messages and AMQP messages, and checks outgoing messages against AMQP's limits.
 
 use std::borrow::Cow;
 
@@ -12,12 +12,12 @@ use relaybus::codec::Message;
 use super::error::limit_exceeded;
 
 const PERSISTENT: u8 = 2;
-/// On a copy: the routing key that the message came with at first.
+/// The header in which a copy keeps the message's original routing key.
 pub(super) const ROUTING_KEY: &str = "x-relaybus-routing-key";
 const DELIVERY_COUNT: &str = "x-delivery-count";
-/// What a queue counts on a message. It differs between deliveries, so no codec sees it.
+/// The headers with the queue's delivery counters. They change between deliveries, so they are hidden from codecs.
 pub(super) const COUNTERS: [&str; 2] = [DELIVERY_COUNT, "x-acquired-count"];
-/// Room in the frame of the headers for the properties, and for what the broker adds on the way.
+/// The bytes of the header frame that are reserved for the properties and for headers that the broker adds.
 const FRAME_RESERVE: usize = 4096;
 
 /// A message that is within the limits of AMQP. Beyond them the client panics or ends the connection.
@@ -87,7 +87,7 @@ fn table_size(table: &FieldTable) -> usize {
         .sum()
 }
 
-/// Never less than it takes on the wire.
+/// Returns an upper bound of the encoded size.
 fn value_size(value: &AMQPValue) -> usize {
     5 + match value {
         AMQPValue::ShortString(text) => text.len(),
@@ -114,7 +114,7 @@ pub(super) fn text(text: impl Into<Vec<u8>>) -> AMQPValue {
     AMQPValue::LongString(text.into().into())
 }
 
-/// What a codec sees of a delivery.
+/// Converts a delivery to a codec message.
 pub(super) fn incoming(delivery: &Delivery, now: Timestamp) -> Message<'_> {
     fn borrowed(text: Option<&ShortString>) -> Option<Cow<'_, str>> {
         text.map(|text| text.as_str().into())
@@ -147,12 +147,13 @@ pub(super) fn routing_key(delivery: &Delivery) -> &str {
     noted.unwrap_or(delivery.routing_key.as_str())
 }
 
-/// Whether a message has come back so often that it may be what ends its consumers. Once is any restart of a service.
+/// Whether a message has been redelivered often enough to be a possible poison message. Any restart causes one
+/// redelivery.
 pub(super) fn is_suspect(delivery: &Delivery) -> bool {
     number::<u64>(delivery, DELIVERY_COUNT) >= Some(2)
 }
 
-/// A header that is a whole number, of whatever width.
+/// Reads an integer header of any width.
 pub(super) fn number<N: std::str::FromStr>(delivery: &Delivery, name: &str) -> Option<N> {
     let digits = as_text(header(delivery, name)?)?;
     str::from_utf8(&digits).ok()?.parse().ok()

@@ -436,7 +436,7 @@ impl RabbitMqOptions {
     }
 }
 
-/// Without the URL and the key, which are secret.
+/// Omits the URL and the private key, which are secret.
 impl fmt::Debug for RabbitMqOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RabbitMqOptions")

@@ -23,16 +23,16 @@ use super::topology::name;
 use super::writer::{Address, Answer, Run, Writer};
 use crate::shared::background::{lock, pause, spawn};
 
-/// Runs that wait for a writer; further senders wait for room.
+/// The number of runs that a writer can queue. Further sends wait for space.
 const WAITING_RUNS: usize = 1024;
-/// Beyond this number, a writer ends for each that begins.
+/// At this number of writers, starting a new one evicts another.
 const MAX_WRITERS: usize = 100;
 
 /// The publishing side of a transport, across its connections.
 pub(super) struct Publishing {
     options: Arc<RabbitMqOptions>,
     pub(super) exchange: Exchange,
-    /// The publisher of the moment, or why there is none.
+    /// The current publisher, or the reason why there is none.
     current: Mutex<Result<Arc<Publisher>, String>>,
     /// The error for an `existing_exchange` that this connection has not found yet. The connection stays open
     /// meanwhile, because the consumer needs it for dead letters and retries.
@@ -154,22 +154,22 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// Queues messages in their order, and gives the answer to come for each.
+    /// Queues messages in order, and returns a future for the result of each.
     pub(super) async fn queue(
         &self,
         to: &Address,
         messages: Vec<Outgoing>,
     ) -> Vec<impl Future<Output = Answer> + use<>> {
         let (run, answers): (Run, Vec<_>) = messages.into_iter().map(awaited).unzip();
-        // A writer that has ended drops the run, which answers it.
+        // A stopped writer drops the run, so its messages resolve to `Answer::Missing`.
         let _ = self.writer(to).send(run).await;
         answers
     }
 
-    /// Sends a message with no other on its channel: the answer is about this one.
+    /// Sends a message on an otherwise idle channel, so that a channel error must concern this message.
     pub(super) async fn send_alone(&self, to: &Address, message: Outgoing) -> Answer {
         let mut idle = self.alone.lock().await;
-        // Taken out, so that a send which is dropped leaves nobody a channel with its message on it.
+        // Take the writer, so that the next send cannot reuse it if this one is cancelled with its message in flight.
         let fitting = idle.take().filter(|(address, _)| address == to);
         let (address, writer) = fitting.unwrap_or_else(|| (to.clone(), self.start_writer(to)));
         let (message, answer) = awaited(message);
@@ -185,7 +185,7 @@ impl Publisher {
             return writer.clone();
         }
         if writers.len() >= MAX_WRITERS {
-            // It still answers what it has been given.
+            // The evicted writer still finishes its queued runs.
             writers.extract_if(|_, _| true).next();
         }
         let writer = self.start_writer(to);

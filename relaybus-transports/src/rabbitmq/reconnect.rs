@@ -1,7 +1,7 @@
-//! Keeps a connection: whatever ends it, a new one is made from nothing, with its channels and topology.
+//! Replaces a lost connection with a new one, and recreates its channels and topology.
 //!
-//! The client's own recovery is off. It leaves confirms unanswered while the broker is away, and does not
-//! restore a consumer that the broker has cancelled.
+//! The client's own recovery is disabled, because it leaves confirms pending during an outage, and does not restore a
+//! consumer that the broker has cancelled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::error::unavailable;
 use super::options::RabbitMqOptions;
 use crate::shared::background::{pause, within};
 
-/// What a connection is for.
+/// The role of a connection: publishing or consuming.
 pub(super) trait Duty: Send + Sync + 'static {
     const ROLE: &'static str;
     type Session: Send;
@@ -26,7 +26,7 @@ pub(super) trait Duty: Send + Sync + 'static {
     /// Works until the transport stops, or until something fails.
     fn serve(&self, session: Self::Session) -> impl Future<Output = Result<()>> + Send;
 
-    /// Hears that there is no connection.
+    /// Records why the connection was lost or could not be opened.
     fn went_down(&self, why: &Error);
 
     /// Caps the delay between connection attempts.
@@ -35,7 +35,7 @@ pub(super) trait Duty: Send + Sync + 'static {
     }
 }
 
-/// Makes the first attempt, and gives the future that works and reconnects until `stopping`.
+/// Makes the first connection attempt, and returns a future that serves and reconnects until `stopping` is cancelled.
 pub(super) async fn start<D: Duty>(
     duty: Arc<D>,
     options: Arc<RabbitMqOptions>,

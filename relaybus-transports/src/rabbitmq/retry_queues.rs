@@ -1,7 +1,7 @@
-//! The delays of redeliveries. Each is a queue whose messages expire after that time and go back.
+//! Computes the redelivery delays. Each delay has a retry queue, whose messages expire and return to the main queue.
 //!
-//! One queue with a time for each message would not do: only its first message can expire, so a long delay
-//! would hold up short ones.
+//! A single queue with per-message TTLs would not work: only its first message can expire, so a long delay would block
+//! shorter ones.
 
 use std::time::Duration;
 
@@ -45,8 +45,8 @@ impl Tiers {
         std::iter::successors(Some(millis(self.0.next)), next)
     }
 
-    /// The delay after so many redeliveries. It is drawn with the jitter, and rounded to a tier by a lot that keeps
-    /// the average: messages that failed together come back apart.
+    /// Returns the delay after this many redeliveries. It applies the jitter, and rounds randomly to a neighbouring
+    /// tier in a way that preserves the mean. Messages that failed together therefore return at different times.
     #[allow(
         clippy::disallowed_methods,
         reason = "a real broker repeats from no seed"
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_are_tiers_and_keep_the_average_of_the_jitter() {
+    fn delays_are_rounded_to_tiers_and_keep_their_mean() {
         let tiers = Tiers(Backoff::new(
             Duration::from_secs(2),
             Duration::from_secs(300),

@@ -1,8 +1,8 @@
 //! Sending a run of events: all are written at once, and confirmed up to the first that fails.
 //!
-//! **An event is refused for good only for what is wrong with itself.** When the broker refuses a message,
-//! one above its size limit say, it closes the channel, and every message in flight gets the same error.
-//! Each of these is sent again alone, and only that answer counts.
+//! **An event fails permanently only because of its own message.** When the broker rejects a message, for example for
+//! its size, it closes the channel, and every in-flight message gets the same error. Each of them is then resent
+//! individually, and only that result counts.
 
 use relaybus::codec::Binding;
 use relaybus::transport::SendRequest;
@@ -23,7 +23,7 @@ pub(super) struct Sending<'s> {
 
 impl Sending<'_> {
     pub(super) async fn send(&self, request: SendRequest<'_>) -> Result<()> {
-        // Else each attempt during an alarm would leave its bodies with the writer.
+        // Otherwise, each attempt during a resource alarm would queue more messages in the writer.
         self.publisher.link.unblocked().await;
         let mut messages = Vec::with_capacity(request.events.len());
         // The run ends before an event that cannot be written.
@@ -81,7 +81,7 @@ impl Sending<'_> {
     }
 }
 
-/// Every error of it is of the moment.
+/// Converts the broker's response to a result. All of its errors are retryable.
 pub(super) fn outcome(answer: Answer, to: &Address) -> Result<()> {
     let routing_key = to.routing_key.as_str();
     Err(match answer {

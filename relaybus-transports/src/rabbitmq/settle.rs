@@ -1,12 +1,12 @@
-//! What becomes of a batch of deliveries: each goes to the inbox, to a retry queue or to the dead letters.
+//! Settles a batch of received messages: each goes to the inbox, a retry queue or the dead-letter queue.
 //!
-//! **A message is acknowledged only when another durable place has it**: after the inbox's commit, or after
-//! the broker's confirm of its copy. A crash between the two steps doubles it, and the inbox drops the
-//! double. An acknowledgement of many covers every earlier message of the channel, so it is sent only when
-//! none of the batch is left over, and the next batch begins only then.
+//! **A message is acknowledged only when it is stored durably elsewhere**: after the inbox's commit, or after the
+//! broker has confirmed its copy. A crash between the two steps causes a duplicate, which the inbox drops. A cumulative
+//! acknowledgement covers every earlier message of the channel, so it is sent only when the whole batch is settled. The
+//! next batch starts after that.
 //!
-//! A message that can go nowhere stays in hand. Giving it back would count towards the delivery limit, and
-//! an outage would make dead letters.
+//! The consumer holds a message that it can neither store nor copy. Requeueing it would count toward the delivery
+//! limit, so an outage would dead-letter it.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
@@ -36,7 +36,7 @@ use crate::shared::batch::Batch;
 use crate::shared::invalid::Invalid;
 use crate::shared::wire::Wire;
 
-/// How often a batch that waits looks whether its channel is still there.
+/// How often a waiting batch checks that its channel is still open.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) struct Settler {
@@ -46,8 +46,8 @@ pub(super) struct Settler {
     pub(super) inbox: Inbox,
     pub(super) publishing: Arc<Publishing>,
     pub(super) stopping: CancellationToken,
-    /// A hash of the message that waits in hand, and since when. It outlasts a connection, because the
-    /// broker's `consumer_timeout` ends that sooner than a message gets too old.
+    /// The hash of the held message, and the time of its first failure. It outlasts a connection, because the broker's
+    /// `consumer_timeout` closes the channel before the message reaches its maximum age.
     pub(super) waiting: Mutex<Option<(u64, Timestamp)>>,
 }
 
@@ -123,7 +123,7 @@ impl Settler {
         Batch::decode(messages, &self.wire, &self.inbox, MALFORMED)
     }
 
-    /// A few attempts in quick succession. None when a wait was cut short.
+    /// Tries to store the batch up to `store_attempts` times. Returns `None` if a backoff was interrupted.
     async fn store(&self, channel: &Channel, batch: &Batch) -> Option<Result<Vec<Invalid>>> {
         let mut backoff = self.options.store_backoff;
         for _ in 1..self.options.store_attempts {
@@ -146,7 +146,7 @@ impl Settler {
         cut_short.is_none().then_some(())
     }
 
-    /// Moves messages that could not be stored to retry queues. Gives those that stay in hand.
+    /// Moves messages that could not be stored to retry queues. Returns those that the consumer must keep holding.
     async fn put_off(
         &self,
         channel: &Channel,
@@ -165,7 +165,7 @@ impl Settler {
         });
         for delivery in &old {
             if self.stopping.is_cancelled() || !channel.status().connected() {
-                // No batch follows, and the end of the channel gives the rest back.
+                // No further batch follows, and closing the channel requeues the remaining messages.
                 return Ok(Vec::new());
             }
             self.last_attempt(channel, delivery).await?;
@@ -197,7 +197,8 @@ impl Settler {
         waiting.get_or_insert((hash, now)).1
     }
 
-    /// Alone, so that a message which the store always fails on takes no neighbour along.
+    /// Stores the message on its own, so that a message on which the store always fails cannot dead-letter the rest of
+    /// its batch.
     async fn last_attempt(&self, channel: &Channel, delivery: &Delivery) -> lapin::Result<()> {
         let batch = self.decode(std::slice::from_ref(delivery));
         let invalid = batch.store(&self.inbox).await.unwrap_or_else(|error| {
@@ -211,7 +212,7 @@ impl Settler {
         }
     }
 
-    /// Whether a retry queue has it now.
+    /// Returns whether the message was copied to a retry queue.
     async fn copy_for_retry(&self, delivery: &Delivery, since: Timestamp) -> bool {
         let delay = self
             .options
@@ -229,7 +230,7 @@ impl Settler {
             .is_ok()
     }
 
-    /// Buries the invalid ones, and gives the others.
+    /// Dead-letters the invalid messages, and returns the others.
     async fn bury_among(
         &self,
         channel: &Channel,
@@ -302,7 +303,7 @@ impl Settler {
         of: &Delivery,
     ) -> Result<()> {
         let publisher = self.publishing.current()?;
-        // Waiting here would stop the consumer, which is who can end the broker's shortage.
+        // Waiting here would block the consumer, which must drain the queue to end the broker's resource alarm.
         if publisher.link.is_blocked() {
             return Err(unavailable("the broker is currently blocking publishers"));
         }

@@ -22,7 +22,7 @@ use crate::shared::background::lock;
 /// knows, and rejects a member that declares the queue without this one.
 const BATCHES_MARKER: (&str, i64) = ("x-max-length-bytes", (1 << 53) - 1);
 
-/// What a subscription needs at the broker.
+/// The exchanges and queues of one subscription.
 #[derive(Clone)]
 pub(super) struct Topology {
     exchange: Exchange,
@@ -35,7 +35,7 @@ pub(super) struct Topology {
     dead_queue: ShortString,
     /// The length of the dead-letter queue at the last check. Clones share it.
     dead_letters: Arc<AtomicU32>,
-    /// With their delays in milliseconds.
+    /// Each retry queue's delay in milliseconds, and its name.
     retry_queues: Vec<(u64, ShortString)>,
 }
 
@@ -89,19 +89,19 @@ impl Topology {
         }))
     }
 
-    /// None when messages wait in place.
+    /// Returns `None` if this mode has no retry queues.
     pub(super) fn retry_queue(&self, delay: u64) -> Option<&ShortString> {
         let tier = self.retry_queues.iter().find(|(tier, _)| *tier == delay);
         tier.map(|(_, queue)| queue)
     }
 
-    /// Whether it is certain that the broker moves a rejected message to the dead letters instead of dropping it.
+    /// Whether it is certain that the broker moves a rejected message to the dead-letter queue instead of dropping it.
     pub(super) fn dead_letters_rejected_messages(&self) -> bool {
         self.is_verified.load(Relaxed)
     }
 
-    /// Declares everything, and returns a new channel. Messages come last, when they have somewhere to go.
-    /// The caller binds to a foreign exchange, which may be missing.
+    /// Declares the topology, and returns a new channel. The bindings come last, so that all queues exist before a
+    /// message arrives. The caller binds to a foreign exchange, which may be missing.
     pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
         if self.arguments.is_some() && !self.exchange.is_foreign() {
             self.exchange.ensure(link, "").await?;
@@ -197,7 +197,7 @@ impl Topology {
 
     /// Declares and binds the dead-letter queue, and returns its length.
     async fn bind_dead_queue(&self, link: &Link, channel: &mut Channel) -> lapin::Result<u32> {
-        // Without a limit of its own, RabbitMQ 4 drops a dead letter that was looked at twenty times.
+        // With its default limit, RabbitMQ 4 drops a dead letter that has been inspected and requeued twenty times.
         let mut arguments = FieldTable::default();
         arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
         match ensure_queue(link, channel, &self.dead_queue, arguments).await {
@@ -229,7 +229,7 @@ pub(super) fn name(name: &str) -> Result<ShortString> {
     })
 }
 
-/// The arguments of a queue that keeps what expires or is rejected until the next queue has it.
+/// Returns the queue arguments for at-least-once dead-lettering of expired and rejected messages.
 fn passing_on(exchange: &str, routing_key: &ShortString) -> FieldTable {
     let mut arguments = FieldTable::default();
     arguments
@@ -244,7 +244,7 @@ fn passing_on(exchange: &str, routing_key: &ShortString) -> FieldTable {
 }
 
 /// Declares a queue, or finds it if the user may not declare it. Returns whether the broker has checked the arguments.
-/// A refusal closes `channel`, which is then replaced.
+/// A rejection closes `channel`, which is then replaced.
 pub(super) async fn ensure_queue(
     link: &Link,
     channel: &mut Channel,

@@ -1,4 +1,4 @@
-//! The transport as the bus sees it: its start, its readiness and its end.
+//! Implements `Transport` for RabbitMQ: startup, readiness and shutdown.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -37,11 +37,11 @@ struct Inner {
     publishing: Arc<Publishing>,
     started: OnceCell<()>,
     consuming: OnceCell<Arc<Consuming>>,
-    /// Shared by sends and the consumer: closing waits for them by taking it whole.
+    /// Sends and the consumer hold read locks. `close` waits for them by taking the write lock.
     work: Arc<RwLock<()>>,
-    /// Nothing new begins. A child of `ended`.
+    /// Cancelled when the transport stops accepting new work. It is a child of `ended`.
     stopping: CancellationToken,
-    /// All tasks are dropped, which cuts their connections.
+    /// Cancelled to abort all tasks, which drops their connections.
     ended: CancellationToken,
 }
 
@@ -117,7 +117,7 @@ impl Transport for RabbitMqTransport {
         Box::pin(self.0.unless_closed(self.0.connect()))
     }
 
-    /// The broker goes on behind a message that it returns or rejects, so a run can lose its order.
+    /// The broker accepts later messages after it has returned or rejected one, so a run can lose its order.
     fn takes_runs(&self) -> bool {
         !self.0.options.keeps_order()
     }
@@ -243,7 +243,7 @@ impl Inner {
         Ok(duty)
     }
 
-    /// What is unconfirmed at the end stays in the outbox, and what is unacknowledged in its queue.
+    /// After the timeout, unconfirmed events stay in the outbox, and unacknowledged messages stay in their queue.
     async fn close(&self) {
         self.stopping.cancel();
         let _cut = self.ended.clone().drop_guard();

@@ -1,10 +1,10 @@
-//! The task that writes to one channel, and gives each message the broker's answer to it.
+//! The task that publishes on one channel, and matches the broker's confirms to their messages.
 //!
-//! **A message is confirmed only when a queue has it.** The broker returns a message that no queue is bound
-//! to, and then confirms it. The client hangs a return on whichever confirm comes next. When one
-//! acknowledgement covers a routed message and the returned one behind it, the first gets the return and the
-//! second looks delivered. So confirms are read in the order of writing, in which a return is never seen
-//! later than its own confirm, and a return counts for every message in flight that has its id.
+//! **A message counts as confirmed only when a queue has it.** The broker returns an unroutable message, and then
+//! confirms it. The client attaches the return to whichever confirm comes next. If one acknowledgement covers a routed
+//! message and a later returned one, the first gets the return and the second looks delivered. The writer therefore
+//! reads confirms in publishing order, in which a return never comes after its own confirm, and applies a return to
+//! every in-flight message with that id.
 //!
 //! Reading in order makes all messages of a channel wait for the slowest queue. That is why a channel
 //! serves one routing key.
@@ -27,7 +27,7 @@ use super::exchange::Exchange;
 use super::message::Outgoing;
 use crate::shared::background::within;
 
-/// With so many unconfirmed messages a channel takes no further run.
+/// A channel with this many unconfirmed messages accepts no further run.
 const MAX_IN_FLIGHT: usize = 2000;
 
 /// Where messages go.
@@ -35,7 +35,7 @@ const MAX_IN_FLIGHT: usize = 2000;
 pub(super) struct Address {
     pub(super) exchange: ShortString,
     pub(super) routing_key: ShortString,
-    /// Whether the broker returns what no queue is bound to.
+    /// Whether the broker returns unroutable messages.
     pub(super) mandatory: bool,
 }
 
@@ -52,7 +52,7 @@ pub(super) enum Answer {
     Missing,
 }
 
-/// Messages that are written to one channel in their order, each with who waits for its answer.
+/// Messages to publish in order on one channel, each with the sender for its result.
 pub(super) type Run = Vec<(Outgoing, oneshot::Sender<Answer>)>;
 
 pub(super) struct Writer {
@@ -61,7 +61,7 @@ pub(super) struct Writer {
     pub(super) address: Address,
     /// Set for the exchange of events, which a new channel checks: it may have been deleted.
     pub(super) exchange: Option<Exchange>,
-    /// How long a confirm may take before the channel is given up.
+    /// How long the writer waits for a confirm before it replaces the channel.
     pub(super) patience: Duration,
 }
 
@@ -74,7 +74,7 @@ struct InFlight {
 }
 
 impl Writer {
-    /// Writes runs until nobody can hand one in, on a new channel whenever one has ended.
+    /// Publishes runs until all senders are dropped, and opens a new channel whenever one closes.
     pub(super) async fn work(self, mut runs: mpsc::Receiver<Run>) {
         while let Some(run) = runs.recv().await {
             let _reserved = self.channels.reserve().await;
@@ -151,14 +151,14 @@ impl Writer {
 
     fn write(&self, channel: &Arc<Channel>, run: Run, flight: &mut VecDeque<InFlight>) {
         let written_at = SystemClock::default().monotonic();
-        // A sender that has given up sends again: an outage must not pile up copies.
+        // Skip the messages of cancelled sends. They will be retried, so an outage would accumulate duplicates.
         for (message, answer) in run
             .into_iter()
             .take_while(|(_, answer)| !answer.is_closed())
         {
             let id = message.properties.message_id().clone();
             let mut confirm = publish(channel.clone(), self.address.clone(), message).boxed();
-            // The first poll queues the frames. Waiting for the socket here would cost a write a message.
+            // The first poll queues the frames. Awaiting the socket here would cost one write call per message.
             if let Some(early) = (&mut confirm).now_or_never() {
                 confirm = std::future::ready(early).boxed();
             }
@@ -209,9 +209,9 @@ mod tests {
 
     use super::*;
 
-    /// A broker does this only in the instant in which a binding goes.
+    /// A real broker does this only at the moment when a binding is removed.
     #[test]
-    fn a_return_on_the_confirm_of_a_neighbour_counts_for_its_own_message() {
+    fn a_return_attached_to_another_confirm_is_matched_by_message_id() {
         let mut flight = VecDeque::new();
         let [mut routed, mut returned] = ["routed", "returned"].map(|id| {
             let (answer, answered) = oneshot::channel();

@@ -1,4 +1,4 @@
-//! Tasks, waits and locks of the transports. A broker lives in real time, whatever the bus's clock says.
+//! Task, timer and lock helpers. They use real time, because a broker does not follow the bus's clock.
 #![allow(
     clippy::disallowed_methods,
     reason = "the one place of the transports that starts tasks and timers"
@@ -26,7 +26,7 @@ pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::O
     tokio::time::timeout(limit, future).await.ok()
 }
 
-/// No code of a user runs under these locks, so a poisoned one still guards a whole value.
+/// Ignores poisoning. No application code runs under these locks, so the value is still consistent.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Waits between attempts: growing, capped, and spread so that replicas do not return together.
+//! Exponential backoff with a cap and jitter, so that replicas do not retry at the same time.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Backoff {
         }
     }
 
-    /// Refuses waits that would spin or shrink. `option` is the name that the user knows them by.
+    /// Rejects delays that are zero or would decrease. `option` is the option's name for the error message.
     pub(crate) fn check(&self, option: &str) -> Result<()> {
         if self.next.is_zero() || self.next > self.max {
             return Err(Error::configuration(format!(

@@ -1,7 +1,7 @@
-//! A batch of received messages on its way into the inbox: decoded once, stored as often as it takes.
+//! A batch of received messages, which is decoded once and can be retried until the inbox stores it.
 //!
-//! After [`Batch::store`] has succeeded, each message is either stored or named as invalid. The transport
-//! puts the invalid ones aside, and acknowledges only then.
+//! After [`Batch::store`] has succeeded, each message is either stored or reported as invalid. The transport handles
+//! the invalid ones before it acknowledges the batch.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -19,7 +19,7 @@ use super::wire::Wire;
 #[derive(Default)]
 pub(crate) struct Batch {
     events: Vec<Received>,
-    /// For each event, the place of its message.
+    /// For each event, the index of its message in the batch.
     places: Vec<usize>,
     malformed: Vec<Invalid>,
     /// Undecodable messages of a known type. They are invalid only if the service handles that type.
@@ -33,8 +33,7 @@ struct Undecodable {
 }
 
 impl Batch {
-    /// Decodes messages in their order. Observers hear of those that are no events, which get the
-    /// class `malformed`.
+    /// Decodes messages in order. Undecodable ones are reported to the observers and get the error class `malformed`.
     pub(crate) fn decode<'m>(
         messages: impl IntoIterator<Item = Message<'m>>,
         wire: &Wire,
@@ -71,16 +70,16 @@ impl Batch {
         batch
     }
 
-    /// The messages that are no events, in their order.
+    /// Returns the malformed messages in order.
     #[cfg(feature = "rabbitmq")]
     pub(crate) fn malformed(&self) -> &[Invalid] {
         &self.malformed
     }
 
-    /// One attempt to store the events. Gives the messages that can never be stored, in their order.
-    /// An error is of the moment and for the whole batch.
+    /// Makes one attempt to store the events, and returns the messages that can never be stored, in order. An error is
+    /// transient and applies to the whole batch.
     pub(crate) async fn store(&self, inbox: &Inbox) -> Result<Vec<Invalid>> {
-        // A panic would end the consumer's task, which nobody starts again.
+        // A panic would end the consumer's task permanently.
         let storing = AssertUnwindSafe(self.store_unguarded(inbox));
         storing.catch_unwind().await.unwrap_or_else(|_| {
             let message = "could not store received events: see the panic in the log";

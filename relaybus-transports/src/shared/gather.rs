@@ -1,4 +1,4 @@
-//! A batch from a stream of messages: what is there already. Nothing waits for a batch to fill.
+//! Collects the messages that a stream has ready into a batch, without waiting for the batch to fill.
 
 use futures_util::{FutureExt, Stream, StreamExt};
 
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_ends_at_its_count_at_its_size_and_where_it_would_wait() {
+    fn a_batch_ends_at_the_count_limit_the_size_limit_or_a_pending_stream() {
         let mut sizes = stream::iter([1, 2, 3, 4, MAX_BYTES, 5]).chain(stream::pending());
         let mut next = || gather(&mut sizes, 3, |size| *size).now_or_never();
         assert_eq!(next(), Some(vec![1, 2, 3]));

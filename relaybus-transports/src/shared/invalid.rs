@@ -1,8 +1,8 @@
-//! Why a received message can never be stored, in the words that its dead letter carries.
+//! The reason why a received message can never be stored, as recorded on its dead letter.
 
 use relaybus::Error;
 
-/// A reason may quote what a stranger sent, and must still fit into a header.
+/// The maximum length of a reason in bytes. It may quote untrusted input, and must fit into a header.
 const MAX_REASON: usize = 1000;
 
 /// The name and the code of an error.
@@ -15,7 +15,7 @@ pub(crate) struct ErrorClass {
 /// A message of a batch that can never be stored.
 #[derive(Clone, Debug)]
 pub(crate) struct Invalid {
-    /// Its place in the batch.
+    /// The message's index in the batch.
     pub(crate) index: usize,
     pub(crate) reason: String,
     pub(crate) class: ErrorClass,
@@ -31,7 +31,7 @@ impl Invalid {
         }
     }
 
-    /// One that the inbox has refused.
+    /// Describes a message that the inbox has rejected.
     pub(crate) fn refused(index: usize, error: &Error) -> Self {
         let class = ErrorClass {
             name: error.name(),

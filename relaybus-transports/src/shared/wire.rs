@@ -1,7 +1,6 @@
 //! The codec of a transport, with the wire names that its bus declares.
 //!
-//! The codec is settled once: by the declaration, or by the first use. No event is ever written under
-//! two names.
+//! The codec is fixed by that declaration or by its first use, so an event is never sent under two names.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
@@ -25,7 +24,7 @@ impl Wire {
         }
     }
 
-    /// The codec; it takes no names from now on. Connecting calls this.
+    /// Returns the codec, whose wire names cannot change afterwards. Connecting calls this.
     pub(crate) fn settle(&self) -> &dyn Codec {
         self.settled.get_or_init(|| self.given.clone()).as_ref()
     }
@@ -58,7 +57,8 @@ impl Wire {
     }
 }
 
-/// A codec is pure: one that panics would do so at every delivery, and hold up all that stands behind.
+/// Converts a codec's panic to a `Refusal`. A codec is deterministic, so every retry would panic too and block the
+/// later messages.
 fn guarded<T>(call: impl FnOnce() -> Result<T, Refusal>) -> Result<T, Refusal> {
     catch_unwind(AssertUnwindSafe(call))
         .unwrap_or_else(|_| Err("the codec panicked while processing it".into()))

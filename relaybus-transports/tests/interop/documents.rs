@@ -1,4 +1,4 @@
-//! Formats as others describe them, put on the brokers by plain clients.
+//! Messages that follow third-party specifications, sent by plain clients.
 
 use relaybus::codec::{CloudEvents, JsonEnvelope, body};
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::place::Place;
 
 /// A case for each example of the CloudEvents JSON format, with values of our own.
 #[tokio::test]
-async fn the_kinds_of_events_that_the_cloudevents_specification_shows() {
+async fn the_examples_of_the_cloudevents_specification_are_decoded_or_rejected() {
     let cases = [
         json!({ "id": "bytes", "datacontenttype": "application/octet-stream", "data_base64": "AAEC" }),
         json!({ "id": "xml", "datacontenttype": "application/xml", "data": "<order n=\"1\"/>" }),

@@ -1,4 +1,4 @@
-//! A destination of either broker that keeps its order, and our transports on it.
+//! An ordered destination on either broker, and the transports that use it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,7 +142,7 @@ impl Place {
         (transport, heard)
     }
 
-    /// What a new group makes of `count` messages: the events, and why the others are none.
+    /// Receives `count` messages with a new group. Returns the events, and the reasons for the invalid messages.
     pub(crate) async fn receive(
         &self,
         codec: impl Codec,

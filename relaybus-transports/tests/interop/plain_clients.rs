@@ -1,4 +1,4 @@
-//! Clients that know nothing of CloudEvents, and what they can write that our clients choke on.
+//! Clients without CloudEvents support, including messages that the Rust clients cannot parse.
 
 use relaybus::codec::{CloudEvents, PlainJson, fixed, from_field, from_header};
 use relaybus_testing::transport_suite::kit::event;
@@ -54,7 +54,7 @@ async fn bare_json_with_its_type_in_a_header_keeps_its_text() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn a_kafka_header_whose_name_is_no_text_is_left_out() {
+async fn a_kafka_header_whose_name_is_not_utf8_is_omitted() {
     use std::os::unix::ffi::OsStrExt;
     let place = Place::kafka().await;
     let mut command = kcat(&place, &["-P", "-H", "tenant=acme", "-H"]);
@@ -87,7 +87,7 @@ async fn records_in_every_compression_are_read() {
 
 /// The client ends its connection at such a message, until the broker makes it a dead letter.
 #[tokio::test]
-async fn an_amqp_property_that_is_no_text_takes_no_neighbour_along() {
+async fn a_non_utf8_amqp_property_dead_letters_only_its_own_message() {
     let place = Place::rabbitmq().await;
     let mut steps: Vec<_> = (0..20)
         .map(|id| json!({ "body": format!(r#"{{"id":"e{id}"}}"#) }))

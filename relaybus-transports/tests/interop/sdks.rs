@@ -12,7 +12,7 @@ const MILLIS: i64 = 1_767_225_600_123;
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 #[tokio::test]
-async fn they_read_ours() {
+async fn the_sdks_read_events_from_relaybus() {
     // JavaScript loses digits of the integer, so that is compared as text.
     const PAYLOAD: &str = r#"{"total":12.50,"serial":12345678901234567890,"name":"Zoë 😀"}"#;
     let mut events = [event("keyed", Some("order-1")), event("free", None)];
@@ -59,7 +59,7 @@ fn theirs(id: &str) -> Value {
 /// Python's `amqp` binding writes `cloudEvents_` and the time as a number, its `rabbitmq` binding `ce-`.
 /// JavaScript adds a charset to the media type. Both leave that out when the event names none.
 #[tokio::test]
-async fn we_read_theirs() {
+async fn relaybus_reads_events_from_the_sdks() {
     let mut steps = Vec::new();
     for mode in ["binary", "structured"] {
         for binding in ["amqp", "rabbitmq"] {

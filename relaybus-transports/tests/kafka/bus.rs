@@ -33,7 +33,7 @@ fn change(number: usize) -> Changed {
 }
 
 #[tokio::test]
-async fn what_one_publishes_the_other_handles_in_order() {
+async fn one_bus_handles_the_events_of_another_in_key_order() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(3, &[]).await;
     let (handled, mut ids) = mpsc::unbounded_channel();
@@ -69,7 +69,7 @@ async fn what_one_publishes_the_other_handles_in_order() {
 }
 
 #[tokio::test]
-async fn the_wire_names_of_a_route_are_written_or_refused_at_the_build() {
+async fn a_route_sends_its_wire_names_or_fails_to_build() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let bus = |transport| {

@@ -19,8 +19,8 @@ relaybus_testing::transport_contract! {
 
 struct Factory {
     groups: String,
-    /// The broker of the case that takes it away. It is only cut off: on a busy machine a restart would
-    /// use up the time of a case. `outages.rs` kills one.
+    /// A dedicated broker for the outage case. The case only disconnects it, because a restart could exceed the timeout
+    /// on a busy machine. `outages.rs` tests a killed broker.
     own: Mutex<Option<Kafka>>,
 }
 

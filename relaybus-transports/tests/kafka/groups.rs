@@ -1,4 +1,4 @@
-//! Consumer groups: where offsets stand, and what members that come and go receive.
+//! Consumer groups: committed offsets, and rebalances when members join and leave.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -12,7 +12,7 @@ use relaybus_transports::kafka::{KafkaOptions, KafkaTransport};
 use crate::kit::*;
 use crate::outages::{Load, goes_on};
 
-/// One member's way into a common inbox, which takes its time. It counts duplicates too.
+/// A slow wrapper around the shared inbox. It counts the events that one member receives, including duplicates.
 #[derive(Clone, Debug)]
 struct Slow {
     inbox: Listener,
@@ -27,7 +27,7 @@ impl Receive for Slow {
     ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>> {
         Box::pin(async move {
             self.received.fetch_add(batch.len(), SeqCst);
-            // sleep: so that a batch is in hand most of the time.
+            // sleep: keeps a batch in flight most of the time.
             tokio::time::sleep(MOMENT).await;
             self.inbox.receive_all(transport, batch).await
         })
@@ -38,7 +38,7 @@ impl Receive for Slow {
     }
 }
 
-/// Members join one that stays, and leave by `leave`. Gives how many events were received again.
+/// Two members join a permanent one, and then leave through `leave`. Returns the number of duplicates received.
 async fn come_and_go(
     member: impl Fn(&Cluster, &str) -> KafkaOptions,
     leave: impl AsyncFn(KafkaTransport),
@@ -77,7 +77,7 @@ async fn come_and_go(
 }
 
 #[tokio::test]
-async fn members_that_are_cut_off_with_a_batch_in_hand_lose_nothing() {
+async fn force_closing_a_member_during_a_batch_loses_nothing() {
     let member = |cluster: &Cluster, group: &str| {
         cluster
             .member(group)
@@ -209,7 +209,7 @@ async fn a_consumer_that_was_fenced_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_deleted_and_made_again_is_read_from_its_beginning() {
+async fn a_running_consumer_reads_a_recreated_topic_from_its_beginning() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let (both, heard) = listening(

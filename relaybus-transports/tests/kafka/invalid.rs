@@ -112,7 +112,7 @@ async fn without_its_dead_letter_topic_the_record_waits() {
 }
 
 /// A member whose dead letters go to `<topic>.late`, which is not there yet.
-fn burying_late(cluster: &Cluster, group: &str) -> KafkaOptions {
+fn without_dead_letter_topic(cluster: &Cluster, group: &str) -> KafkaOptions {
     cluster
         .member(group)
         .on_invalid(OnInvalid::dead_letter_by(|topic| format!("{topic}.late")))
@@ -122,10 +122,10 @@ fn burying_late(cluster: &Cluster, group: &str) -> KafkaOptions {
 }
 
 #[tokio::test]
-async fn a_record_that_waits_holds_up_its_own_partition_alone() {
+async fn a_record_that_cannot_be_dead_lettered_blocks_only_its_partition() {
     let cluster = Cluster::shared();
     let (stuck, flowing) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
-    let both = connected(burying_late(&cluster, &stuck)).await;
+    let both = connected(without_dead_letter_topic(&cluster, &stuck)).await;
     cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;
     let runs = runs(2, 0..30);
     route(&both, &stuck, &runs[..1]).await;
@@ -158,11 +158,11 @@ async fn a_record_that_waits_holds_up_its_own_partition_alone() {
 
 /// The eager protocol takes all partitions away whenever a member comes or goes.
 #[tokio::test]
-async fn a_partition_that_waits_is_given_up_and_taken_again_without_a_gap() {
+async fn a_paused_partition_is_reassigned_without_skipping_records() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
-    let options =
-        burying_late(&cluster, &topic).consumer_set("partition.assignment.strategy", "range");
+    let options = without_dead_letter_topic(&cluster, &topic)
+        .consumer_set("partition.assignment.strategy", "range");
     cluster.put(FutureRecord::to(&topic).payload(b"junk")).await;
     let (first, heard) = listening(options.clone(), &topic).await;
     route(&first, &topic, &runs(1, 0..30)).await;
@@ -193,11 +193,11 @@ async fn a_partition_that_waits_is_given_up_and_taken_again_without_a_gap() {
     assert!(!cluster.records(&dead).await.is_empty());
 }
 
-/// An inbox that needs what the callback holds, as when both write to one SQLite file.
+/// An inbox that waits for a lock that the callback holds, as when both write to one SQLite file.
 #[derive(Debug)]
 struct Shared {
     inbox: Listener,
-    /// The store asks; the callback has let go.
+    /// The first signals that the store is waiting, and the second that the callback has released its lock.
     signals: Arc<[Notify; 2]>,
 }
 
@@ -220,7 +220,7 @@ impl Receive for Shared {
 }
 
 #[tokio::test]
-async fn a_slow_callback_goes_on_while_the_store_waits_for_it() {
+async fn a_slow_callback_keeps_running_while_the_store_waits_for_it() {
     let cluster = Cluster::shared();
     let (stuck, flowing) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
     cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;

@@ -1,4 +1,4 @@
-//! What the tests share: topics, plain clients that write and read them, and sends as a route makes them.
+//! Test helpers: topics, plain clients, and sends that retry like a route.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Cluster {
             .consumer_set("fetch.wait.max.ms", "50")
     }
 
-    /// A member of this group, which hears of rebalances soon.
+    /// The options for a member of this group, with a short heartbeat so that it notices rebalances quickly.
     pub(crate) fn member(&self, group: &str) -> KafkaOptions {
         self.options()
             .group(group)
@@ -126,7 +126,7 @@ impl Cluster {
         producer.send(record, PATIENCE).await.unwrap();
     }
 
-    /// All that the topic has; each partition in its order.
+    /// Returns all records of the topic, in order within each partition.
     pub(crate) async fn records(&self, topic: &str) -> Vec<OwnedMessage> {
         let mut config = self.client();
         config
@@ -235,7 +235,7 @@ pub(crate) fn payload_of(bytes: usize) -> RawPayload {
     RawPayload::new(format!("\"{}\"", "x".repeat(bytes - 2))).unwrap()
 }
 
-/// Sends the runs side by side as a route does, with retries. Gives the ids of what it would bury.
+/// Sends the runs concurrently with retries, as a route does. Returns the ids of the events that it would dead-letter.
 pub(crate) async fn route(
     transport: &KafkaTransport,
     topic: &str,
@@ -246,7 +246,7 @@ pub(crate) async fn route(
         while let (confirmed, Err(error)) = send(transport, topic, &rest).await {
             rest.drain(..confirmed);
             if error.is_retryable() {
-                // sleep: the wait of a retry.
+                // sleep: the backoff before a retry.
                 tokio::time::sleep(MOMENT).await;
             } else {
                 buried.push(rest.remove(0).id.to_string());
@@ -264,7 +264,7 @@ pub(crate) async fn refusal(transport: &KafkaTransport, topic: &str, event: &Env
     send(transport, topic, &[event]).await.1.unwrap_err()
 }
 
-/// There are `count` events of [`runs`], and those of each key first appear in their order.
+/// Asserts that `ids` has `count` distinct events from [`runs`], and that each key's events first appear in order.
 #[track_caller]
 pub(crate) fn assert_in_order(ids: &[String], count: usize) {
     let (mut seen, mut last) = (BTreeSet::new(), BTreeMap::new());

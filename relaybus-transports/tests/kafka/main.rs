@@ -1,5 +1,4 @@
-//! The Kafka transport on real brokers: the shared one, and one of their own
-//! for tests that harm it.
+//! Tests the Kafka transport on real brokers. Tests that inject faults start their own.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! What is refused before anything is sent or received.
+//! Invalid options and subscriptions.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use relaybus_transports::kafka::{KafkaTransport, Sasl};
 use crate::kit::*;
 
 #[test]
-fn wrong_options_are_named_and_secrets_are_not() {
+fn errors_name_the_invalid_option_without_revealing_secrets() {
     let options = || KafkaTransport::builder("localhost:1").sasl(Sasl::Plain, "me", "hunter2");
     let producer: FutureProducer = rdkafka::ClientConfig::new().create().unwrap();
     for (options, words) in [
@@ -58,7 +58,7 @@ fn a_url_as_the_broker_list_is_rejected_without_its_password() {
 }
 
 #[tokio::test]
-async fn subscriptions_that_cannot_work_are_refused() {
+async fn invalid_subscriptions_are_rejected() {
     let cluster = Cluster::shared();
     let refused = async |transport, topics: &[&str], words| {
         let error = subscribe(transport, topics, Listener::new(PATIENCE))
@@ -89,7 +89,7 @@ async fn subscriptions_that_cannot_work_are_refused() {
 }
 
 #[tokio::test]
-async fn a_start_that_fails_for_its_topic_leaves_no_consumer_and_can_be_repeated() {
+async fn a_subscription_to_a_missing_topic_leaves_no_consumer_and_can_be_retried() {
     let (cluster, topic) = (Cluster::shared(), unique("late"));
     let member = connected(
         cluster

@@ -1,4 +1,4 @@
-//! Brokers that are killed, frozen and cut off. A broker takes seconds to start, so each serves several stories.
+//! Brokers that are killed, frozen and disconnected. A broker starts slowly, so several scenarios share one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -43,7 +43,7 @@ impl Load {
         Self { is_over, sending }
     }
 
-    /// How many events it has sent.
+    /// Stops sending, and returns the number of events sent.
     pub(crate) async fn end(self) -> usize {
         self.is_over.store(true, SeqCst);
         self.sending.await.unwrap()
@@ -55,7 +55,7 @@ pub(crate) async fn goes_on(heard: &Listener) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn under_load_nothing_is_lost_doubled_or_reordered() {
+async fn outages_under_load_lose_duplicate_and_reorder_nothing() {
     let mut kafka = Kafka::start().unwrap();
     let (direct, proxied) = (Cluster(kafka.brokers()), Cluster(kafka.proxied_brokers()));
     let topic = direct.topic(4, &[]).await;
@@ -118,7 +118,7 @@ async fn a_topic_without_a_leader_leaves_room_for_others(cluster: &Cluster, lead
     let sender = connected(options.producer_set("queue.buffering.max.messages", "20")).await;
     route(&sender, "moving", &runs(1, 0..1)).await;
     let orphans = runs(50, 0..1);
-    // Until the broker has told the topic's limit, nothing is queued.
+    // Repeat the sends, because nothing is queued until the transport has read the topic's size limit.
     for some in orphans.chunks(5).cycle().take(20) {
         let sends = some.iter().map(|run| refusal(&sender, "orphan", &run[0]));
         for error in join_all(sends).await {
@@ -134,17 +134,17 @@ async fn a_topic_without_a_leader_leaves_room_for_others(cluster: &Cluster, lead
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_does_not_answer() {
+async fn an_unresponsive_broker_causes_no_loss_and_does_not_block_shutdown() {
     let mut kafka = Kafka::start().unwrap();
-    lets_a_sender_start_and_no_consumer(&kafka).await;
-    gets_no_copies_from_retries(&mut kafka).await;
-    is_found_again_after_it_has_named_no_brokers(&mut kafka).await;
-    does_not_hold_up_a_close(&mut kafka).await;
+    only_a_sender_can_start_during_an_outage(&kafka).await;
+    retries_queue_no_duplicates(&mut kafka).await;
+    the_consumer_recovers_from_an_empty_broker_list(&mut kafka).await;
+    a_frozen_broker_does_not_block_closing(&mut kafka).await;
 }
 
-/// A broker is fenced for a moment when it thaws; one whose heartbeats are too rare is for seconds. That the
-/// consumer does not bootstrap again happens by chance, and here by a setting.
-async fn is_found_again_after_it_has_named_no_brokers(kafka: &mut Kafka) {
+/// A broker is fenced briefly after a freeze, and a long heartbeat interval extends that to seconds. In production, the
+/// consumer only sometimes fails to bootstrap again. Here, a setting forces that failure.
+async fn the_consumer_recovers_from_an_empty_broker_list(kafka: &mut Kafka) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(2, &[]).await;
     let options = cluster
@@ -164,7 +164,7 @@ async fn is_found_again_after_it_has_named_no_brokers(kafka: &mut Kafka) {
         answer.is_ok_and(|answer| answer.brokers().is_empty())
     })
     .await;
-    // sleep: one more turn from fenced to fenced, which the consumer cannot miss.
+    // sleep: one more heartbeat interval, so that the consumer certainly sees the fenced broker.
     tokio::time::sleep(Duration::from_secs(5)).await;
     kafka
         .restart_with("broker.heartbeat.interval.ms=250")
@@ -177,7 +177,7 @@ async fn is_found_again_after_it_has_named_no_brokers(kafka: &mut Kafka) {
     closed.expect("the replaced consumer is destroyed").unwrap();
 }
 
-async fn lets_a_sender_start_and_no_consumer(kafka: &Kafka) {
+async fn only_a_sender_can_start_during_an_outage(kafka: &Kafka) {
     let cluster = Cluster(kafka.proxied_brokers());
     let topic = cluster.topic(2, &[]).await;
     kafka.proxy().refuse();
@@ -209,7 +209,7 @@ async fn lets_a_sender_start_and_no_consumer(kafka: &Kafka) {
     sender.close().await.unwrap();
 }
 
-async fn gets_no_copies_from_retries(kafka: &mut Kafka) {
+async fn retries_queue_no_duplicates(kafka: &mut Kafka) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(1, &[]).await;
     let sender = connected(cluster.options().publish_timeout(SHORT)).await;
@@ -235,7 +235,7 @@ async fn gets_no_copies_from_retries(kafka: &mut Kafka) {
     sender.close().await.unwrap();
 }
 
-async fn does_not_hold_up_a_close(kafka: &mut Kafka) {
+async fn a_frozen_broker_does_not_block_closing(kafka: &mut Kafka) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(1, &[]).await;
     let options = cluster

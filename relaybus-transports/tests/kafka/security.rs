@@ -1,4 +1,4 @@
-//! TLS, SASL and rights, on one broker that asks for them.
+//! TLS, SASL and ACLs on one secured broker.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::kit::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_asks_who_is_there() {
+async fn authentication_and_acls_work_on_a_secured_broker() {
     let certificates = Certificates::new().unwrap();
     let kafka = Kafka::secured(&certificates).unwrap();
     let at = |brokers| {
@@ -55,7 +55,7 @@ async fn a_broker_that_asks_who_is_there() {
     join_all(unwelcome.map(|(options, words)| fails_to_start(options, words))).await;
 
     let guest = login(Sasl::Plain, "guest", PASSWORD).group("guests");
-    rights_come_and_go(
+    permissions_are_granted_and_revoked(
         &kafka,
         guest.set("topic.metadata.refresh.interval.ms", "300"),
     )
@@ -104,7 +104,7 @@ async fn fails_to_start(options: KafkaOptions, words: &str) {
     transport.close().await.unwrap();
 }
 
-async fn rights_come_and_go(kafka: &Kafka, options: KafkaOptions) {
+async fn permissions_are_granted_and_revoked(kafka: &Kafka, options: KafkaOptions) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(1, &[("max.message.bytes", "300000")]).await;
     let (guest, heard) = (connected(options.clone()).await, Listener::new(PATIENCE));
@@ -131,7 +131,7 @@ async fn rights_come_and_go(kafka: &Kafka, options: KafkaOptions) {
     assert!(is_forbidden().await);
     until("reading needs no right to write", || guest.is_ready()).await;
 
-    // It may not ask for the topic's limit, and finds out by the refusals.
+    // The user may not read the topic's size limit, so the transport learns it from rejections.
     let write = |change| {
         kafka
             .acl(&format!("{change} --operation Write --topic {topic}"))
@@ -152,7 +152,7 @@ async fn rights_come_and_go(kafka: &Kafka, options: KafkaOptions) {
     heard.until(400).await;
     assert_in_order(&heard.ids(), 400);
 
-    // The right to write still lets it see the topic and join its group.
+    // With the write permission, the user can still see the topic and join its group.
     let read = |change| {
         kafka
             .acl(&format!("{change} --operation Read --topic {topic}"))

@@ -1,4 +1,4 @@
-//! Sending to a broker that refuses: who is buried, and what order the rest has.
+//! Sending, and rejected records: which events are dead-lettered, and the order of the others.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -27,7 +27,7 @@ fn with_three_large() -> Vec<Vec<Envelope>> {
 }
 
 #[tokio::test]
-async fn large_events_among_small_ones_are_buried_alone_and_nothing_is_doubled() {
+async fn only_oversized_events_are_dead_lettered_and_nothing_is_duplicated() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(2, &[("max.message.bytes", "20000")]).await;
     let sender = connected(cluster.options()).await;
@@ -49,7 +49,7 @@ async fn large_events_among_small_ones_are_buried_alone_and_nothing_is_doubled()
 }
 
 #[tokio::test]
-async fn a_limit_that_is_lowered_under_a_producer_buries_no_small_event() {
+async fn lowering_the_size_limit_dead_letters_no_small_event() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(2, &[]).await;
     let sender = connected(cluster.options()).await;
@@ -101,7 +101,7 @@ async fn an_event_that_fits_when_it_is_compressed_is_sent() {
     both.close().await.unwrap();
 }
 
-/// Gives each record the time of its event, which only the broker can judge.
+/// Uses the event's time as the record's timestamp, which only the broker validates.
 struct Timed;
 
 impl Codec for Timed {
@@ -119,9 +119,9 @@ impl Codec for Timed {
 const YEAR_2200: Timestamp = Timestamp::from_micros(7_258_118_400_000_000);
 const NO_FUTURE: (&str, &str) = ("message.timestamp.after.max.ms", "3600000");
 
-/// With a record to each request, the followers are on the wire when the refusal comes.
+/// With one record per request, the later records are already in flight when the rejection arrives.
 #[tokio::test]
-async fn nothing_lands_behind_a_refused_record_be_it_the_first_of_its_producer_or_not() {
+async fn no_later_record_of_a_run_is_written_after_a_rejected_one() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[NO_FUTURE]).await;
     let mut runs = runs(3, 0..10);
@@ -140,9 +140,9 @@ async fn nothing_lands_behind_a_refused_record_be_it_the_first_of_its_producer_o
     assert_eq!(cluster.ids(&topic).await, ["0-0", "0-1", "2-0"]);
 }
 
-/// A real broker does that when a partition comes to life between two requests, which is a matter of chance.
+/// This uses a mock, because a real broker does it only if a partition gets its leader between two requests.
 #[tokio::test]
-async fn a_record_that_was_turned_away_is_not_confirmed_by_the_success_of_the_next() {
+async fn a_rejected_record_is_not_confirmed_by_the_success_of_the_next() {
     let broker = MockCluster::new(1).unwrap();
     broker.create_topic("orders", 1, 1).unwrap();
     broker.broker_round_trip_time(1, MOMENT * 5).unwrap();
@@ -156,7 +156,7 @@ async fn a_record_that_was_turned_away_is_not_confirmed_by_the_success_of_the_ne
 }
 
 #[tokio::test]
-async fn neighbours_of_a_refused_record_go_on_in_order() {
+async fn the_valid_records_of_a_rejected_batch_are_sent_in_order() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(3, &[NO_FUTURE]).await;
     let sender = connected(cluster.options().codec(Timed)).await;
@@ -173,7 +173,7 @@ async fn neighbours_of_a_refused_record_go_on_in_order() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_missing_or_deleted_is_named_and_used_when_it_is_there() {
+async fn sends_report_a_missing_topic_and_succeed_once_it_is_created() {
     let (cluster, topic) = (Cluster::shared(), unique("late"));
     let sender = connected(
         cluster

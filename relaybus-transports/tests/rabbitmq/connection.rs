@@ -1,4 +1,4 @@
-//! Settings, the start, connections that are cut, and the end.
+//! Options, URLs, startup, lost connections and shutdown.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,7 +12,7 @@ use crate::logs::Logs;
 use crate::rig::*;
 
 #[test]
-fn settings_that_cannot_work_are_refused_and_no_text_has_the_password() {
+fn invalid_options_are_rejected_without_revealing_the_password() {
     let options = || RabbitMqTransport::builder("amqp://user:secret@host").group("g");
     for (options, words) in [
         (
@@ -57,7 +57,7 @@ fn settings_that_cannot_work_are_refused_and_no_text_has_the_password() {
 }
 
 #[tokio::test]
-async fn subscriptions_that_cannot_work_are_refused() {
+async fn invalid_subscriptions_are_rejected() {
     let rig = Rig::new();
     for (transport, words) in [
         (
@@ -86,7 +86,7 @@ async fn subscriptions_that_cannot_work_are_refused() {
 }
 
 #[tokio::test]
-async fn without_a_broker_the_start_fails_or_is_made_up_for() {
+async fn without_a_broker_startup_fails_or_connects_later_as_configured() {
     let rig = Rig::new();
     rig.proxy.refuse();
     let strict = rig.options().build().unwrap();
@@ -101,7 +101,7 @@ async fn without_a_broker_the_start_fails_or_is_made_up_for() {
 }
 
 #[tokio::test]
-async fn a_peer_that_stays_silent_ends_the_start_and_keeps_no_socket() {
+async fn startup_times_out_on_a_silent_peer_and_closes_its_socket() {
     let peer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = RabbitMqTransport::builder(format!("amqp://{}", peer.local_addr().unwrap()));
     let transport = options.startup_timeout(SOON * 4).build().unwrap();
@@ -115,7 +115,7 @@ async fn a_peer_that_stays_silent_ends_the_start_and_keeps_no_socket() {
 }
 
 #[tokio::test]
-async fn the_url_is_asked_for_at_every_attempt() {
+async fn the_url_function_is_called_for_every_connection_attempt() {
     let rig = Rig::new();
     let (url, calls) = (rig.url.clone(), AtomicUsize::new(0));
     let options = RabbitMqTransport::builder_with(move || {
@@ -134,7 +134,7 @@ async fn the_url_is_asked_for_at_every_attempt() {
 }
 
 #[tokio::test]
-async fn the_start_passes_over_nodes_that_are_down() {
+async fn startup_skips_nodes_that_are_down() {
     let (rig, down) = (Rig::new(), Rig::new());
     down.proxy.refuse();
     let (urls, calls) = (

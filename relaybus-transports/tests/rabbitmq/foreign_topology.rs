@@ -105,7 +105,7 @@ async fn exchanges_of_another_type_are_used_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_classic_queue_takes_an_option_and_loses_no_dead_letter() {
+async fn a_classic_queue_requires_existing_queue_and_loses_no_dead_letter() {
     let rig = Rig::new();
     let options = rig
         .options()

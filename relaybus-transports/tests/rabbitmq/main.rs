@@ -1,4 +1,4 @@
-//! The RabbitMQ transport on real brokers: the shared one, and own ones to harm.
+//! Tests the RabbitMQ transport on real brokers. Tests that inject faults start their own.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -8,9 +8,9 @@
 
 mod cluster;
 mod connection;
+mod faults;
 mod flat_json;
 mod foreign_topology;
-mod harmed;
 mod large_groups;
 mod logs;
 mod ordered_batches;

@@ -38,7 +38,7 @@ impl Receive for Failing {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_order_survives_failovers_with_a_full_prefetch_in_hand() {
+async fn the_order_survives_failovers_with_a_full_prefetch_unacknowledged() {
     const EVENTS: usize = 2000;
     let (rig, heard) = (Rig::new().ordered_batches(), Listener::new(PATIENCE));
     let options = rig.options_at(&rig.direct).batch_size(40);

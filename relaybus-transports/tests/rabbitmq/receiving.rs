@@ -15,12 +15,12 @@ use tokio::sync::Notify;
 
 use crate::rig::*;
 
-/// An inbox that has trouble with every batch in which `e3` is.
+/// An inbox that fails, panics or blocks on every batch that contains `e3`.
 #[derive(Debug)]
 enum Troubled {
     Fails(Listener),
     Panics(Listener),
-    /// It tells the first, and goes on when the second is told.
+    /// Notifies the first signal, and then waits for the second.
     Halts(Listener, Arc<[Notify; 2]>),
 }
 
@@ -47,14 +47,14 @@ impl Receive for Troubled {
     fn invalid(&self, _: &str, _: &str, _: &str) {}
 }
 
-/// Leaves events in the queue, and nobody who consumes them.
+/// Fills the queue with events, and leaves it without a consumer.
 pub(crate) async fn backlog(options: relaybus_transports::rabbitmq::RabbitMqOptions, count: usize) {
     listening(options.clone()).await.0.close().await.unwrap();
     send_all(&connected(options).await, THERE, &events(count)).await;
 }
 
 #[tokio::test]
-async fn what_cannot_be_stored_waits_in_a_retry_queue_and_only_there() {
+async fn a_message_that_cannot_be_stored_moves_to_a_retry_queue() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options().redelivery_backoff(NEVER, NEVER)).await;
     heard.fail_always(true);
@@ -101,7 +101,7 @@ async fn a_foreign_message_is_the_same_event_after_more_retries_than_the_deliver
 }
 
 #[tokio::test]
-async fn without_its_retry_queue_a_message_waits_in_hand() {
+async fn the_consumer_holds_a_message_whose_retry_queue_is_missing() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options().store_attempts(1).delivery_limit(1)).await;
     rig.delete_queue(".retry.50").await;
@@ -111,7 +111,7 @@ async fn without_its_retry_queue_a_message_waits_in_hand() {
 }
 
 #[tokio::test]
-async fn a_message_that_fails_for_too_long_is_a_dead_letter_and_its_neighbours_are_not() {
+async fn only_the_failing_message_is_dead_lettered_at_the_maximum_age() {
     for rig in [
         Rig::new(),
         Rig::new().ordered(),
@@ -136,7 +136,7 @@ async fn a_message_that_fails_for_too_long_is_a_dead_letter_and_its_neighbours_a
 }
 
 #[tokio::test]
-async fn a_store_that_panics_ends_no_consumer() {
+async fn the_consumer_survives_a_panic_in_the_store() {
     let rig = Rig::new();
     backlog(rig.options(), 10).await;
     let transport = connected(rig.options().redelivery_max_age(SOON)).await;
@@ -150,7 +150,7 @@ async fn a_store_that_panics_ends_no_consumer() {
 
 /// The broker refuses to declare a queue again with other arguments than it has.
 #[tokio::test]
-async fn queues_have_the_given_names_and_the_arguments_of_the_table() {
+async fn queues_have_the_configured_names_and_the_documented_arguments() {
     let rig = Rig::new();
     let (queue, graves) = (rig.queue(""), format!("{}.dead", rig.exchange));
     let options = rig.options().group("unused").queue(&queue);
@@ -190,7 +190,7 @@ async fn queues_have_the_given_names_and_the_arguments_of_the_table() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_tells_why_keeps_its_headers_and_does_not_expire() {
+async fn a_dead_letter_has_its_error_and_original_headers_and_does_not_expire() {
     let rig = Rig::new();
     let _listening = listening(rig.options()).await;
     let properties = BasicProperties::default()
@@ -241,7 +241,7 @@ async fn a_dead_letter_that_cannot_be_copied_is_moved_by_the_broker() {
 }
 
 #[tokio::test]
-async fn a_message_that_kills_its_consumers_reaches_the_delivery_limit_alone() {
+async fn only_the_poison_message_reaches_the_delivery_limit() {
     let rig = Rig::new();
     let (options, heard) = (rig.options().delivery_limit(6), Listener::new(PATIENCE));
     backlog(options.clone(), 30).await;
@@ -265,7 +265,7 @@ async fn a_message_that_kills_its_consumers_reaches_the_delivery_limit_alone() {
 }
 
 #[tokio::test]
-async fn closing_waits_for_the_batch_in_hand_and_the_standby_goes_on_behind_it() {
+async fn closing_finishes_the_current_batch_before_the_standby_takes_over() {
     let rig = Rig::new().ordered();
     backlog(rig.options(), 8).await;
     let (active, first, signals) = (
@@ -301,7 +301,7 @@ async fn a_queue_that_is_deleted_under_its_consumer_is_declared_again() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_stays_however_often_it_is_looked_at() {
+async fn inspecting_a_dead_letter_repeatedly_does_not_drop_it() {
     let rig = Rig::new();
     let _listening = listening(rig.options()).await;
     rig.put_plain(THERE, b"?", BasicProperties::default()).await;
@@ -314,7 +314,7 @@ async fn a_dead_letter_stays_however_often_it_is_looked_at() {
 }
 
 #[tokio::test]
-async fn a_queue_for_dead_letters_that_exists_is_taken_as_it_is() {
+async fn an_existing_dead_letter_queue_is_used_unchanged() {
     let rig = Rig::new();
     let options = QueueDeclareOptions {
         durable: true,
@@ -331,7 +331,7 @@ async fn a_queue_for_dead_letters_that_exists_is_taken_as_it_is() {
 }
 
 #[tokio::test]
-async fn a_message_without_an_id_does_not_inherit_the_age_of_one_that_went_elsewhere() {
+async fn a_message_without_an_id_does_not_inherit_the_previous_messages_age() {
     let rig = Rig::new().ordered();
     let codec = || PlainJson::typed_by(fixed("order.placed.v1")).id(from_field("id"));
     let elsewhere = rig.options_at(&rig.direct).codec(codec());

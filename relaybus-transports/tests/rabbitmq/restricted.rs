@@ -1,4 +1,4 @@
-//! A broker with a small size limit, permissions and TLS. One serves for all, because its start takes long.
+//! A broker with a small size limit, permissions and TLS. The scenarios share it, because it starts slowly.
 
 use futures_util::future::join_all;
 use relaybus::event::RawPayload;
@@ -11,7 +11,7 @@ use crate::logs::Logs;
 use crate::rig::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_broker_refuses_is_blamed_on_the_right_thing() {
+async fn broker_limits_permissions_and_tls_produce_the_right_errors() {
     let (files, tls_port) = (Certificates::new().unwrap(), free_port().unwrap());
     let settings = format!(
         "max_message_size = 50000\nchannel_max = 16\nlisteners.ssl.1 = 127.0.0.1:{tls_port}\n\
@@ -25,7 +25,7 @@ async fn what_a_broker_refuses_is_blamed_on_the_right_thing() {
     too_large_among_small(&broker).await;
     unknown_users_and_hosts(&broker).await;
     permissions(&broker).await;
-    without_the_right_to_declare(&broker).await;
+    without_the_configure_permission(&broker).await;
     rejected_declarations_are_not_repeated(&broker).await;
     more_routing_keys_than_channels(&broker).await;
     tls(&broker, &files, tls_port).await;
@@ -96,7 +96,7 @@ async fn permissions(broker: &RabbitMq) {
     assert!(error.to_string().contains("permissions"), "{error}");
     let error = fails_with(&clerk, UNAVAILABLE).await;
     assert!(error.to_string().contains("ACCESS_REFUSED"), "{error}");
-    // The least that the page asks for a sender.
+    // The minimum permissions that the manual requires for a sender.
     broker
         .control(&["set_permissions", "clerk", "^$", &rig.exchange, "^$"])
         .unwrap();
@@ -108,7 +108,7 @@ async fn permissions(broker: &RabbitMq) {
     }
 }
 
-async fn without_the_right_to_declare(broker: &RabbitMq) {
+async fn without_the_configure_permission(broker: &RabbitMq) {
     let rig = Rig::at(&broker.url());
     broker
         .control(&["set_permissions", "clerk", "^$", ".*", ".*"])
@@ -214,7 +214,7 @@ async fn tls(broker: &RabbitMq, files: &Certificates, port: u16) {
     }
 }
 
-/// The broker takes a waiting message away again and again. Its age counts on all the same.
+/// The broker's `consumer_timeout` repeatedly requeues a held message, which must still reach its maximum age.
 async fn consumer_timeout(broker: &RabbitMq) {
     let impatient =
         "application:set_env([{rabbit, [{consumer_timeout, 200}, {channel_tick_interval, 50}]}]).";

@@ -1,4 +1,4 @@
-//! What a test works with: names of its own at a broker, a proxy before that, and a plain client.
+//! The test fixture: unique exchange and queue names, a proxy in front of the broker, and a plain client.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -27,10 +27,10 @@ pub(crate) const LIMIT_EXCEEDED: &str = "RELAYBUS_RABBITMQ_AMQP_LIMIT_EXCEEDED";
 
 pub(crate) struct Rig {
     pub(crate) direct: String,
-    /// Through the proxy.
+    /// The URL that connects through the proxy.
     pub(crate) url: String,
     pub(crate) proxy: Proxy,
-    /// Also what the names of queues begin with.
+    /// The exchange's name, which is also the prefix of the queue names.
     pub(crate) exchange: String,
     is_ordered: bool,
     has_batches: bool,
@@ -71,7 +71,7 @@ impl Rig {
         self.ordered()
     }
 
-    /// Of the group `billing`, with short waits.
+    /// The options for the group `billing`, with short backoffs.
     pub(crate) fn options(&self) -> RabbitMqOptions {
         self.options_at(&self.url)
     }
@@ -88,7 +88,7 @@ impl Rig {
             .reconnect_backoff(SOON, SOON * 4)
     }
 
-    /// The queue of `billing`, or one beside it.
+    /// The name of the `billing` queue, followed by `suffix`.
     pub(crate) fn queue(&self, suffix: &str) -> String {
         format!("{}.billing{suffix}", self.exchange)
     }
@@ -108,7 +108,7 @@ impl Rig {
         assert!(sent.await.unwrap().await.unwrap().is_ack());
     }
 
-    /// A classic queue in the place of `billing`'s, which nobody consumes.
+    /// Declares and binds the `billing` queue with a plain client. Without `x-queue-type`, it is a classic queue.
     pub(crate) async fn plain_queue(&self, arguments: FieldTable) {
         let (channel, queue) = (self.plain().await, self.queue(""));
         let options = QueueDeclareOptions {
@@ -137,7 +137,7 @@ impl Rig {
             .unwrap();
     }
 
-    /// Empties a queue, and waits until that has given at least so many messages.
+    /// Removes and returns a queue's messages, waiting until there are at least `at_least`.
     pub(crate) async fn take(&self, queue: &str, at_least: usize) -> Vec<Delivery> {
         let (channel, mut taken) = (self.plain().await, Vec::new());
         let options = BasicGetOptions { no_ack: true };
@@ -172,7 +172,7 @@ impl Rig {
     }
 }
 
-/// Quorum queues keep a broker busy, and the broker may be one that stays.
+/// Deletes the queues, because idle quorum queues cost CPU time on a broker that may outlive the test.
 impl Drop for Rig {
     fn drop(&mut self) {
         self.proxy.refuse();
@@ -242,7 +242,7 @@ pub(crate) async fn connected(options: RabbitMqOptions) -> RabbitMqTransport {
     transport
 }
 
-/// A transport that receives `orders.*`, and what it hears.
+/// Returns a transport that subscribes to `orders.*`, and its inbox.
 pub(crate) async fn listening(options: RabbitMqOptions) -> (RabbitMqTransport, Listener) {
     let (transport, heard) = (connected(options).await, Listener::new(PATIENCE));
     subscribe(&transport, heard.clone()).await.unwrap();
@@ -265,7 +265,7 @@ pub(crate) fn ids(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("e{number}")).collect()
 }
 
-/// Sends as a route does: again from the first event that is not confirmed. No failure may be final.
+/// Retries from the first unconfirmed event, as a route does. Asserts that every failure is retryable.
 pub(crate) async fn deliver(transport: &RabbitMqTransport, events: &[Envelope]) {
     let mut left: Vec<&Envelope> = events.iter().collect();
     until("all are confirmed", async || {
@@ -278,7 +278,7 @@ pub(crate) async fn deliver(transport: &RabbitMqTransport, events: &[Envelope]) 
     .await;
 }
 
-/// Sends `e0`, which must fail for the moment with this code.
+/// Sends `e0`, and asserts a retryable error with this code.
 pub(crate) async fn fails_with(transport: &RabbitMqTransport, code: &str) -> Error {
     let (confirmed, answer) = send(transport, THERE, &[&events(1)[0]]).await;
     let error = answer.unwrap_err();

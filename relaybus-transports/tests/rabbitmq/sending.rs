@@ -1,4 +1,4 @@
-//! Sending: confirmed is what a queue has, and refused for good only what can never be sent.
+//! Sending: an event is confirmed only if a queue has it, and fails permanently only if it can never be sent.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ async fn a_plain_client_finds_the_event_in_body_headers_and_properties() {
 
 /// There are more routing keys than a connection keeps channels for.
 #[tokio::test]
-async fn of_mixed_messages_exactly_those_without_a_queue_are_unroutable() {
+async fn only_messages_without_a_bound_queue_are_unroutable() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options()).await;
     let events = events(150);
@@ -60,7 +60,7 @@ async fn of_mixed_messages_exactly_those_without_a_queue_are_unroutable() {
 }
 
 #[tokio::test]
-async fn while_a_binding_comes_and_goes_the_queue_has_exactly_what_was_confirmed() {
+async fn confirms_match_the_queued_messages_while_a_binding_is_added_and_removed() {
     let rig = Rig::new();
     let sender = connected(rig.options()).await;
     rig.plain_queue(table([])).await;
@@ -99,7 +99,7 @@ async fn while_a_binding_comes_and_goes_the_queue_has_exactly_what_was_confirmed
 }
 
 #[tokio::test]
-async fn a_full_queue_ends_a_run_for_the_moment() {
+async fn a_full_queue_ends_a_run_with_a_retryable_error() {
     let rig = Rig::new();
     let sender = connected(rig.options()).await;
     rig.plain_queue(table([
@@ -113,7 +113,7 @@ async fn a_full_queue_ends_a_run_for_the_moment() {
 }
 
 #[tokio::test]
-async fn what_exceeds_a_limit_is_refused_for_good_and_costs_no_connection() {
+async fn an_event_over_a_limit_fails_permanently_without_a_reconnection() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options().max_message_size(1000)).await;
     let with_header = |name: usize, value: usize| {
@@ -146,7 +146,7 @@ async fn what_exceeds_a_limit_is_refused_for_good_and_costs_no_connection() {
 }
 
 #[tokio::test]
-async fn a_deleted_exchange_comes_back_with_the_sender_and_its_bindings_with_the_consumer() {
+async fn the_sender_restores_a_deleted_exchange_and_the_consumer_its_bindings() {
     let rig = Rig::new();
     let (sender, channel) = (connected(rig.options()).await, rig.plain().await);
     let delete = || channel.exchange_delete(rig.exchange.as_str().into(), Default::default());
@@ -165,7 +165,7 @@ async fn a_deleted_exchange_comes_back_with_the_sender_and_its_bindings_with_the
 }
 
 #[tokio::test]
-async fn sends_that_time_out_pile_up_no_copies() {
+async fn sends_that_time_out_do_not_accumulate_duplicates() {
     let rig = Rig::new();
     let sender = connected(rig.options().publish_timeout(SOON * 10)).await;
     rig.plain_queue(table([])).await;

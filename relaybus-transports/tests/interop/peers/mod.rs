@@ -1,4 +1,4 @@
-//! The programs of others. Their libraries are installed into `target/tools`, in the pinned versions.
+//! Runs clients in other languages. Their pinned libraries are installed into `target/tools`.
 
 use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -18,7 +18,7 @@ pub(crate) enum Peer {
 }
 
 impl Peer {
-    /// Takes these steps there, and gives what it has read.
+    /// Runs the steps on `place`, and returns the messages that the peer has read.
     pub(crate) async fn does(self, place: &Place, steps: Value) -> Vec<Value> {
         let mut command = match self {
             Self::Python => python(),
@@ -79,7 +79,7 @@ fn javascript() -> Command {
     command
 }
 
-/// The folder with these files. It is another one when they change.
+/// Returns the installation folder for these files. Changing a file selects a new folder.
 fn installed(
     name: &str,
     files: &[(&str, &str)],

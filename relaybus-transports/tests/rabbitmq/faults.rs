@@ -1,4 +1,4 @@
-//! A broker that is killed, frozen and short of memory. One serves for all, because its start takes long.
+//! A broker that is killed, frozen and low on memory. The scenarios share it, because it starts slowly.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use relaybus_testing::transport_suite::kit::{event, send, send_all};
 use crate::rig::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_harmed_broker_loses_nothing_and_holds_up_no_stop() {
+async fn broker_failures_lose_no_event_and_do_not_block_shutdown() {
     let mut broker = RabbitMq::start("").unwrap();
     killed_under_load(&mut broker).await;
     frozen(&mut broker).await;
@@ -48,7 +48,7 @@ async fn killed_under_load(broker: &mut RabbitMq) {
     // Otherwise the broker can forget the dead-letter queue, which the last line reads.
     broker.save_queue_names().unwrap();
     let events = events(3000);
-    // What was confirmed before is in the queue or in a retry queue when the broker dies.
+    // These confirmed events are in the queue or in a retry queue when the broker is killed.
     heard.fail_always(true);
     send_all(&transport, THERE, &events[..1000]).await;
     let rest = Vec::from_iter(&events[1000..]);
@@ -108,7 +108,7 @@ async fn short_of_memory(broker: &RabbitMq) {
         assert!(blocked.is_connected());
     }
     until("closed", async || leaving.close().await.is_ok()).await;
-    // Consuming goes on, also past a dead letter that cannot be published.
+    // Consuming continues, also past a dead letter that cannot be published.
     heard.fail_always(false);
     heard.until(5).await;
     broker.clear_alarm().unwrap();
