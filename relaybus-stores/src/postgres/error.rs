@@ -320,6 +320,10 @@ pub(super) fn address_of(options: &PgConnectOptions) -> String {
     let database = options
         .get_database()
         .unwrap_or_else(|| options.get_username());
+    // In `postgres://user:12/34@host`, the port and the database's name are parts of the password.
+    if database.contains('@') {
+        return "database with `@` in its name".to_owned();
+    }
     match options.get_socket() {
         Some(socket) => format!(
             "database `{database}` at `{}`, port {}",

@@ -4,7 +4,7 @@
 //! each of them toward the delivery limit. That limit is an argument of the queue, which cannot be changed and which
 //! earlier releases must declare identically. So the number of subscribers is kept below it instead.
 //!
-//! The broker does not reveal the number of standbys. An empty queue, `<queue>.members`, therefore serves as a
+//! The broker does not reveal the number of standbys. An empty queue, `<queue>.relaybus-members`, therefore serves as a
 //! semaphore: a member consumes it, then reads its consumer count, and withdraws if the count is too high. The last
 //! member to register sees all the others, so concurrent members cannot exceed the capacity.
 //!
@@ -55,9 +55,10 @@ impl Admission {
         }
         Some(Self {
             queue: queue.clone(),
-            semaphore: name(&format!("{queue}.members")).ok()?,
-            // Even a message that cannot be stored meanwhile survives the maintenance of three nodes.
-            capacity: (limit / 3).max(1),
+            semaphore: name(&format!("{queue}.relaybus-members")).ok()?,
+            // Even a message that cannot be stored meanwhile survives the maintenance of three nodes. A small limit
+            // still allows one standby.
+            capacity: (limit / 3).max(limit.clamp(1, 2)),
             timeout: options.startup_timeout / 6,
             stalled_checks: AtomicU32::new(0),
             registration: Mutex::default(),
@@ -111,7 +112,15 @@ impl Admission {
                 tracing::warn!(queue = self.semaphore.as_str(), error = %Escaped(&error), "cannot count the group's members, so a node's maintenance can dead-letter a message if they outnumber `delivery_limit`: let this user declare and read the queue");
                 true
             }
-            _ => false,
+            failed => {
+                let error = failed.and_then(Result::err).map(|error| error.to_string());
+                tracing::warn!(
+                    queue = self.semaphore.as_str(),
+                    error,
+                    "cannot count the group's members, so this member subscribes only if messages wait without a consumer: delete the queue if this persists"
+                );
+                false
+            }
         };
         if is_admitted {
             self.stalled_checks.store(0, Relaxed);

@@ -79,8 +79,11 @@ impl Endpoint {
         let refuse = |why: &str| Err(Error::configuration(format!("the URL of RabbitMQ {why}")));
         // The broker quotes an unknown virtual host in its error, which the client logs.
         let vhost: &str = after_host(url).split('?').next().unwrap_or_default();
-        let has_password: bool = (vhost.contains('@')
-            && (vhost.contains(':') || vhost.rfind('/') > vhost.find('@')))
+        let has_login: bool = url.matches('@').count() > vhost.matches('@').count();
+        let is_login = |(before, after): (&str, &str)| {
+            before.contains(':') || after.contains('/') || after.contains(':') && !has_login
+        };
+        let has_password: bool = vhost.rsplit_once('@').is_some_and(is_login)
             || vhost.to_ascii_lowercase().contains("password=");
         let (Ok(mut uri), false) = (url.parse::<AMQPUri>(), has_password) else {
             return refuse(

@@ -204,7 +204,11 @@ async fn a_list_of_urls_fails_over_at_the_start_and_later() {
 
 #[test]
 fn a_comma_or_an_at_sign_inside_one_url_stays_valid() {
-    for url in ["amqp://user:a,b@host/c,d", "amqp://user:a@b@host/team@eu"] {
+    for url in [
+        "amqp://user:a,b@host/c,d",
+        "amqp://user:a@b@host/team@eu",
+        "amqp://user:a@host/team@eu:prod",
+    ] {
         RabbitMqTransport::builder(url).build().unwrap();
     }
 }

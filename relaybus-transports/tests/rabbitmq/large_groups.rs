@@ -55,18 +55,24 @@ async fn disconnecting_all_members_dead_letters_nothing() {
 #[tokio::test]
 async fn a_waiting_member_subscribes_when_another_leaves() {
     let rig = Rig::new().ordered();
-    let options = rig.options().delivery_limit(3).close_timeout(NEVER);
+    let options = rig.options().delivery_limit(1).close_timeout(NEVER);
     let (first, _) = listening(options.clone()).await;
     let _waiting = listening(options.clone()).await;
     let (third, _) = listening(options).await;
-    for member in [third, first] {
-        until("closed", async || member.close().await.is_ok()).await;
-    }
     let passive = QueueDeclareOptions {
         passive: true,
         ..Default::default()
     };
     let channel = rig.plain().await;
+    until("only the first member is registered", async || {
+        let queue =
+            channel.queue_declare(rig.queue(".relaybus-members").into(), passive, table([]));
+        queue.await.unwrap().consumer_count() == 1
+    })
+    .await;
+    for member in [third, first] {
+        until("closed", async || member.close().await.is_ok()).await;
+    }
     until("the empty queue has a consumer", async || {
         let queue = channel.queue_declare(rig.queue("").into(), passive, table([]));
         queue.await.unwrap().consumer_count() == 1

@@ -136,11 +136,11 @@ async fn without_the_configure_permission(broker: &RabbitMq) {
     heard.until(3).await;
 }
 
-/// The user may not declare anything, and the queues are those of release 0.7.0, which has no `.members`.
+/// The user may not declare anything, and the queues are those of release 0.7.0, which has no `.relaybus-members`.
 async fn rejected_declarations_are_not_repeated(broker: &RabbitMq) {
     let (rig, logs) = (Rig::at(&broker.url()).ordered(), Logs::capture());
     listening(rig.options()).await.0.close().await.unwrap();
-    rig.delete_queue(".members").await;
+    rig.delete_queue(".relaybus-members").await;
     let as_clerk = rig.options_at(&rig.url.replace("guest:", "clerk:"));
     let (clerk, heard) = listening(as_clerk.redeclare_interval(SOON)).await;
     assert_eq!(logs.with(&["cannot count", &rig.exchange]).len(), 1);

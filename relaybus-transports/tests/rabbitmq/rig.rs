@@ -155,7 +155,13 @@ impl Rig {
         let connection = Connection::connect(&self.direct, Default::default()).await?;
         let channel = connection.create_channel().await?;
         let groups = self.groups.lock().unwrap().clone();
-        for suffix in ["", ".dead", ".members", ".retry.50", ".retry.3600000"] {
+        for suffix in [
+            "",
+            ".dead",
+            ".relaybus-members",
+            ".retry.50",
+            ".retry.3600000",
+        ] {
             for group in &groups {
                 let queue = format!("{}.{group}{suffix}", self.exchange);
                 channel
