@@ -36,27 +36,27 @@ pub struct Closed {
     number: u32,
 }
 
-/// The event with this number.
+/// Creates an `Opened` event whose payload has this number.
 #[must_use]
 pub fn opened(number: u32) -> Opened {
     let key = number % KEYS;
     Opened { key, number }
 }
 
-/// The event with this number, of the type that only version 2 handles.
+/// Creates a `Closed` event whose payload has this number.
 #[must_use]
 pub fn closed(number: u32) -> Closed {
     let key = number % KEYS;
     Closed { key, number }
 }
 
-/// The number of an event of either type.
+/// Reads the `number` field from the payload of an `Opened` or `Closed` event.
 #[must_use]
 pub fn number_of(event: &Envelope) -> u32 {
     serde_json::from_str::<Opened>(event.payload.as_str()).map_or(u32::MAX, |event| event.number)
 }
 
-/// Starts a bus. On MongoDB, a registration also waits for the transactions of other tests, and may time out.
+/// Calls `bus.start`, and retries if it times out on MongoDB while waiting for the transactions of other tests.
 ///
 /// # Errors
 /// Any other error of `start`.
@@ -136,7 +136,7 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
         })
 }
 
-/// Publishes in transactions. Once version 2 has started, every third event has the new type.
+/// Publishes events in transactions. Once version 2 of the worker has started, every third event is a `Closed`.
 async fn publish(
     store: AnyStore,
     path: &Path,
@@ -188,7 +188,8 @@ fn worker(store: Doomed, journal: &Path, is_new: bool) -> Result<RelayBus<Doomed
     Ok(builder.build()?)
 }
 
-/// A store that kills its process as `kill -9` does, once an unfinished action has made `steps` steps. 0 means never.
+/// A store that kills its process with `SIGKILL` after `steps` steps of an admin action, such as a backfill. 0 means
+/// never.
 struct Doomed {
     inner: AnyStore,
     steps: u32,
@@ -199,7 +200,7 @@ impl EventStore for Doomed {
     type Transaction = AnyTransaction;
     type Session = AnySession;
 
-    /// An action asks for the time before each of its steps.
+    /// An admin action calls this before each of its steps, so the kill happens here.
     async fn server_time(&self) -> Result<Option<relaybus::clock::Timestamp>> {
         if let Some(admin) = self.inner.operate().filter(|_| self.steps > 0) {
             let records = admin.records(None, 1).await?;

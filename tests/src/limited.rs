@@ -10,7 +10,8 @@ use relaybus::{BoxError, DispatcherOptions, Event, Handler, RelayBus};
 use crate::crash::{Journal, lines};
 use crate::deployment::{Opened, number_of, start};
 
-/// Runs the worker until `stopped`. Some calls are slow and the others instant, so each limit binds at times.
+/// Runs the worker until `stopped`. Slow handler calls reach `global_concurrency`, and instant ones reach
+/// `global_rate`.
 pub(crate) async fn work(
     store: AnyStore,
     path: &Path,

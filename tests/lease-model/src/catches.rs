@@ -19,7 +19,7 @@ use crate::mutant::Mutant::{
     UnnumberedReread,
 };
 
-/// A set of mutants, and the configuration that tests them.
+/// Protocol rules to leave out, and the configuration in which the search tests their absence.
 #[derive(Clone, Debug)]
 pub struct Catch {
     /// The rules that are left out. Usually there is one, or two if either rule compensates for the other.
@@ -78,7 +78,7 @@ fn run_of_two(sets: &[u8], letters: &str) -> Config {
         .with(letters)
 }
 
-/// The mutants that the search must detect, each with its configuration.
+/// The deliberate protocol defects that the search must detect, each with its configuration.
 #[must_use]
 pub fn catches() -> Vec<Catch> {
     [takeovers(), statements(), runs_and_shares(), signs()].concat()

@@ -12,11 +12,11 @@ pub struct Delivery {
     pub lane: usize,
     /// Its key, if it has one.
     pub key: Option<u8>,
-    /// Its publisher has not committed yet.
+    /// Whether the publisher's transaction is still uncommitted at the start.
     pub late: bool,
-    /// It begins as a dead letter.
+    /// Whether the delivery begins as a dead letter.
     pub dead: bool,
-    /// It is not due yet.
+    /// Whether the delivery becomes due only later.
     pub delayed: bool,
 }
 
@@ -36,7 +36,7 @@ pub struct Worker {
 pub struct Budget {
     /// Worker crashes.
     pub crash: u8,
-    /// Freezes of a worker that outlast its local deadline or its lease.
+    /// Worker freezes that last until the lease expires, by the worker's clock or by the server's.
     pub pause: u8,
     /// Lost responses from the database.
     pub lost: u8,
@@ -54,11 +54,11 @@ pub struct Budget {
     pub restart: u8,
     /// Forward jumps of the server's clock by more than a lease.
     pub clock: u8,
-    /// Times that a session gives its row a new number.
+    /// Changes of a session's number, which identifies the session as the owner of its lanes.
     pub rename: u8,
     /// Workers whose slots are all occupied by calls that may never end.
     pub full: u8,
-    /// Statements about lanes that change nothing, because a handler's row has changed since it was read.
+    /// Attempts to take or release lanes that fail, because the lanes' owners changed concurrently.
     pub race: u8,
 }
 
@@ -87,11 +87,12 @@ pub struct Config {
     pub replay: u8,
     /// Whether a failed attempt may dead-letter its delivery.
     pub bury: bool,
-    /// Whether a turn reads and writes in two separate steps, so that other steps can interleave.
+    /// Whether the statement that claims deliveries reads and writes in two steps, so that other steps can interleave.
     pub apart: bool,
     /// Whether workers hold liveness locks.
     pub signs: bool,
-    /// Whether claims start at their keys' low-water marks, as they do while vacuum is held back.
+    /// Whether a claim skips the deliveries of a key that the worker has already passed. The store does this while
+    /// vacuum cannot remove deleted rows.
     pub key_marks: bool,
     /// Whether leases can expire.
     pub leases_end: bool,
@@ -226,7 +227,7 @@ impl Config {
         self
     }
 
-    /// The last delivery commits late.
+    /// Makes the most recently added delivery begin uncommitted.
     #[must_use]
     pub fn late(mut self) -> Self {
         if let Some(last) = self.deliveries.last_mut() {
@@ -235,7 +236,7 @@ impl Config {
         self
     }
 
-    /// The last delivery begins as a dead letter.
+    /// Makes the most recently added delivery begin as a dead letter.
     #[must_use]
     pub fn dead(mut self) -> Self {
         if let Some(last) = self.deliveries.last_mut() {
@@ -244,7 +245,7 @@ impl Config {
         self
     }
 
-    /// The last delivery becomes due later.
+    /// Makes the most recently added delivery become due later.
     #[must_use]
     pub fn delayed(mut self) -> Self {
         if let Some(last) = self.deliveries.last_mut() {
@@ -288,7 +289,7 @@ impl Config {
         self
     }
 
-    /// Splits each turn into a read step and a later write step.
+    /// Splits each statement that claims deliveries into a read step and a later write step.
     #[must_use]
     pub fn apart(mut self) -> Self {
         self.apart = true;
@@ -367,7 +368,8 @@ impl Config {
         self.transactional & (1 << self.deliveries[delivery].handler) != 0
     }
 
-    /// Whether this delivery may start before a turn has reported the completion of its predecessor in the run.
+    /// Whether this delivery may start before the store has recorded the completion of the previous delivery in its
+    /// run.
     pub(crate) fn is_chained(&self, delivery: usize) -> bool {
         (self.transactional | self.replay) & (1 << self.deliveries[delivery].handler) != 0
     }

@@ -92,7 +92,7 @@ fn me<'s>(
     Some(Some(row).filter(|row| row.turn < turn || config.lacks(Mutant::NoTurnNumber)))
 }
 
-/// The response to a statement that matched no session row: the row is gone, or its statement number is ahead.
+/// The response to a statement that matched no session row, because the row was deleted or the statement is outdated.
 fn not_applied(state: &State, owner: Owner) -> Answer {
     state
         .row(owner)
@@ -252,8 +252,8 @@ fn hand_back(
     Some(Ok(Answer::Ok))
 }
 
-/// Moves a session and its lanes to a free number. The model omits the change of the row's owner, which only rejects
-/// statements that the statement numbers reject too.
+/// Gives a session and its lanes an unused session number. The real store also changes the session's owner id to reject
+/// delayed statements. The model omits that, because their sequence numbers already reject them.
 fn rename(config: &Config, state: &mut State, owner: Owner, turn: u8, old: u8) -> Outcome {
     let free: Option<u8> = free_number(config, state);
     if let Some(row) = me(config, state, owner, 0, turn)? {
@@ -285,7 +285,7 @@ pub(crate) fn picks(config: &Config, state: &State, turn: &Turn) -> u8 {
     picked
 }
 
-/// The deliveries that a claim skips: those up to the key's low-water mark, until the first that is pending again.
+/// The deliveries that a claim skips: those in `marked`, up to the first that was claimed before and is unfinished.
 fn skipped(config: &Config, state: &State, marked: u8) -> u8 {
     let has_returned = |place: &usize| {
         let delivery = &state.deliveries[*place];
@@ -383,7 +383,7 @@ fn execute_turn(config: &Config, state: &mut State, owner: Owner, turn: &Turn) -
     }))
 }
 
-/// Whether one of these deliveries is in a lane that is not the session's.
+/// Whether any delivery in `picks` is in a lane that the session does not own.
 fn foreign(config: &Config, state: &State, owner: Owner, picked: u8) -> bool {
     let Some(row) = state.row(owner) else {
         return false;
@@ -394,8 +394,8 @@ fn foreign(config: &Config, state: &State, owner: Owner, picked: u8) -> bool {
         .any(|one| lanes[one.handler] & (1 << one.lane) == 0)
 }
 
-/// Deletes the deliveries that a turn completes. They match by index and claim count, whichever session sent the
-/// statement and however late it arrives.
+/// Deletes the completed deliveries whose fencing token (the claim count) matches, whichever session sent the statement
+/// and however late it arrives.
 fn delete_done(
     config: &Config,
     state: &mut State,

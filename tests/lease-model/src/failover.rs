@@ -8,9 +8,10 @@ use std::fmt;
 
 use crate::explore::{Model, Next, Report, explore};
 
-/// No write that is based on the lost history matches another event's row.
+/// Invariant: if a failover loses a delivery and its id is reused, a write for the lost delivery does not change the
+/// new one.
 pub const OWN_ROW: &str = "a write changes only the delivery that was claimed";
-/// The primary's deliveries end in the order of their key.
+/// Invariant: on the primary, the deliveries of one key finish in order.
 pub const IN_ORDER: &str = "a delivery ends only at the head of its key";
 /// A server restart does not end a session.
 pub const KEEPS_SESSION: &str = "only a failover ends a session";
@@ -20,15 +21,15 @@ const EVENTS: u8 = 3;
 /// A rule of the protocol that a search can leave out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A session compares the timeline when it opens a connection.
+    /// A session checks for a failover (a new PostgreSQL timeline) when it opens a connection.
     CheckOnConnect,
-    /// Behind a pooler, a session compares the timeline in each transaction.
+    /// Behind a connection pooler, a session checks for a failover in each transaction.
     CheckOnBegin,
-    /// A handler's transaction compares the timeline when it completes a delivery.
+    /// A handler's transaction checks for a failover when it completes a delivery.
     CheckOnCompletion,
-    /// A new connection on the same timeline continues the session.
+    /// A session continues after a reconnect if there was no failover.
     SurviveRestart,
-    /// The next session releases the one that a failover has ended.
+    /// After a failover, a worker's new session releases its old session.
     ReleaseOldSession,
 }
 
@@ -37,7 +38,7 @@ pub enum Rule {
 pub struct Config {
     /// Whether completions use the handler's connection, and also compare the due time.
     pub transactional: bool,
-    /// Whether the session's connection outlives the server.
+    /// Whether the worker connects through a pooler, so that its connection survives a failover.
     pub pooled: bool,
     /// The maximum number of deliveries in a run.
     pub run: usize,

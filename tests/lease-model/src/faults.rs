@@ -74,8 +74,8 @@ pub(crate) fn pause(state: &mut State, worker: usize) -> Effect {
     Some(Ok(()))
 }
 
-/// Resumes a frozen worker, which notices that its local deadline has passed. A renewal that it sent before the freeze
-/// does not extend the deadline.
+/// Resumes a frozen worker, which notices that its lease may have expired. It does not rely on a renewal that it sent
+/// before the freeze.
 pub(crate) fn resume(state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];
     if me.life != Life::Paused {
@@ -141,8 +141,8 @@ pub(crate) fn lose(config: &Config, state: &mut State, worker: usize) -> Effect 
     Some(Ok(()))
 }
 
-/// Runs a statement that its worker has abandoned. A concurrent turn of the same session waits for the statement, and
-/// then finds that the session's row has moved.
+/// Runs a statement that its worker has stopped waiting for. A concurrent `Turn` of the same session waits for it, and
+/// then finds the session's row updated.
 pub(crate) fn run_late(
     config: &Config,
     state: &mut State,
@@ -190,7 +190,7 @@ pub(crate) fn end_takeover(state: &mut State, victim: Owner) -> Effect {
     Some(Ok(()))
 }
 
-/// A delivery appears, or becomes due.
+/// Makes an uncommitted or delayed delivery due.
 pub(crate) fn becomes_due(config: &Config, state: &mut State, place: usize, from: Row) -> Effect {
     // Publishers of one key commit in the order of their sequences.
     let waits =
@@ -247,7 +247,7 @@ pub(crate) fn fill_or_free(state: &mut State, worker: usize) -> Effect {
     Some(Ok(()))
 }
 
-/// A statement about lanes finds that the owners have changed since they were read, and moves no lane.
+/// Makes an attempt to take or release lanes fail, because their owners changed after the worker read them.
 pub(crate) fn lose_race(state: &mut State, worker: usize) -> Effect {
     state.budget.race = state.budget.race.checked_sub(1)?;
     let out = state.workers[worker]

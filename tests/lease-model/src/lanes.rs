@@ -6,8 +6,8 @@ use crate::state::{H, Lanes, Out, Plan, State, Worker};
 use crate::statement::{Answer, Stmt};
 use crate::work::{lose_session, send};
 
-/// Starts a rebalance by reading the lanes' owners. After a lost response, the worker first sends a numbered statement,
-/// which invalidates its earlier statements.
+/// Starts a rebalance by reading the lanes' owners. After a lost response, the worker first sends a statement with a
+/// higher sequence number, so that its earlier statements can no longer apply.
 pub(crate) fn look(config: &Config, state: &mut State, worker: usize) {
     let me = &mut state.workers[worker];
     if me.unsure && !config.lacks(Mutant::UnnumberedReread) {
@@ -93,7 +93,7 @@ fn may_hand_back(config: &Config, state: &State, worker: usize) -> bool {
     !state.workers[worker].dirty || config.lacks(Mutant::HandBackDirty)
 }
 
-/// Processes the response to `shares`, and plans which lanes to take or release.
+/// Plans which lanes to take or release, from the response that lists their owners.
 pub(crate) fn seen(config: &Config, state: &mut State, worker: usize, answer: &Answer) {
     let Answer::Seen {
         mine,
@@ -237,7 +237,7 @@ pub(crate) fn go_on(config: &Config, state: &mut State, worker: usize) {
     state.workers[worker].unsure |= unsure;
 }
 
-/// Processes the response to a statement about lanes.
+/// Processes the response to a statement that takes or releases lanes.
 pub(crate) fn answered(config: &Config, state: &mut State, worker: usize, out: &Out) {
     let me = &mut state.workers[worker];
     match (&out.stmt, &out.answer) {

@@ -3,25 +3,26 @@
 /// A defect that leaves out one rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
-    /// `done` and `complete_in` do not compare `claims`.
+    /// Completing a delivery does not check its fencing token.
     CompletionWithoutClaims,
-    /// `free_held` does not increment `claims`.
+    /// A takeover does not change the fencing tokens of the deliveries that it releases.
     TakeoverWithoutBump,
-    /// `free_held` counts no attempts.
+    /// A takeover counts no attempts.
     TakeoverWithoutCharge,
-    /// `free_held` counts an attempt for every delivery of a run, not only the first.
+    /// A takeover counts an attempt for every delivery of a run, not only the first.
     TakeoverChargesAll,
     /// A takeover continues although a delivery is locked by its handler's transaction.
     TakeoverPastLocks,
-    /// The takeover reads what it frees before it locks the session.
+    /// A takeover reads the dead session's in-flight deliveries before it locks the session's row.
     TakeoverReadsBeforeLock,
-    /// The takeover frees and fences only handlers that the taker knows, and deletes the row.
+    /// A worker takes over only the lanes and deliveries of handlers that it has, but deletes the whole session.
     TakeoverPartial,
-    /// The takeover frees everything, and fences only deliveries of handlers that the taker knows.
+    /// A worker that takes over a session frees all its lanes, but changes fencing tokens only for handlers that it
+    /// has.
     TakeoverFencesKnown,
     /// The takeover deletes the session's row but does not free its lanes.
     TakeoverLeavesBytes,
-    /// The takeover frees everything and keeps the row.
+    /// A takeover frees the dead session's lanes and deliveries, but keeps its row.
     TakeoverKeepsRow,
     /// The takeover also fences listed deliveries in lanes that another session owns.
     TakeoverBeyondLanes,
@@ -35,19 +36,20 @@ pub enum Mutant {
     TakeoverNeedsLanes,
     /// Statements have no sequence number, so late ones are not rejected.
     NoTurnNumber,
-    /// `take` and `hand_back` do not lock the session's own row.
+    /// The statements that take and release lanes do not lock the session's row.
     LanesWithoutOwnRow,
-    /// Statements find their session by its number.
+    /// Statements find their session by its reusable number instead of its unique owner id.
     SessionByNumber,
     /// A session number counts as free when it owns no lane.
     NumberByLanes,
-    /// A process that lost its session opens the next under the same owner.
+    /// A worker that lost its session reuses the owner id for its next session.
     SameOwner,
-    /// A turn claims deliveries although the session's row is gone.
+    /// A worker can claim deliveries although its session's row is deleted.
     TurnWithoutRow,
-    /// A turn treats the session as lost when a concurrent update has moved the session's row.
+    /// A worker treats its session as lost when the session's row was only updated concurrently.
     MovedIsLost,
-    /// A turn that is resent because the session's row moved forgets the deliveries that it has already completed.
+    /// A worker that resends a statement after a concurrent update of its session's row forgets which deliveries the
+    /// first try completed.
     MovedForgetsDone,
     /// A worker keeps claiming from a lane that is marked for release.
     MaskKept,
@@ -65,11 +67,11 @@ pub enum Mutant {
     NoReread,
     /// The lanes are reread only after a lost response.
     RereadOnce,
-    /// The lanes are reread without first sending a numbered statement to invalidate late ones.
+    /// A worker rereads its lanes without first invalidating its delayed statements, which may still change them.
     UnnumberedReread,
     /// A commit whose response was lost counts as successful without a check.
     DoubtIsSuccess,
-    /// Deliveries start after the local deadline.
+    /// A worker starts deliveries although its lease has expired by its own clock.
     NoLocalDeadline,
     /// Runs of a lost session do not block their key.
     OrphansForgotten,
@@ -77,12 +79,11 @@ pub enum Mutant {
     RunsOfReturned,
     /// A run continues after one of its deliveries has failed.
     FollowersKept,
-    /// `settle` does not rewrite `in_flight`.
+    /// Rescheduling, dead-lettering or releasing a delivery does not update the session's in-flight list.
     SettleKeepsInFlight,
-    /// A turn is sent while a settlement is unanswered.
+    /// A worker claims again before it knows whether its last rescheduling or release of deliveries was applied.
     TurnBeforeSettled,
-    /// `in_flight` is written only when a turn claims something, so the next turn does not repair it after a lost
-    /// response.
+    /// The session's in-flight list is written only with a new claim, so it stays wrong after a lost response.
     DirtyForgotten,
     /// A claim includes keys that already have a delivery in flight.
     BusyKeys,
@@ -90,11 +91,11 @@ pub enum Mutant {
     StrictGoesOn,
     /// Lanes are shared among all sessions, whatever they can run.
     ShareAmongAll,
-    /// A full worker keeps its share of the lanes.
+    /// A worker without a free slot keeps its share of the lanes.
     FullKeepsLanes,
     /// A worker that has a free slot again still reports that it is full.
     FullForEver,
-    /// The share is rounded down, even to no lane.
+    /// A worker's share of the lanes is rounded down, even to zero.
     ShareRoundedDown,
     /// Lanes of handlers that the worker cannot run are taken.
     TakeUnknown,
@@ -108,22 +109,23 @@ pub enum Mutant {
     SignOfAnyStart,
     /// The server's start time is read when the liveness lock is recorded, rather than when it is taken.
     StartWhenWritten,
-    /// A new connection ends the short deadline.
+    /// A worker that lost its liveness lock trusts its lease again as soon as it reconnects.
     ConnectionEndsDeadline,
-    /// A renewal that was sent before the connection was lost ends the short deadline.
+    /// A worker that lost its liveness lock trusts its lease again because of a renewal that it sent before the loss.
     RenewalBeforeLoss,
-    /// A restart of the server ends a short deadline that has passed.
+    /// A worker that lost its liveness lock trusts its lease again after a server restart, even if its time to report
+    /// the loss has run out.
     RestartEndsPassedDeadline,
-    /// Halting a session frees its idle lanes without advancing its statement number.
+    /// A session whose liveness lock is missing loses its idle lanes, but its statements in transit stay valid.
     HaltWithoutNumber,
-    /// Halting a session also frees its busy lanes.
+    /// A session whose liveness lock is missing immediately loses even the lanes with deliveries in flight.
     HaltFreesBusy,
-    /// A session that was halted continues with the lanes that it remembers.
+    /// A session keeps claiming from lanes that it lost while its liveness lock was missing.
     HaltedKeepsMask,
     /// Free lanes beyond the workers' shares stay free. By itself, this defect only causes a delay.
     FreeLeftAlone,
-    /// A claim starts at its key's low-water mark even if an earlier delivery is pending again.
+    /// A claim skips the deliveries of a key that the worker has already passed, even if one is pending again.
     MarksIgnoreReturned,
-    /// A session does not read its number again after a rename.
+    /// A worker keeps using its old session number after the number has changed.
     RenameNotLearned,
 }

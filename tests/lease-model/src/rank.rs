@@ -60,7 +60,8 @@ impl State {
     fn rank(&mut self, owner: Owner) {
         let mine = self.owner(worker_of(owner)) == owner;
         let worker = &mut self.workers[worker_of(owner)];
-        // Reserve 0 for a row that no statement has updated, and the first number of each later group for a halt.
+        // Rank 0 means that no statement has updated the row. The first number of each later group is reserved for
+        // `sign::halt`.
         let group = |turn: u8| turn / GROUP * GROUP;
         let mut used: u128 = (0..u128::BITS / u32::from(GROUP))
             .fold(0, |all, first| all | 1 << (first * u32::from(GROUP)));

@@ -17,9 +17,9 @@ use crate::work::{lapse, send};
 
 /// The number of lock keys available to each worker.
 const KEYS: u8 = 8;
-/// How often the model can halt one session before it runs out of statement numbers.
+/// How often `halt` can be applied to one session before the model runs out of statement sequence numbers.
 const MOST_HALTS: u8 = 3;
-/// The size of the range of statement numbers between two halts.
+/// How many statement sequence numbers a session can use between two calls of `halt`.
 pub(crate) const GROUP: u8 = 32;
 
 pub(crate) fn key_bit(key: u8) -> u32 {
@@ -82,8 +82,8 @@ pub(crate) fn signed(config: &Config, state: &mut State, worker: usize, life: u8
     }
 }
 
-/// The worker learns that its session was halted. It adopts the row's statement number, keeps its in-flight deliveries,
-/// and rereads its lanes.
+/// The worker learns that its idle lanes were freed because its liveness lock was missing. It adopts the sequence
+/// number in its session's row, keeps its in-flight deliveries, and rereads its lanes.
 pub(crate) fn halted(config: &Config, state: &mut State, worker: usize, number: u8) {
     let me = &mut state.workers[worker];
     (me.refused, me.turn) = (true, number);
@@ -119,21 +119,21 @@ pub(crate) fn reconnect(config: &Config, state: &mut State, worker: usize) -> Ef
     Some(Ok(()))
 }
 
-/// The short deadline, which began when the worker lost its liveness lock, passes.
+/// A worker that lost its liveness lock runs out of time to report that it is alive.
 pub(crate) fn run_out(state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];
     if !me.short || me.life != Life::Up {
         return None;
     }
     me.short = false;
-    // The worker cannot continue until the server acknowledges a `sign` statement.
+    // The worker cannot continue until the server acknowledges its report that it is alive (`Stmt::Sign`).
     me.refused = true;
     lapse(state, worker);
     Some(Ok(()))
 }
 
-/// Restarts the server, which releases all locks. Each worker learns of the restart. Unless its short deadline has
-/// passed, it relies on its lease again, because a lock from before the restart cannot justify a takeover.
+/// Restarts the server, which releases all liveness locks. A lock from before the restart cannot justify a takeover, so
+/// each worker trusts its lease again, unless its time to report a lost lock has already run out.
 pub(crate) fn restart_server(config: &Config, state: &mut State) -> Effect {
     state.budget.restart = state.budget.restart.checked_sub(1)?;
     if !config.lacks(Mutant::SignOfAnyStart) {
@@ -213,7 +213,7 @@ pub(crate) fn lock_silent(
     }
     let owner = &state.workers[worker_of(victim)];
     let lives = state.is_kept(victim) && owner.life == Life::Up;
-    // The grace period before a takeover is longer than the short deadline.
+    // A live worker that lost its liveness lock cancels its handlers before the takeover's grace period ends.
     if lives && owner.short && !config.lacks(Mutant::NoGrace) {
         return None;
     }

@@ -18,7 +18,7 @@ pub(crate) const L: usize = 2;
 
 /// Lanes of each handler, as bits.
 pub(crate) type Lanes = [u8; H];
-/// A session's owner: worker and incarnation. 0 is nobody.
+/// Identifies a session by its worker and that worker's count of sessions. 0 means no session.
 pub(crate) type Owner = u8;
 
 /// The state of a delivery's row.
@@ -35,7 +35,7 @@ pub(crate) enum Row {
     Done,
 }
 
-/// A handler's transaction that has deleted the row and not ended.
+/// The state of a handler's open transaction that has deleted the delivery's row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Tx {
     None,
@@ -44,7 +44,7 @@ pub(crate) enum Tx {
     Loose,
 }
 
-/// Ghost state: the progress of the attempt under the current claim.
+/// The progress of the attempt under the current claim. Used only to check invariants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Ran {
     Not,
@@ -58,9 +58,9 @@ pub(crate) struct Delivery {
     pub(crate) row: Row,
     pub(crate) claims: u8,
     pub(crate) tx: Tx,
-    /// The claim count in a delayed message that completes the delivery and commits its handler's transaction.
+    /// The fencing token in a delayed request that completes this delivery and commits its handler's transaction.
     pub(crate) delayed: Option<u8>,
-    /// Ghost state: the session that has claimed the delivery.
+    /// The session that has claimed the delivery. Used only to check invariants.
     pub(crate) holder: Owner,
     pub(crate) ran: Ran,
 }
@@ -99,7 +99,7 @@ pub(crate) struct Session {
     pub(crate) in_flight: u8,
     /// The in-flight list as a takeover read it before locking the row. Only a mutant does that.
     pub(crate) read: u8,
-    /// The deliveries whose `available_at` is not later than `scan_to`.
+    /// The bit set of deliveries that were due when the session last wrote its in-flight list.
     pub(crate) reach: u8,
     /// The key of the session's liveness lock, or 0 if it has none.
     pub(crate) life: u8,
@@ -121,7 +121,7 @@ pub(crate) enum Hold {
     /// Claimed, but not started.
     Queued,
     Running,
-    /// Runs, though the local deadline has passed.
+    /// The handler still runs, although the lease has expired by the worker's clock.
     Zombie,
     /// Its completion is written in its handler's open transaction.
     InTx,
@@ -129,7 +129,7 @@ pub(crate) enum Hold {
     Doubt,
     /// Succeeded; the completion is to be sent.
     Completed,
-    /// Its handler's transaction has committed; the session is to forget it.
+    /// The handler's transaction has committed. The delivery has yet to leave the session's in-flight list.
     Committed,
     /// Failed, to be rescheduled.
     Failed,
@@ -170,7 +170,7 @@ pub(crate) struct Worker {
     pub(crate) open: bool,
     pub(crate) no: u8,
     pub(crate) turn: u8,
-    /// The local deadline has not passed.
+    /// Whether the lease is still valid by the worker's own clock.
     pub(crate) valid: bool,
     pub(crate) leaving_work: bool,
     pub(crate) mask: Lanes,
@@ -184,13 +184,13 @@ pub(crate) struct Worker {
     pub(crate) doubted: bool,
     pub(crate) held: [Hold; D],
     pub(crate) claims: [u8; D],
-    /// Completions and settlements that were sent and not answered.
+    /// The deliveries whose outcome the worker has sent without receiving a response.
     pub(crate) repeated: u8,
-    /// Deliveries that still run for a session that was lost.
+    /// Deliveries whose handlers still run although the worker has lost the session that claimed them.
     pub(crate) orphans: u8,
-    /// Handlers whose lanes were seen free, and that nobody has changed since.
+    /// The handlers for which this worker saw free lanes, and whose lanes have not changed owners since.
     pub(crate) seen_free: u8,
-    /// Deliveries at or below their keys' low-water marks.
+    /// The deliveries that the worker has already passed in their keys. See `Config::key_marks`.
     pub(crate) marked: u8,
     pub(crate) plan: Option<Plan>,
     pub(crate) out: Option<Out>,
@@ -199,9 +199,11 @@ pub(crate) struct Worker {
     pub(crate) sign: u8,
     pub(crate) mark: u8,
     pub(crate) signs: u8,
-    /// The short deadline is running: the liveness lock was lost, and no `sign` statement has been acknowledged since.
+    /// Whether the worker has lost its liveness lock, and the server has not yet acknowledged its report that it is
+    /// alive.
     pub(crate) short: bool,
-    /// The next statement must be `sign`, because a statement was rejected or the response to `sign` was lost.
+    /// Whether the worker must next record its liveness lock (`Stmt::Sign`), because a statement was rejected or the
+    /// response to the last `Sign` was lost.
     pub(crate) refused: bool,
     /// The keys of other workers' liveness locks that this worker has found unlocked.
     pub(crate) missed: u32,
@@ -221,8 +223,8 @@ pub(crate) struct State {
     /// The liveness locks that are held. `void` has those from before the last server restart.
     pub(crate) locked: u32,
     pub(crate) void: u32,
-    /// Ghost state: the deliveries whose effect has committed. `innocent` has those that were charged an attempt for
-    /// another delivery's crash, and `requeued` those that were requeued.
+    /// For checking invariants: the deliveries whose handler's writes have committed. `innocent` has those that lost an
+    /// attempt to another delivery's crash, and `requeued` those that were requeued.
     pub(crate) effects: u8,
     pub(crate) innocent: u8,
     pub(crate) requeued: u8,
@@ -410,7 +412,7 @@ impl State {
         })
     }
 
-    /// The handlers of the other live sessions that have not reported that they are full.
+    /// The bit set of handlers that another live worker with a free slot can run.
     pub(crate) fn spare(&self, owner: Owner) -> u8 {
         let is_spare = |row: &&Session| {
             row.owner != owner && !row.expired && !self.is_silent(row) && !row.full
@@ -452,7 +454,7 @@ impl State {
         })
     }
 
-    /// Records that a handler's row has changed, which invalidates the workers' observations of its free lanes.
+    /// Records that a handler's lanes have changed owners, so that each worker forgets having seen free ones.
     pub(crate) fn epoch_counts(&mut self, handler: usize) {
         for worker in &mut self.workers {
             worker.seen_free &= !(1 << handler);

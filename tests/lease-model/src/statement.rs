@@ -33,7 +33,7 @@ pub(crate) enum Stmt {
         lanes: Lanes,
         no: u8,
     },
-    /// Moves the row and its lanes from the number `no` to a free one.
+    /// Changes the number of a session, and of its lanes' owner, from `no` to an unused one.
     Rename {
         turn: u8,
         no: u8,
@@ -47,7 +47,7 @@ pub(crate) enum Stmt {
         released: u8,
         claims: [u8; D],
     },
-    /// `lock_own` and all of `close_session`.
+    /// Locks and deletes the session's row, and frees its lanes.
     Close {
         turn: u8,
     },
@@ -62,20 +62,20 @@ pub(crate) struct Turn {
     pub(crate) running: u8,
     pub(crate) done: u8,
     pub(crate) claims: [u8; D],
-    /// The remaining deliveries of a run that ended early.
+    /// The unstarted deliveries of an interrupted run.
     pub(crate) dropped: u8,
     pub(crate) record: bool,
     pub(crate) renew: bool,
     pub(crate) lanes: Lanes,
     /// The deliveries whose key has a delivery in flight.
     pub(crate) busy: u8,
-    /// The completed deliveries after which the claim continues their keys.
+    /// The completed deliveries whose successors in the same key this statement may claim.
     pub(crate) goes_on: u8,
-    /// Deliveries at or below their keys' low-water marks.
+    /// The deliveries that the worker has already passed in their keys. See `Config::key_marks`.
     pub(crate) marked: u8,
     /// The deliveries that the turn has read, if it reads and writes in separate steps.
     pub(crate) read: Option<u8>,
-    /// A concurrent update has moved the session's row since this turn began.
+    /// Whether another statement has updated the session's row since this one began.
     pub(crate) moved: bool,
     /// The deliveries that an earlier try of this turn has completed.
     pub(crate) kept: u8,
@@ -88,7 +88,7 @@ pub(crate) enum Answer {
     Number(u8),
     NoNumber,
     SessionLost,
-    /// The session was halted: its row exists, but already has this statement number.
+    /// Another worker found the session's liveness lock missing, and advanced its sequence number to this value.
     Ahead(u8),
     Ok,
     Seen {
@@ -97,7 +97,7 @@ pub(crate) enum Answer {
         workers: [u8; H],
         wanting: u8,
         unwanted: u8,
-        /// The handlers for which another worker has not reported that it is full.
+        /// The bit set of handlers that another worker with a free slot can run.
         spare: u8,
     },
     Taken {
@@ -110,7 +110,7 @@ pub(crate) enum Answer {
         picks: u8,
         claims: [u8; D],
     },
-    /// The session's row was moved meanwhile: nothing but completions took effect.
+    /// The session's row was updated concurrently, so only the statement's completions took effect.
     Moved {
         done: u8,
     },

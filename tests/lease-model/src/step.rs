@@ -203,7 +203,8 @@ impl Steps<'_> {
         self.session(worker);
     }
 
-    /// Adds the steps in which a worker halts or takes over sessions whose liveness lock is missing.
+    /// Adds the steps in which a worker frees the idle lanes of a session whose liveness lock is missing, or takes it
+    /// over.
     fn silence(&mut self, worker: usize) {
         let (config, from) = (self.config, self.from);
         if !config.signs || !from.workers[worker].open || must_sign(from, worker) {

@@ -1,4 +1,4 @@
-//! A takeover in two steps: `lock_ended`, and then everything else up to the commit or rollback.
+//! A takeover in two steps: locking the expired session's row, and then everything else up to the commit or rollback.
 //!
 //! Other statements can run between the two steps, unless they need the lock on the session's row. The takeover reads
 //! the session's deliveries and lanes only after it has taken that lock.
@@ -16,7 +16,7 @@ pub(crate) fn is_over(config: &Config, row: &Session) -> bool {
         || (row.was_over && config.lacks(Mutant::TakeoverOfRenewed))
 }
 
-/// `lock_ended`: the first expired session whose row is not locked.
+/// Locks the row of the first expired session that is not already locked.
 pub(crate) fn lock_ended(config: &Config, state: &mut State, worker: usize) -> bool {
     let me = state.owner(worker);
     let has_lanes = |row: &Session| {
@@ -58,8 +58,8 @@ struct Freed {
     charged: u8,
 }
 
-/// Finishes a takeover with `lock_pairs`, `lock_held`, `count_held`, `free_held`, `free_pairs`, `delete_session`,
-/// `COMMIT`. The takeover rolls back if a delivery is locked.
+/// Finishes a takeover: releases the dead session's deliveries and lanes, deletes its row and commits. Rolls back if a
+/// delivery is locked.
 pub(crate) fn free(
     config: &Config,
     state: &mut State,

@@ -1,4 +1,5 @@
-//! How a worker builds its turns and settlements, and how it processes their responses.
+//! How a worker builds two statements and processes their responses. A *turn* completes deliveries, renews the lease
+//! and claims. A *settlement* reschedules, dead-letters or releases deliveries.
 
 use crate::config::{Config, bits};
 use crate::database::picks;
@@ -55,7 +56,7 @@ pub(crate) fn is_due(config: &Config, state: &State, worker: usize) -> bool {
     }
     let done = me.holds(|hold| hold == Hold::Completed);
     if me.failures() != 0 {
-        // Completions go out first, but not while a settlement may still be applied.
+        // Send completions before failures, unless a failure or a release was already sent and its response was lost.
         let unanswered =
             me.failures() & me.repeated != 0 && !config.lacks(Mutant::TurnBeforeSettled);
         return me.doubted || (done != 0 && !unanswered);
@@ -153,7 +154,8 @@ pub(crate) fn turned(
     Ok(())
 }
 
-/// Whether the worker must settle its failures now: either no completion is waiting, or a settlement must be resent.
+/// Whether the worker must send its failed attempts to the store now: no completion is waiting, or an earlier try got
+/// no response.
 pub(crate) fn must_settle(state: &State, worker: usize) -> bool {
     let me = &state.workers[worker];
     let done = me.holds(|hold| hold == Hold::Completed);

@@ -16,7 +16,7 @@ pub(crate) fn send(state: &mut State, worker: usize, stmt: Stmt) {
     me.out = Some(Out { stmt, answer: None });
 }
 
-/// The worker loses its session. Its running deliveries become orphans, and its next session starts empty.
+/// The worker loses its session. Its running handlers continue, and its next session starts without deliveries.
 pub(crate) fn lose_session(config: &Config, state: &mut State, worker: usize) {
     let me = state.workers[worker];
     let runs = me.holds(|hold| {
@@ -61,7 +61,7 @@ fn is_next(config: &Config, state: &State, worker: usize, place: usize) -> bool 
     me.held[place] == Hold::Queued && !blocked && in_turn
 }
 
-/// Starts a delivery, or releases it unchanged if the local deadline has passed.
+/// Starts a delivery, or releases it unchanged if the lease has expired by the worker's clock.
 pub(crate) fn start(config: &Config, state: &mut State, worker: usize, place: usize) -> Effect {
     if !is_next(config, state, worker, place) {
         return None;
@@ -160,8 +160,8 @@ pub(crate) fn commit_in_doubt(
     Some(Ok(()))
 }
 
-/// The connection is lost while the message that completes and commits is on its way. The row is not locked, so the
-/// worker's inspection does not wait for that message.
+/// The connection is lost while the request to complete the delivery and commit is in transit. The row is not locked
+/// yet, so the worker's check of the outcome does not wait for that request.
 pub(crate) fn delay_commit(state: &mut State, worker: usize, place: usize) -> Effect {
     if state.deliveries[place].delayed.is_some() {
         return None;
@@ -171,7 +171,7 @@ pub(crate) fn delay_commit(state: &mut State, worker: usize, place: usize) -> Ef
     Some(Ok(()))
 }
 
-/// The delayed message reaches the server.
+/// A delayed request to complete a delivery and commit reaches the server.
 pub(crate) fn deliver_commit(config: &Config, state: &mut State, place: usize) -> Effect {
     let claims = state.deliveries[place].delayed.take()?;
     if complete_in(config, state, place, claims)? {
@@ -180,8 +180,8 @@ pub(crate) fn deliver_commit(config: &Config, state: &mut State, place: usize) -
     Some(Ok(()))
 }
 
-/// After the local deadline, the worker stops checking the outcome of a commit. The settlement waits for the
-/// transaction instead.
+/// Once its lease has expired by its own clock, the worker stops checking whether a handler's transaction committed.
+/// Its next write to the delivery waits for that transaction instead.
 pub(crate) fn give_up_looking(
     config: &Config,
     state: &mut State,
@@ -209,7 +209,7 @@ pub(crate) fn inspect(config: &Config, state: &mut State, worker: usize, place: 
     Some(Ok(()))
 }
 
-/// The local deadline has passed. Running handlers are cancelled, but may still finish.
+/// The lease expires by the worker's clock. Running handlers are cancelled, but may still finish.
 pub(crate) fn lapse(state: &mut State, worker: usize) {
     let me = &mut state.workers[worker];
     me.valid = false;

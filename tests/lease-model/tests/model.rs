@@ -136,7 +136,7 @@ fn omitting_a_mongodb_rule_violates_an_invariant_and_restoring_it_fixes_that() {
 }
 
 #[test]
-fn a_failover_that_loses_commits_is_safe_only_with_every_rule() {
+fn every_protocol_rule_is_needed_to_survive_a_failover_that_loses_commits() {
     use failover::{IN_ORDER, KEEPS_SESSION, OWN_ROW, Rule};
     for (rule, transactional, pooled, run, promise) in [
         (Rule::CheckOnConnect, false, false, 1, OWN_ROW),

@@ -20,12 +20,12 @@ const LOOK: Duration = Duration::from_millis(20);
 /// stuck.
 const DRAIN: Duration = Duration::from_secs(120);
 /// The journal must grow by this many bytes (about fifty handler calls) between two faults, so that a slow machine
-/// makes progress. Waiting for that at most doubles the length of a run.
+/// makes progress. Waiting for that at most doubles the length of a test run.
 const WORK: u64 = 8_000;
 /// The maximum number of violations or stuck deliveries that a failure report lists.
 const TOLD: usize = 8;
 
-/// The statistics of a successful run.
+/// The statistics of a successful test run.
 #[derive(Debug)]
 pub struct Report {
     features: Features,
@@ -187,7 +187,7 @@ fn harm<B: Base>(
         if Instant::now() >= restart && fleet.nobody_was_asked_to_end() {
             let began = Instant::now();
             fleet.restart::<B>(server, &mut rng)?;
-            // The server's downtime does not count toward the length of the run.
+            // The server's downtime does not count toward the length of the test run.
             end += began.elapsed();
             restart = Instant::now() + settings.duration / 4;
         } else {

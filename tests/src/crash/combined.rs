@@ -1,4 +1,5 @@
-//! The handlers that depend on the drawn features. They have only two attempts, so crashes often use those up.
+//! The handlers for the optional features that the seed enables. They have only two attempts, so crashes often use
+//! those up.
 //!
 //! - `limited` parks its keys if parking is drawn. With a backfill, only workers that start after [`deploy`] have it.
 //! - `shared` shares a transaction among events, and `bulk` takes a batch in one call. Each publishes one event for
@@ -22,7 +23,7 @@ use super::{Base, Features};
 pub(super) const LIMITED: &str = "limited";
 /// The attempt limit of all three handlers.
 pub(super) const ATTEMPTS: u32 = 2;
-/// The file that exists once `limited` is deployed.
+/// The marker file that makes new workers register the handler `limited`.
 const DEPLOYED: &str = "deployed";
 
 /// Adds the handlers that `features` ask for.
@@ -48,7 +49,7 @@ pub(super) fn register<B: Base>(
     }
 }
 
-/// The ids of the drawn handlers that have `batch`.
+/// The ids of the enabled handlers that use the `batch` option.
 pub(super) fn batched(features: Features) -> Vec<&'static str> {
     let all: [(bool, &str); 2] = [
         (features.shared_transactions, "shared"),
@@ -59,12 +60,12 @@ pub(super) fn batched(features: Features) -> Vec<&'static str> {
         .collect()
 }
 
-/// Gives `limited` to every worker that starts from now on.
+/// Makes every worker that starts from now on register the handler `limited`.
 pub(super) fn deploy(folder: &Path) -> std::io::Result<()> {
     std::fs::write(folder.join(DEPLOYED), "")
 }
 
-/// Requeues the dead letters of `limited` if they park their keys. Returns whether it found any.
+/// If parking is enabled, requeues the dead letters of the handler `limited`. Returns whether it found any.
 pub(super) async fn unpark<B: Base>(
     bus: &RelayBus<B>,
     features: Features,
@@ -92,12 +93,12 @@ pub(super) async fn unpark<B: Base>(
     Ok(!ids.is_empty())
 }
 
-/// Whether `limited` is subscribed and no longer paused, or needs no backfill.
+/// Whether the backfill of the handler `limited` has finished, or none is needed.
 pub(super) async fn is_backfilled<B: Base>(bus: &RelayBus<B>, features: Features) -> Result<bool> {
     if !features.backfill {
         return Ok(true);
     }
-    // The pause begins before the subscription, so the order of these two reads matters.
+    // A backfill pauses its handler before subscribing it, so read the subscriptions before the pauses.
     let (subscriptions, pauses) = (
         bus.admin().subscriptions().await?,
         bus.admin().pauses().await?,

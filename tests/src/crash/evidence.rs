@@ -1,4 +1,4 @@
-//! Collects the records of a finished run: the journal, the publishers' transaction outcomes, and the database's
+//! Collects the records of a finished test run: the journal, the publishers' transaction outcomes, and the database's
 //! contents.
 
 use std::collections::{HashMap, HashSet};
@@ -32,7 +32,7 @@ pub(super) struct Dead {
     pub(super) code: String,
 }
 
-/// All records of a run, from which the guarantees are checked.
+/// All records of a test run, from which the guarantees are checked.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) features: Features,
@@ -47,8 +47,8 @@ pub(super) struct Evidence {
     pub(super) stored: Vec<(String, String)>,
     /// The names of the events that the handlers with `batch` have published. They are not in `stored`.
     pub(super) tallied: Vec<String>,
-    /// The effects of the operator's chores, and how many of its events without handlers are left. Neither they nor the
-    /// chores are in `stored`.
+    /// The writes of the handler of `Chore` events. `litter` counts the events without handlers that were not purged.
+    /// `stored` includes none of these.
     pub(super) chore_effects: Vec<String>,
     pub(super) litter: usize,
     /// The records of timer changes and firings. They are not in `tallied`.
@@ -153,7 +153,7 @@ impl Evidence {
         let name: String = if kind == TALLIED {
             event.correlation_id.to_string()
         } else if is_erased(&event) {
-            // Its handlers have written its name to the journal, unless it was erased before they ran.
+            // The payload is erased, so take the event's name from the journal. It is missing there if no handler ran.
             self.erased.insert(id.clone());
             self.names.get(&id).cloned().unwrap_or(id)
         } else {

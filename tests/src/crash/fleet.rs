@@ -1,4 +1,4 @@
-//! Starts, signals and monitors the child processes of a run.
+//! Starts, signals and monitors the child processes of a test run.
 
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt as _;
@@ -178,8 +178,8 @@ impl Fleet {
         self.places[index].mood = Mood::Killed;
     }
 
-    /// Deploys the handler with the backfill, and kills a worker so that its successor has that handler. Returns false
-    /// if no worker is running.
+    /// Enables the handler that needs a backfill, and kills a worker so that its replacement registers that handler.
+    /// Returns `false` if no worker is running.
     pub(super) fn deploy(&mut self) -> std::io::Result<bool> {
         let Some(&worker) = self.running(Role::Worker).first() else {
             return Ok(false);

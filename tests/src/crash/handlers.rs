@@ -45,8 +45,8 @@ impl World {
             .enter(self.process, &What::Ok { handler, event });
     }
 
-    /// Publishers lock their keys in any order and deadlock. PostgreSQL may then abort a handler that only waits
-    /// behind them for one key. The bus runs that handler again within its attempt, and tells no observer.
+    /// Records a deadlock in the journal. PostgreSQL may abort a handler that waits behind deadlocked publishers, and
+    /// the bus then reruns the handler within the same attempt without notifying observers.
     fn note_conflict(&self, context: &HandlerContext, error: &Error) {
         let causes = std::iter::successors(Some(error as &dyn std::error::Error), |e| e.source());
         let mut codes = causes.filter_map(|cause| {
@@ -71,7 +71,7 @@ impl World {
             == 0
     }
 
-    /// If rate limits are drawn, sometimes returns an error that asks for a later attempt.
+    /// If the seed enables rate limits, sometimes returns an error that postpones the delivery or reports a rate limit.
     pub(super) fn asks_to_wait(&self) -> Result {
         if self.features.rate_limits && self.one_in(300) {
             return Err(request_to_wait(
@@ -158,7 +158,7 @@ pub(super) async fn mongodb_ledger(
     ledger::<relaybus_stores::MongoStore>(event, tx, &bus, &world, context).await
 }
 
-/// Fails after writing, and leaves it to the operator to run it again.
+/// Sometimes fails after writing. The retry delay is an hour, so only the simulated operator makes it run again.
 #[consumer(
     Chore,
     id = "chore",

@@ -21,7 +21,7 @@ pub(super) struct Harm {
     asked: Vec<u32>,
     /// The journal lines of failed attempts, by process, handler and event.
     failed: HashMap<(u32, String, String), Vec<usize>>,
-    /// Lines at which the server aborted a run to resolve a deadlock.
+    /// The journal lines at which the server aborted a handler's transaction to resolve a deadlock.
     deadlocks: Vec<usize>,
     /// Each journal line at which a process froze or resumed, with the number of frozen processes after it.
     stops: Vec<(usize, i32)>,
@@ -108,7 +108,7 @@ impl Harm {
             .copied()
     }
 
-    /// Whether a run of `process` that started at line `from` ended with an error before line `to`.
+    /// Whether a handler call in `process` that started at journal line `from` failed before line `to`.
     pub(super) fn failed(
         &self,
         process: u32,
@@ -123,7 +123,7 @@ impl Harm {
         ends.is_some_and(|ends| ends.iter().any(|at| (from..to).contains(at)))
     }
 
-    /// Whether a deadlock ended a run of `process` for this event between two lines.
+    /// Whether a deadlock aborted a handler call for this event in `process` within these journal lines.
     pub(super) fn deadlocked(
         &self,
         journal: &[Line],

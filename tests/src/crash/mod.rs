@@ -65,7 +65,7 @@ pub struct Settings {
     pub servers: usize,
     /// Whether MongoDB is a sharded cluster with a slow shard, whose chunks keep moving.
     pub is_sharded: bool,
-    /// Whether to keep the files of a run that went well.
+    /// Whether to keep the files of a test run that went well.
     pub keep: bool,
 }
 
@@ -108,7 +108,7 @@ fn number(variable: &str) -> Result<Option<u64>, BoxError> {
     Ok(Some(number))
 }
 
-/// The features of a run. Most are enabled, because a test run has only one seed for each store.
+/// The features of a test run. Most are enabled, because a test run has only one seed for each store.
 fn features(seed: u64) -> Features {
     Features::draw(seed, 67)
 }

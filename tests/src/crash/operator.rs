@@ -1,4 +1,5 @@
-//! An operator who requeues, pauses, runs and gives up retries, and purges while faults are injected.
+//! A simulated operator who performs admin actions while faults are injected: requeue, pause, resume, purge, and
+//! running or dead-lettering waiting retries.
 //!
 //! The operator works on its own events, called *chores*, so that the checks of all other events stay strict. It stores
 //! them with a date 40 days ago, and purges what is older than 30 days. A purge that overlooks a pending or dead
@@ -26,7 +27,7 @@ use super::{Base, Features, features};
 pub(super) const CHORE: &str = "crash.chore.v1";
 /// The type of events without handlers, which the purge must delete.
 pub(super) const LITTER: &str = "crash.litter.v1";
-/// The beginning of the name of a chore's effect.
+/// The name prefix of the events that the handler of `Chore` publishes.
 pub(super) const EFFECT: &str = "chore/";
 const HANDLER: HandlerId = HandlerId::from_static("chore");
 const DAY: Duration = Duration::from_secs(86_400);
@@ -166,7 +167,7 @@ fn purge() -> Action {
     }
 }
 
-/// Takes the kinds of action in turn, so that a short run has all of them.
+/// Cycles through the admin actions, so that even a short test performs all of them.
 fn next_action(number: u32, rng: &mut fastrand::Rng) -> Action {
     let spread = Duration::from_millis(rng.u64(..200));
     match number % 10 {
@@ -189,7 +190,8 @@ async fn act(admin: &Admin, action: Action) -> Result {
     Ok(())
 }
 
-/// Continues the unfinished actions. A worker would continue an interrupted backfill only after ten seconds or more.
+/// Continues the interrupted admin actions. A worker would continue an interrupted backfill only after ten seconds or
+/// more.
 pub(super) async fn continue_actions(admin: &Admin) -> Result {
     for record in admin
         .actions(None, 1_000)
@@ -204,14 +206,15 @@ pub(super) async fn continue_actions(admin: &Admin) -> Result {
     Ok(())
 }
 
-/// One round of repairs. Returns whether nothing is left.
+/// Resumes the handler, requeues its dead letters and makes its retries due. Returns whether all its deliveries have
+/// completed.
 async fn mend(admin: &Admin) -> Result<bool> {
     continue_actions(admin).await?;
     act(admin, Action::Resume(whole_handler())).await?;
     act(admin, Action::requeue(DeadLetters::of(HANDLER))).await?;
     act(admin, Action::run_retries(Retries::of(HANDLER))).await?;
-    // If the clock has jumped back, a failure can appear newer than the plan, which then skips it. Run such deliveries
-    // individually.
+    // If the clock has jumped back, a failure can appear newer than the bulk action above, which then skips it. Run
+    // such deliveries individually.
     let mut query = relaybus::admin::Deliveries::default();
     query.handler = Some(HANDLER);
     let unfinished = admin.deliveries(&query, 20).await?.items;

@@ -101,7 +101,7 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
         let plan = Plan::of(me.seed, me.slot, number);
         publisher.carry_out(number, &plan).await?;
         if features.timers && number % 2 == 0 {
-            // The change records its own result, so an error needs no line in the outcomes file.
+            // `timers::change` records its result in the store, so its error can be ignored here.
             drop(timers::change(&publisher.bus, me, number).await);
         }
         // A rate limit or a backfill can keep the backlog large for long, so a request to end interrupts this wait too.

@@ -16,7 +16,7 @@ use super::{Base, Process};
 /// The beginning of every timer's name, and therefore of every record.
 pub(super) const PREFIX: &str = "timer/";
 
-/// How many committed sets were `published`, `replaced` and `cancelled`.
+/// How many timers were `published`, `replaced` and `cancelled`.
 pub(super) type Ends = BTreeMap<&'static str, usize>;
 
 /// Sets or cancels one timer after the publisher's transaction `number`. Some changes roll back.
@@ -27,7 +27,7 @@ pub(super) async fn change<B: Base>(
 ) -> Result<(), BoxError> {
     let mut rng =
         fastrand::Rng::with_seed(!me.seed ^ (u64::from(me.slot) << 40) ^ (u64::from(number) << 20));
-    // Consecutive changes have the same name, so that they often find it pending even on a slow machine.
+    // Consecutive changes use the same timer, so that they often find it pending even on a slow machine.
     let name: String = format!("{PREFIX}{}.{}", me.slot, number / 10 % 4);
     let event = || Tallied { name: name.clone() };
     let mut transaction = bus.begin().await?;
@@ -81,7 +81,7 @@ pub(super) fn judge(records: &[String]) -> (Vec<String>, Ends) {
         }
     }
     let (mut faults, mut ends): (Vec<String>, Ends) = Default::default();
-    // A name has one publisher at a time, so its changes commit in the order of their numbers.
+    // Only one publisher at a time changes a timer, so the changes commit in the order of their transaction numbers.
     for (name, mut changes) in changes {
         // No timer is pending after the drain.
         changes.insert(u32::MAX, ("end", false));

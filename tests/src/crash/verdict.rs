@@ -1,4 +1,4 @@
-//! Checks the records of a run against the bus's guarantees.
+//! Checks the records of a test run against the bus's guarantees.
 //!
 //! A *late start* is a start under a superseded claim: the process froze between checking its lease and calling the
 //! handler. Late starts are counted and must have no effect. The checks of order and attempts ignore them.
@@ -32,7 +32,7 @@ const HANDLERS: [(&str, bool); 7] = [
     ("replay", false),
 ];
 
-/// The statistics of a run.
+/// The statistics of a test run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Figures {
     transactions: usize,
@@ -448,9 +448,9 @@ impl<'a> Judge<'a> {
         handler == LIMITED || batched(self.evidence.features).contains(&handler)
     }
 
-    /// Crashes dead-letter a healthy delivery only if one of them interrupts its isolated attempt. A worker isolates one
-    /// delivery at a time, so each injected fault explains at most one dead letter for each worker that it can affect. A
-    /// poison message explains none.
+    /// Checks that injected faults explain the dead letters of healthy events. That takes a crash during the last
+    /// attempt, which runs alone in its worker. So each fault explains at most one dead letter per affected worker, and
+    /// a poison message explains none.
     fn healthy_dead_letters(&mut self) {
         let evidence: &Evidence = self.evidence;
         let mut count: usize = 0;
@@ -579,7 +579,8 @@ impl<'a> Judge<'a> {
         let (last_number, last_line, last) = last;
         let (number, line, start) = now;
         let process = last_line.process;
-        // After a conflict, the transaction is retried within its attempt, and finally released without counting one.
+        // After a write conflict, the bus reruns the handler under the same claim. If conflicts persist, it releases
+        // the delivery without counting an attempt.
         let journal = &self.evidence.journal;
         let deadlocked = self
             .harm
@@ -640,8 +641,9 @@ impl<'a> Judge<'a> {
             || self.harm.asked(process)
             || self.harm.restarted(last_number, number)
             || self.harm.lost(process);
-        // A takeover spares the first claim of a transactional handler, which may have been claimed ahead. That includes a
-        // failed attempt whose process was killed or frozen before it could record the failure.
+        // For a transactional handler, a takeover counts no attempt for a delivery's first claim, because the delivery
+        // may only have been prefetched. This also applies if the handler failed, and its worker was killed or frozen
+        // before it recorded the failure.
         let spared: bool = handler == "ledger" && last.claims == 0 && (!failed || deed.is_some());
         if (charged == 0 && !free && !spared) || i64::from(charged) > claims {
             self.fault_of(
@@ -652,7 +654,7 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// Whether a start comes under a claim that was superseded; remembers the claim if not.
+/// Whether the delivery has already started under a newer claim. If not, records this claim as its newest.
 fn is_late<'a>(claims: &mut HashMap<&'a str, i64>, start: &'a Start) -> bool {
     let highest = claims.entry(start.event.as_str()).or_insert(start.claims);
     *highest = (*highest).max(start.claims);

@@ -8,7 +8,7 @@ use super::plan::{Kind, Plan};
 use super::publisher::Answer;
 use super::verdict::judge;
 
-/// The records of a run with one publisher and no injected faults.
+/// The records of a test run with one publisher and no injected faults.
 fn well() -> Evidence {
     let mut evidence = Evidence {
         integrity: "ok".to_owned(),
@@ -197,7 +197,7 @@ fn of_kind(evidence: &Evidence, wanted: fn(&Transaction) -> bool) -> (usize, Str
 }
 
 #[test]
-fn a_correct_run_reports_no_violation() {
+fn the_records_of_a_correct_crash_test_pass_every_check() {
     let (faults, figures) = judge(&well());
     assert!(faults.is_empty(), "{faults:#?}");
     assert!(
@@ -222,7 +222,7 @@ fn a_duplicate_after_an_injected_fault_is_accepted() {
 }
 
 #[test]
-fn events_that_are_lost_or_should_not_be_there_are_found() {
+fn lost_and_unexpected_events_are_detected() {
     expect("of its", |e| drop(e.stored.remove(0)));
     expect("is stored 1 times, planned: false", |e| {
         let (_, name) = of_kind(e, |t| t.plan.kind == Kind::Rollback);
@@ -257,7 +257,7 @@ fn events_that_are_lost_or_should_not_be_there_are_found() {
 }
 
 #[test]
-fn effects_and_deliveries_that_are_missing_or_doubled_are_found() {
+fn missing_or_duplicated_handler_writes_and_deliveries_are_detected() {
     expect("0 effects and 1", |e| drop(e.effects.remove(0)));
     expect("2 effects and 1", |e| e.effects.push(e.effects[0].clone()));
     expect("expected by -1", |e| drop(e.tallied.remove(0)));
@@ -320,7 +320,7 @@ fn claims_that_are_reused_or_not_counted_as_attempts_are_found() {
 }
 
 #[test]
-fn a_transaction_may_run_again_under_its_claim_only_after_a_deadlock() {
+fn a_handler_that_runs_twice_under_one_claim_is_accepted_only_after_a_deadlock() {
     let rerun = |code: &'static str| {
         move |e: &mut Evidence| {
             let at = start_at(e, "ledger", 2);
@@ -347,7 +347,7 @@ fn a_transaction_may_run_again_under_its_claim_only_after_a_deadlock() {
 }
 
 #[test]
-fn takeovers_that_are_slow_are_found() {
+fn slow_takeovers_are_detected() {
     for wanted in ["longer than", "taken over only after"] {
         expect(wanted, |e| {
             for nth in (2..8).rev() {
@@ -364,7 +364,7 @@ fn takeovers_that_are_slow_are_found() {
 }
 
 #[test]
-fn dead_letters_that_are_missing_or_not_planned_are_found() {
+fn missing_and_unexpected_dead_letters_are_detected() {
     let key_of =
         |e: &Evidence, handler: &str| e.dead.keys().find(|(of, _)| of == handler).unwrap().clone();
     expect("not in the dead letters of `refuse`", |e| {

@@ -111,7 +111,7 @@ impl Broker for OnKafka {
         {
             deleted.map_err(|(_, error)| error)?;
         }
-        // The controller answers before the broker has stopped taking records.
+        // Kafka confirms a topic's deletion before it stops accepting records, so wait until the topic is gone.
         let is_there = || {
             admin
                 .inner()

@@ -60,7 +60,7 @@ pub async fn member<B: Broker>(arguments: &[String]) -> Result {
     Ok(())
 }
 
-/// The server addresses and the folder of one run.
+/// The server addresses and the folder of one test run.
 pub(super) struct Site {
     pub(super) broker: String,
     pub(super) postgres: String,

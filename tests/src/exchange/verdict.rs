@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use super::broker::Broker;
 use super::plan::{SEND_SPAN, is_too_large, key, traceparent};
 
-/// A number, and the trace context that came with it.
+/// A received event's number and trace context.
 pub(super) type Note = (i64, Option<String>);
 
 /// Finds lost, duplicated, reordered and wrongly traced events. `notes` are in handling order, and `sent` is the number

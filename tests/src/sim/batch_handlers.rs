@@ -11,7 +11,7 @@ use super::plan::HandlerPlan;
 use super::process::Process;
 use super::transaction::Simulated;
 
-/// The variant that `plan` describes.
+/// The batch handler with the options that `plan` specifies.
 pub(super) fn list(plan: &HandlerPlan) -> HandlerList<Simulated> {
     match (plan.is_scheduled, plan.parks) {
         (false, false) => releasing::list(plan),

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 const RUN_LENGTH: u32 = 3;
 const BATCH: u32 = 2;
-/// The number of the bystander's events whose waits are checked, and the time between two.
+/// How many events of the healthy handler have their latency checked, and the interval between them.
 const CHECKED: u32 = 50;
 const PACE: Duration = Duration::from_millis(200);
 
@@ -42,7 +42,7 @@ struct Report {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trouble {
-    /// A slow handler that receives the same events as the bystander.
+    /// A slow handler that receives the same events as the healthy handler.
     Slow,
     Backlogged,
     Scheduled,
@@ -50,7 +50,7 @@ enum Trouble {
     Failing,
 }
 
-/// One of the other handlers.
+/// A handler that competes with the healthy handler for slots.
 #[derive(Clone, Copy, Debug)]
 struct Neighbour {
     trouble: Trouble,
@@ -65,7 +65,7 @@ struct Plan {
     workers: usize,
     slots: usize,
     poll: Duration,
-    /// The number of keys of the bystander's events, and of the backlog.
+    /// The number of ordering keys in the healthy handler's events, and in the other handlers' backlog.
     keys: [Option<u32>; 2],
     neighbours: Vec<Neighbour>,
 }
@@ -136,7 +136,7 @@ impl Neighbour {
     }
 }
 
-/// Runs the scenario of `seed`, and describes the violation if the bystander waited too long.
+/// Runs the scenario of `seed`, and describes the violation if the healthy handler's events waited too long.
 #[must_use]
 pub fn simulate(seed: u64) -> Option<String> {
     let plan = Plan::draw(&mut Rng::with_seed(seed));
@@ -149,7 +149,7 @@ pub fn simulate(seed: u64) -> Option<String> {
     })
 }
 
-/// The waits of the checked events that have started.
+/// Runs the scenario, and returns how long each checked event waited for the healthy handler to start.
 async fn waits(plan: &Plan, seed: u64) -> Vec<Duration> {
     let (store, clock) = (
         MemoryStore::new(),

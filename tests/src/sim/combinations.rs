@@ -6,13 +6,14 @@ use super::features::is_plaintext;
 use super::model::{Delivery, Model, Name, Status};
 use super::plan::{Batching, HandlerPlan};
 
-/// After this many claims without an attempt, the store counts every crash, so that no poison message runs forever.
+/// After this many claims of a delivery that counted no attempt, every crash counts as one, so that no poison message
+/// runs forever.
 const MAX_SPARED_CLAIMS: i64 = 10;
 
 impl Model {
-    /// Whether the crash of a session that held `held` deliveries counts toward this delivery's attempt limit. Only a crash
-    /// during its own isolated attempt takes a delivery past the limit, and the first claim of a delivery that may have been
-    /// claimed ahead is spared.
+    /// Whether the crash of a session with `held` deliveries counts toward this delivery's attempt limit. A delivery
+    /// exceeds the limit only by a crash while it runs alone. Its first claim does not count if it may only have been
+    /// prefetched.
     ///
     /// The process in `slot` performs the takeover. It knows only its own handlers' limits, and counts every crash for others.
     pub(super) fn crash_counts(
@@ -48,8 +49,8 @@ impl Model {
         held == 1
     }
 
-    /// A delivery is being dead-lettered because of crashes. It must have had its isolated attempt, unless its handler
-    /// promises at most one start.
+    /// Checks that a delivery has run alone in its worker before crashes dead-letter it, unless its handler promises at
+    /// most one start.
     pub(super) fn check_exhausted(&mut self, name: &Name) {
         let plan: &HandlerPlan = &self.handlers[&name.0];
         let is_isolated: bool = plan.attempts > 1 || plan.batching != Batching::None;

@@ -18,7 +18,7 @@ pub(crate) struct Features {
     pub(crate) scheduling: bool,
     pub(crate) rate_limits: bool,
     pub(crate) subscriptions: bool,
-    /// Drawn only together with `subscriptions`.
+    /// Enabled only together with `subscriptions`.
     pub(crate) backfill: bool,
     pub(crate) sealing: bool,
     pub(crate) erasing: bool,
@@ -102,7 +102,7 @@ impl fmt::Display for Features {
     }
 }
 
-/// One of the three errors with which a handler asks to wait.
+/// A random error that postpones the delivery, or reports a rate limit of the handler or the tenant.
 pub(crate) fn request_to_wait(rng: &mut Rng) -> Error {
     let delay: std::time::Duration = std::time::Duration::from_millis(rng.u64(100..300));
     match rng.u32(..3) {

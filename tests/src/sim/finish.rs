@@ -208,7 +208,7 @@ fn check_deliveries(world: &World) {
     }
 }
 
-/// Whether the process that ended a delivery was never disturbed, and so had to report it.
+/// Whether an observer must have seen this delivery end, because no fault affected the process that ended it.
 fn must_report(world: &World, delivery: &Delivery) -> bool {
     let Some(by) = &delivery.ended_by else {
         return false;
@@ -226,7 +226,7 @@ fn must_report(world: &World, delivery: &Delivery) -> bool {
     calm && !lost
 }
 
-/// The model and the store agree on what is left.
+/// Checks that the model and the store have the same remaining deliveries.
 async fn check_store(world: &World) {
     let now = world.wall();
     let statistics = world

@@ -18,7 +18,7 @@ pub(crate) struct Gate {
     paused: AtomicBool,
     dead: AtomicBool,
     opened: Notify,
-    /// Pauses so far, and when the last one ended (microseconds of the simulation).
+    /// The number of freezes so far, and when the last one ended, in simulated microseconds.
     pauses: AtomicU64,
     resumed_at: AtomicU64,
 }
@@ -55,7 +55,7 @@ impl Gate {
         self.pauses.load(Ordering::SeqCst)
     }
 
-    /// Whether the process is paused, or was a moment ago and may not have noticed yet.
+    /// Whether the process is frozen, or has only just resumed and may not have noticed the freeze.
     pub(crate) fn is_stunned(&self, now: Duration) -> bool {
         let resumed_at = self.resumed_at.load(Ordering::SeqCst);
         self.paused.load(Ordering::SeqCst)

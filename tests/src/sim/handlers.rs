@@ -19,7 +19,7 @@ use super::plan::{Batching, HandlerPlan, Sickness};
 use super::process::{Process, millis};
 use super::transaction::SimTransaction;
 
-/// An event of the first type.
+/// One of the simulation's two event types.
 #[derive(Clone, Debug, Event, Serialize, Deserialize)]
 #[event("sim.alpha.v1")]
 pub(crate) struct Alpha {
@@ -27,7 +27,7 @@ pub(crate) struct Alpha {
     pub(crate) is_poison: bool,
 }
 
-/// An event of the second type, also published by handlers of the first.
+/// The simulation's other event type. Handlers of `Alpha` publish it too.
 #[derive(Clone, Debug, Event, Serialize, Deserialize)]
 #[event("sim.beta.v1")]
 pub(crate) struct Beta {

@@ -65,13 +65,13 @@ pub enum Mutation {
     RollbackCommits,
     /// Dead letters do not park their keys.
     ForgetParking,
-    /// Workers write no reports, so a broken one does not learn of the others.
+    /// Workers write no status reports, so a broken worker does not know that healthy ones exist.
     HideWorkers,
-    /// A cancel reports a pending timer and leaves it in the store.
+    /// Cancelling a timer reports success but leaves the timer in the store.
     IgnoreCancels,
-    /// A firing publishes a timer's event and leaves the timer in the store.
+    /// A timer publishes its event but stays in the store.
     KeepFiredTimers,
-    /// A firing deletes a timer and does not publish its event.
+    /// A due timer is deleted without publishing its event.
     LoseTimers,
 }
 
@@ -215,7 +215,7 @@ async fn drive(world: &Arc<World>) {
     finish::check(world).await;
 }
 
-/// Erases far more often than a bus does by itself, so that erasing meets repeated publishes and backfills.
+/// Erases payloads far more often than a bus would, so that erasing races with duplicate publishes and backfills.
 async fn erase_regularly(world: Arc<World>) {
     while !world.is_healed() {
         if let Some(bus) = world.running_process().and_then(|process| process.bus()) {
@@ -225,7 +225,7 @@ async fn erase_regularly(world: Arc<World>) {
     }
 }
 
-/// Runs the process of one slot, and restarts it whenever it ends.
+/// Runs the simulated process with index `slot`, and restarts it whenever it ends.
 async fn live(world: Arc<World>, slot: usize) {
     let mut mishaps = world.plan.mishaps.clone();
     mishaps.retain(|mishap| mishap.slot == slot);

@@ -194,7 +194,7 @@ impl Model {
         self.end_session(session, "closed", None);
     }
 
-    /// `taken_by` is the slot of the process that took the session over.
+    /// Ends a session. After a takeover, `taken_by` is the index of the process that performed it.
     fn end_session(&mut self, session: usize, how: &'static str, taken_by: Option<usize>) {
         self.sessions[session].ended = Some(how);
         let held = |delivery: &Delivery| matches!(&delivery.status, Status::Held(hold) if hold.session == session);

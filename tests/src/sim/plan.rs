@@ -42,7 +42,7 @@ pub(crate) struct Plan {
     pub(crate) heal_at: u64,
 }
 
-/// The slot of a broken worker.
+/// The index of the process that is broken, if the plan has one.
 pub(super) const SICK_SLOT: usize = 1;
 
 /// What is wrong with a broken worker.
@@ -88,7 +88,7 @@ pub(crate) struct Outage {
 #[derive(Clone, Debug)]
 pub(crate) struct HandlerPlan {
     pub(crate) id: String,
-    /// Whether it handles the second type of event.
+    /// Whether the handler takes `Beta` events.
     pub(crate) beta: bool,
     pub(crate) transactional: bool,
     pub(crate) order: Order,
@@ -103,7 +103,7 @@ pub(crate) struct HandlerPlan {
     pub(crate) on: Vec<bool>,
     pub(crate) batching: Batching,
     pub(crate) parks: bool,
-    /// Whether it takes its events as a type with a tenant, so that its deliveries are claimed from queues.
+    /// Whether the handler takes `ScheduledAlpha`, so that its deliveries are claimed by priority and tenant.
     pub(crate) is_scheduled: bool,
     pub(crate) backfills: bool,
     /// Whether a poison message makes it crash its process.
@@ -209,7 +209,7 @@ impl Plan {
         self.sickness.filter(|_| slot == SICK_SLOT)
     }
 
-    /// The number of processes, including the one that brings a backfill.
+    /// The number of processes, including the one that starts later with a new handler to backfill.
     pub(crate) fn slots(&self) -> usize {
         self.processes + usize::from(self.features.backfill)
     }
@@ -251,7 +251,7 @@ fn faults(rng: &mut Rng) -> Faults {
     }
 }
 
-/// One handler for each drawn feature that needs its own, and ordinary handlers for the rest.
+/// Plans the handlers: one for each enabled feature that needs a dedicated handler, and otherwise ordinary ones.
 fn handlers(rng: &mut Rng, plan: &Plan) -> Vec<HandlerPlan> {
     let features: Features = plan.features;
     let mut handlers: Vec<HandlerPlan> = Vec::new();

@@ -32,7 +32,7 @@ pub(crate) struct Process {
     pub(super) crash_in_call: Mutex<Option<(u64, bool)>>,
     pub(super) ids: AtomicU64,
     bus: Mutex<Option<RelayBus<SimStore>>>,
-    /// The names of its transactions. A transaction is open while its name exists.
+    /// The names of the process's transactions. A transaction is open while its `Weak` can be upgraded.
     transactions: Mutex<Vec<Weak<String>>>,
     pub(super) timer_writes: Mutex<Vec<Weak<TimerWrites>>>,
     pub(super) ended: Notify,
@@ -116,7 +116,7 @@ impl Process {
         let options = DispatcherOptions::default()
             .concurrency(plan.concurrency)
             .batch_size(plan.batch)
-            // Real workers drift apart, so none is the first at every poll.
+            // Vary the poll interval by process, so that the same worker does not always poll first.
             .poll_interval(millis(plan.poll + self.slot as u64))
             .lease(millis(plan.lease))
             .shutdown_timeout(millis(plan.shutdown))
@@ -135,7 +135,7 @@ impl Process {
             ..RetryPolicy::default()
         };
         let mut builder = RelayBus::builder(SimStore::of(self))
-            // Events with one id are duplicates only if they also have one source.
+            // All processes share a source, so that their events with the same id are deduplicated.
             .source("simulation")
             .seed(self.world.chance(|rng| rng.u64(..)))
             .clock(SimClock(self.clone()))
@@ -152,7 +152,8 @@ impl Process {
                 builder = builder.handler(handlers::subscribe(self, &handler));
                 continue;
             }
-            // Every other handler overrides these two defaults.
+            // The batch handler takes its attempt limit and timeout from the bus's defaults. All other handlers set
+            // their own.
             retry.attempts = Some(handler.attempts);
             if let Some(timeout) = handler.timeout {
                 builder = builder.handler_timeout(millis(timeout));
@@ -212,7 +213,7 @@ impl Process {
         !self.stopping.swap(true, Ordering::SeqCst)
     }
 
-    /// Starts one publisher task. Only the first process in a slot does this.
+    /// Starts one publisher task. A restarted process starts none.
     pub(crate) fn publish(self: &Arc<Self>, writer: usize) {
         drop(tokio::spawn(publisher::run(self.clone(), writer)));
     }

@@ -40,7 +40,8 @@ impl Sickness {
 }
 
 impl Model {
-    /// A delivery is being dead-lettered. The first process is healthy and has every handler that the broken one has.
+    /// Reports a dead letter as a violation if the plan has a broken worker, because a healthy worker could have
+    /// handled the delivery.
     pub(super) fn check_spared(&mut self, name: &Name, error: &str) {
         if self.has_broken_worker {
             self.broke("an event keeps attempts for a healthy worker", name, error);

@@ -1,7 +1,8 @@
 //! Timers: publishers set and cancel a few shared names, and every process fires them.
 //!
-//! **Each committed set is replaced, cancelled or published, exactly once, and the result of a set or a cancel is true.** The
-//! model learns of sets and cancels from the publishers, and of firings from the committed events.
+//! **Each committed timer is replaced, cancelled or published, exactly once. Setting or cancelling a timer correctly
+//! reports whether one was pending.** Publishers report their changes to the model, and committed events show which
+//! timers have fired.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -23,7 +24,7 @@ use super::world::lock;
 /// The header in which a timer's event carries the timer's name.
 const HEADER: &str = "timer";
 
-/// A set or a cancel. Times are in milliseconds.
+/// A request to set or cancel a timer. Times are in milliseconds.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     name: String,
@@ -82,7 +83,8 @@ impl Change {
 }
 
 impl Model {
-    /// A set with this event id has committed, or a cancel if there is no id.
+    /// Records that a committed transaction has set the timer `name` to the event `id`, or has cancelled it if `id` is
+    /// `None`.
     fn timer_changed(&mut self, name: String, id: Option<String>, was_pending: bool) {
         let pending: Option<String> = self.timers.remove(&name);
         if pending.is_some() != was_pending {

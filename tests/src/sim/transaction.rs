@@ -11,7 +11,7 @@ use super::Mutation;
 use super::process::Process;
 use super::timers::TimerWrites;
 
-/// The family of the simulated store.
+/// The marker type that gives the simulated store's transaction type to handlers.
 #[derive(Debug)]
 pub(crate) enum Simulated {}
 

@@ -169,7 +169,7 @@ impl World {
         processes.values().find(is_running).cloned()
     }
 
-    /// Whether a process is, or was a moment ago, in a pause.
+    /// Whether a process is frozen or has only just resumed.
     pub(crate) fn is_stunned(&self, process: &str) -> bool {
         let processes = lock(&self.processes);
         processes

@@ -9,7 +9,7 @@ mod mongodb;
 mod postgres;
 mod sqlite;
 
-/// The runs take turns, because each uses all the cores of a small machine.
+/// Runs the crash tests one at a time, because each uses all the cores of a small machine.
 fn wait_for_turn() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock().unwrap_or_else(PoisonError::into_inner)

@@ -61,7 +61,7 @@ async fn bus(
         .unwrap()
 }
 
-pub(crate) async fn payloads_are_sealed_and_then_erased(database: &TestDatabase) {
+pub(crate) async fn payloads_are_stored_encrypted_and_later_erased(database: &TestDatabase) {
     let seen: Arc<Mutex<Vec<String>>> = Arc::default();
     let publish = async |bus: &RelayBus<AnyStore>, id: &str, link: &str| {
         let reset = Reset {
@@ -83,7 +83,7 @@ pub(crate) async fn payloads_are_sealed_and_then_erased(database: &TestDatabase)
     };
     publish(&first, "a", "secret 1").await;
     publish(&first, "b", "secret fails").await;
-    // The same id from another source is stored under an alias, and must still open.
+    // An event with the same id from another source is stored under a different id, and must still be decrypted.
     publish(&second, "a", "secret 2").await;
     assert!(
         stored()

@@ -167,7 +167,9 @@ pub(crate) async fn a_shared_transaction_counts_an_attempt_only_for_the_failed_e
     only_the_poison_is_charged(bus, seen).await;
 }
 
-pub(crate) async fn a_transactional_batch_is_split_around_a_poison_event(database: &TestDatabase) {
+pub(crate) async fn a_failed_transactional_batch_is_split_to_isolate_the_failing_event(
+    database: &TestDatabase,
+) {
     let (bus, seen) = bus(
         database,
         handlers![bulk, effects],
@@ -177,12 +179,14 @@ pub(crate) async fn a_transactional_batch_is_split_around_a_poison_event(databas
     only_the_poison_is_charged(bus, seen).await;
 }
 
-pub(crate) async fn a_plain_batch_is_split_around_a_poison_event(database: &TestDatabase) {
+pub(crate) async fn a_failed_non_transactional_batch_is_split_to_isolate_the_failing_event(
+    database: &TestDatabase,
+) {
     let (bus, seen) = bus(database, handlers![api], DispatcherOptions::default()).await;
     only_the_poison_is_charged(bus, seen).await;
 }
 
-pub(crate) async fn batches_fill_beside_other_handlers_and_within_the_byte_limit(
+pub(crate) async fn batches_reach_their_full_size_unless_bytes_in_flight_limits_them(
     database: &TestDatabase,
 ) {
     let options = DispatcherOptions::default().bytes_in_flight(1_000_000);

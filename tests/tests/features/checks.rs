@@ -13,7 +13,7 @@ pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
     wait.until(what, is_so).await;
 }
 
-/// The numbers of each key, in the given order.
+/// Groups event numbers by their ordering key, and keeps their order.
 pub(crate) fn by_key(numbers: impl IntoIterator<Item = u32>) -> Vec<Vec<u32>> {
     let mut keys: Vec<Vec<u32>> = vec![Vec::new(); KEYS as usize];
     for number in numbers {

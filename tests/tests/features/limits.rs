@@ -1,4 +1,4 @@
-//! Elections for a handler with global limits, which rely on each store's list of sessions.
+//! Tests that workers elect one of themselves to run a handler with `global_concurrency`, on every store.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -82,7 +82,7 @@ impl Gate {
     }
 }
 
-pub(crate) async fn six_workers_that_start_together_elect_one_owner_of_a_global_limit(
+pub(crate) async fn only_one_of_six_workers_started_together_runs_a_handler_with_global_concurrency(
     database: &TestDatabase,
 ) {
     let gate: Arc<Gate> = Gate::new();
@@ -104,11 +104,14 @@ pub(crate) async fn six_workers_that_start_together_elect_one_owner_of_a_global_
     }
 }
 
-pub(crate) async fn a_rolling_deployment_adds_changes_and_removes_a_limit(database: &TestDatabase) {
+pub(crate) async fn a_rolling_deployment_can_add_change_and_remove_global_concurrency(
+    database: &TestDatabase,
+) {
     let gate: Arc<Gate> = Gate::new();
     let (mut old, mut in_force): (RelayBus, usize) = (gate.worker(database, 0, None).await, 10);
     start(&old).await.unwrap();
-    // A worker opens its session after `start` has returned. Until then, the next worker could become the owner.
+    // Wait until the first worker runs the handler. Its session opens after `start` returns, so the next worker could
+    // otherwise be elected.
     assert_eq!(gate.round(&old, in_force).await, [0]);
     for (worker, limit) in [(1, Some(3)), (2, Some(5)), (3, None)] {
         let new: RelayBus = gate.worker(database, worker, limit).await;

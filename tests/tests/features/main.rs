@@ -40,32 +40,32 @@ macro_rules! on {
     ($store:ident: $($more:tt)*) => {
         tests! { $store:
             subscriptions::a_subscribed_handler_receives_events_from_publishers_that_lack_it
-            subscriptions::start_waits_for_an_open_transaction
+            subscriptions::starting_a_bus_with_a_new_subscription_waits_for_a_publishers_open_transaction
             subscriptions::drain_handles_what_another_bus_published
-            subscriptions::a_backfill_and_an_unsubscribe_cover_many_pages
+            subscriptions::a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deliveries
             scheduling::higher_priorities_run_first_and_tenants_alternate
             scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
-            scheduling::a_rate_limit_holds_on_every_worker_until_a_resume
+            scheduling::a_rate_limit_applies_to_every_worker_until_an_operator_resumes_the_handler
             scheduling::rate_limits_and_postponements_expire_and_count_no_attempt
-            scheduling::deliveries_from_before_scheduling_are_handled
-            at_rest::payloads_are_sealed_and_then_erased
+            scheduling::deliveries_from_a_publisher_without_priorities_and_tenants_are_still_handled
+            at_rest::payloads_are_stored_encrypted_and_later_erased
             batches::a_shared_transaction_counts_an_attempt_only_for_the_failed_event
-            batches::a_transactional_batch_is_split_around_a_poison_event
-            batches::a_plain_batch_is_split_around_a_poison_event
-            batches::batches_fill_beside_other_handlers_and_within_the_byte_limit
+            batches::a_failed_transactional_batch_is_split_to_isolate_the_failing_event
+            batches::a_failed_non_transactional_batch_is_split_to_isolate_the_failing_event
+            batches::batches_reach_their_full_size_unless_bytes_in_flight_limits_them
             batches::a_postponed_batch_is_not_split
             poison::only_the_poison_message_of_a_batch_is_dead_lettered_after_three_crashes
-            poison::a_crash_dead_letters_no_event_that_has_not_run_alone
+            poison::events_of_a_crashed_batch_are_retried_singly_instead_of_dead_lettered
             poison::a_busy_key_is_still_batched_after_a_rate_limit
             poison::a_busy_key_is_still_batched_after_a_shutdown
-            poison::only_the_poison_message_of_a_released_run_is_dead_lettered
-            poison::batches_under_a_global_rate_fill_from_consecutive_events
-            limits::six_workers_that_start_together_elect_one_owner_of_a_global_limit
-            limits::a_rolling_deployment_adds_changes_and_removes_a_limit
+            poison::only_the_poison_message_is_dead_lettered_after_its_batch_was_rate_limited
+            poison::batches_under_global_rate_stay_large_when_consecutive_events_share_a_key
+            limits::only_one_of_six_workers_started_together_runs_a_handler_with_global_concurrency
+            limits::a_rolling_deployment_can_add_change_and_remove_global_concurrency
             recurring::a_recurring_event_that_was_due_during_an_outage_runs_once
             recurring::recurring_events_continue_after_the_clock_was_a_year_ahead
             timers::a_timer_is_never_both_cancelled_and_fired
-            simulated::the_simulation_reports_each_mistake_and_passes_its_correction
+            simulated::the_simulation_reports_each_buggy_handler_and_accepts_its_fixed_version
             $($more)*
         }
     };
@@ -75,9 +75,9 @@ macro_rules! on {
 macro_rules! on_durable {
     ($store:ident: $($more:tt)*) => {
         on! { $store:
-            processes::a_rolling_deployment_with_a_kill_loses_nothing
-            processes::global_limits_hold_through_a_kill_and_a_stop
-            processes::each_tick_has_one_event_although_its_publishers_are_killed
+            processes::a_rolling_deployment_loses_no_event_when_a_worker_is_killed
+            processes::global_concurrency_and_global_rate_hold_when_workers_are_killed_or_stopped
+            processes::a_recurring_event_is_published_once_per_scheduled_time_although_processes_are_killed
             processes::a_backfill_that_is_killed_twice_delivers_each_event_once
             $($more)*
         }
@@ -89,8 +89,8 @@ on_durable! { sqlite: timers::timers_outlast_thirty_days_of_purging_and_erasing 
 #[cfg(feature = "postgres")]
 on_durable! { postgres:
     subscriptions::a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription
-    timers::a_firing_timer_yields_to_a_transaction_that_holds_its_key
-    timers::a_timer_fires_although_its_key_is_always_busy
+    timers::firing_a_timer_does_not_deadlock_with_a_transaction_that_cancels_it
+    timers::a_timer_fires_although_publishers_keep_its_ordering_key_locked
     timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock
 }
 #[cfg(feature = "mongodb")]

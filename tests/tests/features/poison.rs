@@ -88,8 +88,8 @@ async fn publish(database: &TestDatabase, events: impl Iterator<Item = (usize, b
         .unwrap();
 }
 
-/// Runs a worker until it crashes or nothing is left, and returns the keys of the dead letters unless it crashed. With
-/// `dies_in_settle`, it crashes while it sends its first settlement.
+/// Runs a worker until only dead letters are left, and returns their keys, or `None` if it crashes. With
+/// `dies_in_settle`, it crashes in its first call of `EventStore::settle`.
 fn work(database: &TestDatabase, seen: &Arc<Seen>, dies_in_settle: bool) -> Option<Vec<String>> {
     let worker = async {
         let plan: FaultPlan = FaultPlan::new();
@@ -150,15 +150,17 @@ pub(crate) async fn only_the_poison_message_of_a_batch_is_dead_lettered_after_th
         );
     };
     assert_eq!((dead, crashes), (vec!["0".to_owned()], 3));
-    // Finding each of the 37 suspects with a wide claim would take more than 700. Wide claims resume after each lease of
-    // isolation, so on a database the count depends on the database's speed.
+    // After the crash, 37 deliveries are retried one at a time. Claiming a full batch for each would claim over 700 in
+    // total. A worker does claim a full batch once per lease, so on a real database the count depends on its speed.
     if database.is_memory() {
         let claimed: usize = seen.claimed.load(SeqCst);
         assert!(claimed < 400, "{claimed} deliveries were claimed");
     }
 }
 
-pub(crate) async fn a_crash_dead_letters_no_event_that_has_not_run_alone(database: &TestDatabase) {
+pub(crate) async fn events_of_a_crashed_batch_are_retried_singly_instead_of_dead_lettered(
+    database: &TestDatabase,
+) {
     publish(database, [(0, true), (1, false)].into_iter()).await;
     let seen: Arc<Seen> = Arc::default();
     assert_eq!(work(database, &seen, false), None);
@@ -177,7 +179,7 @@ pub(crate) async fn a_busy_key_is_still_batched_after_a_rate_limit(database: &Te
     assert!(calls.len() <= 8, "{calls:?}");
 }
 
-/// Its calls take long enough for a shutdown to begin before the end of a run.
+/// A batch handler that is slow enough for a shutdown to begin in the middle of a run.
 #[consumer(Job, id = "jobs", batch = 50)]
 async fn slow_jobs(events: &[Job], seen: State<Seen>) {
     seen.calls.lock().unwrap().push(events.len());
@@ -207,7 +209,7 @@ pub(crate) async fn a_busy_key_is_still_batched_after_a_shutdown(database: &Test
     assert!(calls.len() <= 12, "{calls:?}");
 }
 
-pub(crate) async fn only_the_poison_message_of_a_released_run_is_dead_lettered(
+pub(crate) async fn only_the_poison_message_is_dead_lettered_after_its_batch_was_rate_limited(
     database: &TestDatabase,
 ) {
     publish(database, (0..20).map(|position| (0, position == 12))).await;
@@ -222,7 +224,7 @@ async fn limited_jobs(events: &[Job], seen: State<Seen>) {
     seen.calls.lock().unwrap().push(events.len());
 }
 
-pub(crate) async fn batches_under_a_global_rate_fill_from_consecutive_events(
+pub(crate) async fn batches_under_global_rate_stay_large_when_consecutive_events_share_a_key(
     database: &TestDatabase,
 ) {
     publish(database, (0..1_000).map(|position| (position / 20, false))).await;

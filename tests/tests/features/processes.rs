@@ -62,7 +62,9 @@ async fn observer(database: &TestDatabase) -> RelayBus {
     RelayBus::builder(store).build().unwrap()
 }
 
-pub(crate) async fn a_rolling_deployment_with_a_kill_loses_nothing(database: &TestDatabase) {
+pub(crate) async fn a_rolling_deployment_loses_no_event_when_a_worker_is_killed(
+    database: &TestDatabase,
+) {
     let bus = observer(database).await;
     let (killed, stopped) = (
         start_worker(database, "v1").await,
@@ -102,7 +104,8 @@ pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(
     }
     let api = spawn(database, "api", past);
     traffic(database, 1).await;
-    // Two steps precede the scan, which takes one step for 500 events.
+    // Kill the worker one third and two thirds into the backfill, which takes two setup steps and then one step per 500
+    // events.
     for thirds in [1, 2] {
         let mut doomed = spawn(database, "v2", 2 + thirds * past.div_ceil(500) / 3);
         until("the worker has killed itself", async || doomed.has_exited()).await;
@@ -125,7 +128,9 @@ pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(
     worker.stop().await;
 }
 
-pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(database: &TestDatabase) {
+pub(crate) async fn global_concurrency_and_global_rate_hold_when_workers_are_killed_or_stopped(
+    database: &TestDatabase,
+) {
     const EVENTS: u32 = 120;
     let (bus, journal): (RelayBus, PathBuf) = (observer(database).await, journal(database));
     let mut workers: Vec<ChildProcess> = Vec::new();
@@ -142,10 +147,11 @@ pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(database: &Test
             let read_at: Instant = Instant::now();
             let calls: usize = numbers(&journal, "began").len() - before;
             if calls == 0 {
-                // The pause before a new owner's first call must not allow a burst.
+                // Measure from the first call, so that the idle time before it cannot hide a burst above `global_rate`.
                 since = read_at;
             }
-            // Load can only lower this count. Each slot may have started a call before it was journalled.
+            // Check `global_rate`: one call per 50 ms, plus three that may have started before they appeared in the
+            // journal. A busy machine only lowers the count.
             assert!(calls as u128 <= 3 + since.elapsed().as_millis() / 50);
             calls >= 25
         })
@@ -173,7 +179,7 @@ pub(crate) async fn global_limits_hold_through_a_kill_and_a_stop(database: &Test
     );
 }
 
-pub(crate) async fn each_tick_has_one_event_although_its_publishers_are_killed(
+pub(crate) async fn a_recurring_event_is_published_once_per_scheduled_time_although_processes_are_killed(
     database: &TestDatabase,
 ) {
     let bus: RelayBus = RelayBus::builder(database.open().await).build().unwrap();

@@ -15,7 +15,7 @@ use crate::checks::until;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A store that reports another time than its server's clock shows.
+/// A store whose `server_time` returns a fixed time.
 struct AtTime(AnyStore, Timestamp);
 
 impl EventStore for AtTime {
@@ -53,7 +53,7 @@ async fn at_time(database: &TestDatabase, time: Timestamp) -> RelayBusBuilder<At
     RelayBus::builder(AtTime(database.open().await, time))
 }
 
-/// Leaves the record of a bus that has checked `schedule` at `time`.
+/// Drains a bus whose clock shows `time`, so that the store records `schedule` as last checked then.
 async fn check_at(database: &TestDatabase, time: Timestamp, schedule: Recurring) {
     let bus: RelayBus<AtTime> = at_time(database, time)
         .await

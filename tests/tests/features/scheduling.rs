@@ -162,7 +162,9 @@ pub(crate) async fn a_backlog_delays_neither_high_priority_nor_a_new_tenant(
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_rate_limit_holds_on_every_worker_until_a_resume(database: &TestDatabase) {
+pub(crate) async fn a_rate_limit_applies_to_every_worker_until_an_operator_resumes_the_handler(
+    database: &TestDatabase,
+) {
     for of_tenant in [true, false] {
         let (sent, rejects) = (Sent::default(), Arc::new(AtomicBool::new(true)));
         let is_rejecting = rejects.clone();
@@ -260,7 +262,7 @@ pub(crate) async fn rate_limits_and_postponements_expire_and_count_no_attempt(
     for tenant in ["postponed", "handler", "tenant", ""] {
         publish(&bus, mails(Priority::Normal, tenant, 3)).await;
     }
-    // With a key, a delivery is in no tenant's queue.
+    // Also test events with an ordering key, which are not scheduled by tenant.
     for mail in mails(Priority::Normal, "keyed", 3) {
         bus.publish_detached(mail).key("k").await.unwrap();
     }
@@ -277,7 +279,9 @@ pub(crate) async fn rate_limits_and_postponements_expire_and_count_no_attempt(
     );
 }
 
-pub(crate) async fn deliveries_from_before_scheduling_are_handled(database: &TestDatabase) {
+pub(crate) async fn deliveries_from_a_publisher_without_priorities_and_tenants_are_still_handled(
+    database: &TestDatabase,
+) {
     let store = database.open().await;
     relaybus::store::EventStore::setup(&store).await.unwrap();
     let handler = Handler::new("send", async |_: Envelope<OldMail>, _| {});

@@ -206,7 +206,7 @@ async fn check(
     simulation.check(scenario).await
 }
 
-pub(crate) async fn the_simulation_reports_each_mistake_and_passes_its_correction(
+pub(crate) async fn the_simulation_reports_each_buggy_handler_and_accepts_its_fixed_version(
     database: &TestDatabase,
 ) {
     let store: AnyStore = database.open().await;
@@ -286,7 +286,7 @@ async fn a_seed_reproduces_the_report_in_a_new_process() {
 }
 
 #[tokio::test]
-async fn a_scenario_that_is_wrong_without_faults_is_reported_without_a_seed() {
+async fn a_scenario_that_fails_before_any_fault_is_injected_is_reported_without_a_seed() {
     let (simulation, store) = (Simulation::new(), TestDatabase::memory().open().await);
     let mut counter = 0_u32..;
     for (result, part) in [

@@ -12,7 +12,7 @@ use relaybus_tests::deployment::{Opened, number_of, opened, start};
 
 use crate::checks::{by_key, until};
 
-/// The numbers that one handler has handled, on any worker.
+/// The `number` of each event that one handler has handled, on any worker.
 #[derive(Clone, Default)]
 struct Handled(Arc<Mutex<Vec<u32>>>);
 
@@ -60,7 +60,7 @@ async fn act(bus: &RelayBus, action: Action) -> u64 {
     }
 }
 
-/// Publishes in each of the three ways in turn.
+/// Publishes an event in a way that `number` selects: detached, detached with an explicit id, or in a transaction.
 async fn publish(bus: &RelayBus, number: u32) {
     match number % 3 {
         0 => drop(bus.publish_detached(opened(number)).await.unwrap()),
@@ -109,7 +109,9 @@ pub(crate) async fn a_subscribed_handler_receives_events_from_publishers_that_la
     api.stop().await.unwrap();
 }
 
-pub(crate) async fn start_waits_for_an_open_transaction(database: &TestDatabase) {
+pub(crate) async fn starting_a_bus_with_a_new_subscription_waits_for_a_publishers_open_transaction(
+    database: &TestDatabase,
+) {
     let api = started(database, []).await;
     let worker = bus(database, [Handled::default().handler("ledger")]).await;
     let mut open = api.begin().await.unwrap();
@@ -125,7 +127,7 @@ pub(crate) async fn start_waits_for_an_open_transaction(database: &TestDatabase)
         })
         .await;
     }
-    // Longer than MongoDB's wait for the publishers' caches.
+    // On MongoDB, `start` always waits for the publishers' cached subscriptions to expire. This timeout is longer.
     let early = tokio::time::timeout(Duration::from_secs(3), &mut starting).await;
     assert!(
         early.is_err(),
@@ -136,7 +138,8 @@ pub(crate) async fn start_waits_for_an_open_transaction(database: &TestDatabase)
     api.stop().await.unwrap();
 }
 
-/// On MongoDB no snapshot can be this old, because `start` also waits for transactions that have only read.
+/// Not tested on MongoDB, where `bus.start` also waits for read-only transactions, so none can predate the
+/// subscription.
 #[cfg(feature = "postgres")]
 pub(crate) async fn a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription(
     database: &TestDatabase,
@@ -157,7 +160,9 @@ pub(crate) async fn a_transaction_with_an_old_snapshot_publishes_to_a_new_subscr
     api.stop().await.unwrap();
 }
 
-pub(crate) async fn a_backfill_and_an_unsubscribe_cover_many_pages(database: &TestDatabase) {
+pub(crate) async fn a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deliveries(
+    database: &TestDatabase,
+) {
     let api = started(database, []).await;
     let events: EventBatch = (0..600).map(opened).collect();
     api.publish_all_detached(events).await.unwrap();

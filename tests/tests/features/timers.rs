@@ -1,4 +1,4 @@
-//! Timers against cancelling transactions, busy keys and retention, on every store.
+//! Tests timers with concurrent cancellation, contended ordering keys and retention, on every store.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -46,7 +46,7 @@ fn paid(order: &str) -> Paid {
     }
 }
 
-/// A store that fails every fifth firing after the firing has deleted its timers.
+/// A store in which every fifth `take_timers` call deletes the timers and then returns an error.
 struct Lossy(AnyStore, AtomicUsize);
 
 impl EventStore for Lossy {
@@ -101,7 +101,7 @@ async fn timers_left(bus: &RelayBus) -> Vec<String> {
     all.unwrap().into_iter().map(|timer| timer.name).collect()
 }
 
-/// Publishes and cancels in one transaction, in either order. Returns whether the timer was still pending.
+/// Publishes `Paid` and cancels the order's timer in one transaction. Returns whether the timer was still pending.
 async fn pay(bus: &RelayBus, number: usize, commits: bool) -> Result<bool> {
     let (order, mut open) = (number.to_string(), bus.begin().await?);
     let cancels_first: bool = number % 4 < 2;
@@ -118,7 +118,7 @@ async fn pay(bus: &RelayBus, number: usize, commits: bool) -> Result<bool> {
 
 /// Sets an order's timer and pays. Returns the types of the events that must arrive.
 async fn order(bus: &RelayBus, number: usize) -> Vec<&'static str> {
-    // Whatever the machine's speed, the cancel wins for some orders and loses for others. The rest race.
+    // Some timers are always cancelled in time (`wins`), and some always fire first (`loses`). The rest race.
     let (name, wins, loses) = (
         number.to_string(),
         number.is_multiple_of(7),
@@ -134,7 +134,7 @@ async fn order(bus: &RelayBus, number: usize) -> Vec<&'static str> {
         })
         .await;
     }
-    // sleep: spreads the payments over the firing buses' poll interval.
+    // sleep: spreads the payments over the poll interval of the buses that fire the timers.
     tokio::time::sleep(Duration::from_millis(number as u64 * 7 % 30)).await;
     let commits: bool = wins || !number.is_multiple_of(5);
     loop {
@@ -230,9 +230,10 @@ async fn bus(database: &TestDatabase, seen: &Seen) -> RelayBus {
     builder.handler(recording("mail", seen)).build().unwrap()
 }
 
-/// Without its lock timeout, the firing holds the row while it waits for the key, and the server aborts the payment.
+/// The bus locks the timer and waits for the key, while the payment locks the key and waits for the timer. The bus must
+/// time out first, or PostgreSQL aborts the payment as a deadlock.
 #[cfg(feature = "postgres")]
-pub(crate) async fn a_firing_timer_yields_to_a_transaction_that_holds_its_key(
+pub(crate) async fn firing_a_timer_does_not_deadlock_with_a_transaction_that_cancels_it(
     database: &TestDatabase,
 ) {
     let seen: Seen = Seen::default();
@@ -248,7 +249,7 @@ pub(crate) async fn a_firing_timer_yields_to_a_transaction_that_holds_its_key(
         .await
         .unwrap();
     let cancel = async {
-        // sleep: a waiting statement checks for a deadlock once, after a second. Whoever waits later is aborted.
+        // sleep: outlasts the deadlock check of the bus's statement (after one second), so that a deadlock would abort the payment.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         assert!(
             bus.cancel_timer(payment.store_transaction(), "held")
@@ -266,9 +267,11 @@ pub(crate) async fn a_firing_timer_yields_to_a_transaction_that_holds_its_key(
     assert_eq!(by_order(&seen.lock().unwrap()), expected.into());
 }
 
-/// With only the short lock timeout, the firing never reaches the front of the key's queue.
+/// Publishers always hold the key's lock, so the timer fires only if the bus eventually waits longer for that lock.
 #[cfg(feature = "postgres")]
-pub(crate) async fn a_timer_fires_although_its_key_is_always_busy(database: &TestDatabase) {
+pub(crate) async fn a_timer_fires_although_publishers_keep_its_ordering_key_locked(
+    database: &TestDatabase,
+) {
     let bus: RelayBus = bus(database, &Seen::default()).await;
     let (mut publishers, commits): (tokio::task::JoinSet<()>, Arc<AtomicUsize>) =
         Default::default();
@@ -280,7 +283,7 @@ pub(crate) async fn a_timer_fires_although_its_key_is_always_busy(database: &Tes
                 bus.publish(open.store_transaction(), paid("busy"))
                     .await
                     .unwrap();
-                // sleep: holds the key for longer than the firing's short lock timeout.
+                // sleep: holds the key's lock for longer than the bus first waits for it when firing a timer.
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 open.commit().await.unwrap();
                 commits.fetch_add(1, SeqCst);

@@ -2,7 +2,7 @@
 
 /// The guarantees that users can rely on.
 pub mod promise {
-    /// Runs of a key never overlap, either within one worker or between two that are within their deadlines.
+    /// Two runs of a key never overlap, within one worker or between two workers that consider their leases valid.
     pub const ALONE: &str = "no two runs of a key or of a delivery overlap";
     /// A delivery starts only after all earlier deliveries of its key have completed.
     pub const ORDER: &str = "deliveries of a key start in the order of their commits";
@@ -18,25 +18,26 @@ pub mod promise {
     pub const CHARGE: &str = "a takeover charges what ran, once, and nothing behind it";
     /// A committed attempt never counts as failed, even if the response to its commit was lost.
     pub const DOUBT: &str = "an attempt that commits is not taken for failed";
-    /// A plain handler may finish within its lease, even if the worker's session was taken over early.
+    /// A non-transactional handler may finish within its lease, even after a takeover for missed heartbeats.
     pub const PAUSE: &str =
         "within its lease, a plain handler is not cancelled and its success counts";
-    /// The owner of a global limit stops after its takeover, because a standby may have become the owner.
+    /// A worker stops running a handler with a global limit once its session is taken over, because another worker may
+    /// now run that handler.
     pub const LIMIT: &str = "the owner of a global limit stops when it learns of its takeover";
 }
 
 /// A rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// After a lost response, the next command rewrites the session's handler and bucket pairs.
+    /// After a lost response, the next command rewrites the list of lanes that the session owns.
     PairsAfterDoubt,
     /// The in-flight list records claim counts, and a takeover changes only deliveries whose count still matches.
     ListHasClaims,
-    /// A takeover counts no attempt for deliveries that follow one whose claim has ended.
+    /// If a delivery's claim has already ended, a takeover counts no attempt for the later deliveries of its run.
     WalkStopsAtSettled,
     /// Every command on the session's document rewrites the in-flight list.
     EveryCommandLists,
-    /// A takeover touches only deliveries of pairs that the dead session owns.
+    /// A takeover changes only deliveries in lanes that the dead session owns.
     TakeoverWithinPairs,
     /// When a completion matches no document, the worker finds out why before it starts the next delivery.
     LookAfterMiss,
@@ -48,19 +49,19 @@ pub enum Rule {
     Numbers,
     /// The session is lost if recording a claim finds no session document.
     RecordNeedsDocument,
-    /// A unique index allows only one session to own a handler and bucket pair.
+    /// A unique index allows only one session to own a lane.
     UniqueOwner,
     /// No delivery starts until the server has acknowledged its claim.
     RecordBeforeHandOut,
     /// A claim skips in-flight deliveries and their keys.
     HandLeftOut,
-    /// Runs of a lost session keep their keys busy.
+    /// Handlers that still run after their worker has lost its session block their keys in that worker.
     OrphansStayBusy,
-    /// A worker stops claiming from a pair as soon as it decides to release the pair, even if the response is lost.
+    /// A worker stops claiming from a lane as soon as it decides to release the lane, even if the response is lost.
     LeavingIsMasked,
-    /// A worker releases a pair only when none of the pair's deliveries is in flight.
+    /// A worker releases a lane only when none of the lane's deliveries is in flight.
     HandBackWhenIdle,
-    /// The worker checks its local deadline before it starts each delivery.
+    /// Before it starts each delivery, the worker checks by its own clock that its lease is valid.
     LocalDeadline,
     /// The next delivery of a run starts only after the previous completion is acknowledged.
     NextAfterCompletion,
@@ -70,7 +71,7 @@ pub enum Rule {
     GiveUpOnConflict,
     /// A takeover counts an attempt only for the first delivery of a run.
     OnlyHeadsCharged,
-    /// Publishers of a key write its counter, so positions rise with commits.
+    /// Publishers increment a counter for each key, so that a key's events are numbered in commit order.
     KeyCounter,
     /// A takeover waits for a margin that exceeds the clock skew.
     Margin,
@@ -78,26 +79,28 @@ pub enum Rule {
     DoubtWaits,
     /// A claim reads only majority-committed data.
     MajorityReads,
-    /// After an early takeover, a delivery that a plain handler may have started is not due until the old lease has
-    /// ended.
+    /// After a takeover for missed heartbeats, a delivery that a non-transactional handler may have started is not due
+    /// until the old lease has ended.
     SilentWorkIsDelayed,
-    /// An early takeover also delays and reserves the remaining deliveries of the run.
+    /// A takeover for missed heartbeats also delays the rest of a run, and reserves it for the old worker.
     WholeRunIsReserved,
-    /// A worker without a session document continues while it has reserved deliveries.
+    /// A worker whose session was taken over continues with the deliveries that the takeover reserved for it.
     ReservationsAreUsed,
-    /// A write under a reservation matches only while the delivery is not due.
+    /// A worker whose session was taken over can change a delivery that is reserved for it only until the delivery is
+    /// due.
     ReservationEndsWhenDue,
-    /// An attempt is counted for the next reserved delivery of a run before it starts.
+    /// A worker whose session was taken over counts an attempt before it starts the next delivery that is reserved for
+    /// it.
     ReservedStartsAreCharged,
-    /// The owner of a global limit does not use its reservations.
+    /// A handler with a global limit does not run the deliveries that a takeover reserved for its worker.
     OwnersIgnoreReservations,
 }
 
 /// The scenario that one search explores.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// One letter per delivery, in position order. `k` has the model's only key, and `l` has that key but is due later.
-    /// `u` has no key and belongs to the same pair. `o` belongs to another pair.
+    /// One letter per delivery, in order. `k` has the model's only key, and `l` has that key but is due later. `u` has
+    /// no key and is in the same lane. `o` is in another lane.
     pub(super) work: &'static str,
     /// One letter per fault: `c` a crash, `p` a freeze past the lease, `l` a lost response, `f` a failed attempt, `h`
     /// the release of a pair, `r` a publish that is rolled back, `s` an early takeover, `k` a killed transaction. With
@@ -140,7 +143,7 @@ impl Config {
         0..self.work.len()
     }
 
-    /// The delivery's handler and bucket pair, as a bit.
+    /// The delivery's lane, as a bit.
     pub(super) fn pair(&self, delivery: usize) -> u8 {
         1 << u8::from(self.work.as_bytes()[delivery] == b'o')
     }

@@ -1,8 +1,8 @@
 //! The protocol of the MongoDB store, searched by the same explorer.
 //!
-//! A session is one document. It owns pairs of a handler and a bucket, and lists the deliveries that may be running,
-//! each with its count of claims. A claim writes only that document; a takeover deletes it and increments the claim
-//! counts of the listed deliveries, in one transaction.
+//! A session is one document. It owns lanes, which the code calls *pairs* (of a handler and a bucket), and lists the
+//! deliveries that may be running, each with its count of claims. A claim writes only that document; a takeover deletes
+//! it and increments the claim counts of the listed deliveries, in one transaction.
 //!
 //! A step is what the server does to one document, a transaction, or what a worker does between two commands. Two
 //! workers crash, freeze past their lease and lose responses; commands stop half-way or arrive late. [`promise`] lists

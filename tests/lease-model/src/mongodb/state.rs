@@ -32,11 +32,11 @@ pub(super) struct Delivery {
     pub(super) due: bool,
     /// The session whose lease must end before the delivery is due.
     pub(super) waits_for: Option<u8>,
-    /// An early takeover ended the previous claim, and reserved the delivery for that claim's worker.
+    /// Whether a takeover for missed heartbeats has reserved the delivery for the worker that had claimed it.
     pub(super) is_reserved: bool,
-    /// An attempt has been counted for the reservation.
+    /// Whether an attempt has been counted for the reserved delivery.
     pub(super) is_charged: bool,
-    /// An open transaction has written its completion: other writes wait, or conflict.
+    /// The open transaction that has completed this delivery. Other writes to the delivery wait or conflict.
     pub(super) open: Option<Open>,
     /// Used only to check invariants: the delivery's position in commit order, and whether it ran under the current
     /// claim.
@@ -86,7 +86,7 @@ pub(super) struct Worker {
     /// The deliveries that a claim has read but not yet recorded.
     pub(super) read: List,
     pub(super) hand: [Option<(u8, Phase)>; DELIVERIES],
-    /// Handlers that still run for a session that is lost.
+    /// Deliveries whose handlers still run although the worker has lost the session that claimed them.
     pub(super) orphans: List,
 }
 

@@ -95,7 +95,8 @@ impl Acting<'_, '_> {
 
     pub(super) fn take(&mut self, delivery: usize) -> Option<()> {
         let (pair, me) = (self.world.config.pair(delivery), *self.me());
-        // Progress must not depend on retaking a forgotten pair, because the worker may already have its share.
+        // Do not retake a lane that the session owns without the worker's knowledge. A real worker may already have
+        // enough lanes, so progress must not depend on that.
         let own = self.world.state.sessions[me.session]
             .unwrap_or_default()
             .pairs;
@@ -166,8 +167,8 @@ impl Acting<'_, '_> {
         Some(true)
     }
 
-    /// Whether a worker without a session document continues. Extending its reservations changes no state, because
-    /// they may become due at any moment anyway.
+    /// Whether a worker whose session was taken over continues with the deliveries that are reserved for it. The model
+    /// omits extending their reservation, because they may become due at any moment anyway.
     fn keeps_reservations(&mut self) -> bool {
         let (me, all) = (*self.me(), self.world.state.deliveries);
         let mut held = me.hand.into_iter().zip(all);
@@ -218,7 +219,7 @@ impl Acting<'_, '_> {
         only_if(config.before(delivery).all(is_over))?;
 
         let sessions = self.world.state.sessions;
-        // An evicted worker was taken over early and has not noticed yet.
+        // Whether the session was taken over for missed heartbeats, and the worker has not noticed yet.
         let is_evicted =
             |worker: &Worker| config.troubles.contains('s') && sessions[worker.session].is_none();
         let is_fenced = |worker: &Worker| is_evicted(worker) && config.troubles.contains('T');
@@ -334,7 +335,7 @@ impl Acting<'_, '_> {
         }
     }
 
-    /// A handler of a lost session ends, and tries to complete.
+    /// A handler returns after its worker has lost the session, and the worker tries to complete the delivery.
     pub(super) fn end_orphan(&mut self, delivery: usize) -> Option<()> {
         let claims = self.me().orphans[delivery].take()?;
         let is_reserved: bool = self.world.state.deliveries[delivery].is_reserved_for(claims);

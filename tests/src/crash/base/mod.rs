@@ -27,7 +27,7 @@ fn address(folder: &Path) -> Result<String, BoxError> {
     Ok(std::fs::read_to_string(folder.join(ADDRESS))?)
 }
 
-/// The contents of the tables at the end of a run.
+/// The contents of the tables at the end of a test run.
 #[derive(Debug, Default)]
 pub struct Tables {
     /// The event name and key of each row in the application's table, in commit order per key.
@@ -46,7 +46,7 @@ pub trait Base: EventStore + Sized {
     const NAME: &'static str;
     /// The connection type that the application writes through.
     type Connection: HandleOf<Self::Family>;
-    /// The database server of one run, if the store needs one.
+    /// The database server of one test run, if the store needs one.
     type Server: Send;
     /// The time limit from a worker's death until its deliveries start elsewhere, if no other fault intervenes. `None`
     /// disables this check.
@@ -58,7 +58,7 @@ pub trait Base: EventStore + Sized {
     /// Whether conflicting transactions fail and are retried, instead of waiting for a lock.
     const CONFLICTS: bool = false;
 
-    /// Makes the database of a run, with the tables of the application.
+    /// Makes the database of a test run, with the tables of the application.
     fn create(
         folder: &Path,
         settings: &Settings,
@@ -70,7 +70,7 @@ pub trait Base: EventStore + Sized {
     /// When the server does not recover.
     fn restart(server: &mut Self::Server, rng: &mut fastrand::Rng) -> Result<bool, BoxError>;
 
-    /// Opens the store of a run.
+    /// Opens the store of a test run.
     fn open(folder: &Path, seed: u64) -> impl Future<Output = Result<Self, BoxError>> + Send;
 
     /// Adds the transactional handler.

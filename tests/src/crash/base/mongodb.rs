@@ -16,8 +16,8 @@ use super::super::{Settings, features, handlers};
 use super::{ADDRESS, Base, Tables, address};
 
 const DATABASE: &str = "crash";
-/// The server does not end the transaction of a client that died, until it is this old. With the
-/// default of a minute, the first kills would block the hot keys for the rest of the run.
+/// The server does not end the transaction of a client that died, until it is this old. With the default of a minute,
+/// the first kills would block the hot keys for the rest of the test run.
 const LIFETIME: &str = "--setParameter=transactionLifetimeLimitSeconds=3";
 /// The server replaces this empty timestamp with its own, which increases with each write.
 const NEXT_NUMBER: Timestamp = Timestamp {
@@ -25,7 +25,7 @@ const NEXT_NUMBER: Timestamp = Timestamp {
     increment: 0,
 };
 
-/// The servers of a run.
+/// The servers of a test run.
 #[derive(Debug)]
 pub enum Server {
     /// A replica set.
@@ -34,7 +34,7 @@ pub enum Server {
     Cluster(Migrations, Box<Sharded>),
 }
 
-/// The replica set of a run.
+/// The replica set of a test run.
 #[derive(Debug)]
 pub struct Set {
     set: Mongodb,

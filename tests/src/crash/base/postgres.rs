@@ -22,11 +22,11 @@ const SETTINGS: &str = "fsync = off\nfull_page_writes = off\nsynchronous_commit 
     max_connections = 200\ndeadlock_timeout = 100ms\n";
 /// A small takeover margin is enough, because all processes share one clock.
 const MARGIN: Duration = Duration::from_millis(200);
-/// What the new owner may add to a takeover: three seconds for a busy machine and earlier work, and two leases in which it
-/// claims nothing because it is isolating a suspected poison message.
+/// The extra time allowed for a takeover: three seconds for a busy machine, and two leases in which the new worker
+/// claims nothing because it runs a suspected poison message alone.
 const SLOWNESS: Duration = Duration::from_secs(3 + 2 * LEASE.as_secs());
 
-/// The server of a run. It stops when the run or the test process ends.
+/// The server of a test run. It stops when the run or the test process ends.
 #[derive(Debug)]
 pub struct Server {
     cluster: Cluster,

@@ -1,4 +1,4 @@
-//! The SQLite store: one file in the folder of the run.
+//! The SQLite store: one file in the folder of the test run.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

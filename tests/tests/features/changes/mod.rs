@@ -1,4 +1,5 @@
-//! The table of `docs/changing.md`, row by row: the documented order on every store, and all orders in memory.
+//! Tests each code change in the table of `docs/changing.md`: the documented deployment order on every store, and all
+//! orders on the in-memory store.
 
 mod pending_timers;
 mod rows;
@@ -8,7 +9,8 @@ use relaybus_tests::database::TestDatabase;
 use rows::{Row, Step};
 use services::{Part, Services, Version};
 
-/// Every event is handled once and in key order, and only the dead letters that the test has caused need an operator.
+/// Deploys a change in the documented order. Checks that every event is handled once and in key order, and that only
+/// the test's deliberate dead letters need an operator.
 async fn documented_order(row: &Row, database: fn() -> TestDatabase) {
     let mut services = Services::start(row, database, true).await;
     for step in row.steps {
@@ -23,8 +25,8 @@ async fn documented_order(row: &Row, database: fn() -> TestDatabase) {
     services.stop().await;
 }
 
-/// Upgrades the parts in `order` without any admin action. The part at `undone` is rolled back one step later, and upgraded again
-/// at the end. The reported remedies must then recover every event.
+/// Upgrades the processes in `order` without any admin action. The one at index `undone` is rolled back one step later,
+/// and upgraded again at the end. The fixes that `bus.admin()` suggests must then recover every event.
 async fn other_order(row: &Row, order: [Part; 4], undone: usize) {
     let mut services = Services::start(row, TestDatabase::memory, false).await;
     let mut steps = order.map(|part| (part, Version::New)).to_vec();
@@ -84,7 +86,7 @@ rows! {
     move_a_handler rename_a_handler split_a_handler remove_a_handler
 }
 
-/// MongoDB takes long to start a bus, so the release gate runs its other rows.
+/// A bus starts slowly on MongoDB, so the other changes in `docs/changing.md` are tested there only before a release.
 #[cfg(feature = "mongodb")]
 #[tokio::test]
 async fn changing_the_meaning_of_a_field_loses_no_event_on_mongodb() {

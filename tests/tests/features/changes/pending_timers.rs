@@ -1,4 +1,4 @@
-//! The row "while timers are pending": handlers change between the set of a timer and its firing.
+//! Tests handlers that are renamed or removed while a timer is pending, as `docs/changing.md` describes.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex, Once};
@@ -26,7 +26,7 @@ impl Service {
         self.database.open_with(options).await
     }
 
-    /// A version with one handler.
+    /// Builds a version of the service whose only handler is `id`.
     async fn version<E: Event>(&self, id: &'static str, is_durable: bool) -> RelayBus {
         let calls = Arc::clone(&self.calls);
         let handler = Handler::new(id, move |_: Envelope<E>, _| {
@@ -47,7 +47,7 @@ impl Service {
         setter.stop().await.unwrap();
     }
 
-    /// Drains a version with the handler `id`, and returns the calls of all handlers.
+    /// Calls `bus.drain` on a bus with the handler `id`, and returns the handler id of every call.
     async fn fire<E: Event>(&self, id: &'static str) -> Vec<&'static str> {
         let new: RelayBus = self.version::<E>(id, true).await;
         new.drain().await.unwrap();
@@ -82,12 +82,13 @@ async fn check(database: fn() -> TestDatabase) {
         calls: Arc::default(),
     };
     let services: [Service; 3] = [service(), service(), service()];
-    a_subscribed_handler_is_chosen_at_the_firing(&services[0]).await;
-    an_unsubscribed_handler_keeps_its_delivery(&services[1]).await;
-    a_retired_event_type_is_stored_and_logged(&services[2]).await;
+    a_timer_uses_the_durable_subscriptions_that_exist_when_it_fires(&services[0]).await;
+    a_timer_creates_a_delivery_for_a_removed_handler_that_had_no_durable_subscription(&services[1])
+        .await;
+    a_timer_without_handlers_stores_its_event_and_logs_a_warning(&services[2]).await;
 }
 
-async fn a_subscribed_handler_is_chosen_at_the_firing(service: &Service) {
+async fn a_timer_uses_the_durable_subscriptions_that_exist_when_it_fires(service: &Service) {
     service.set("old", true, opened(1)).await;
     service.act(hand_over("old", "new")).await;
     assert_eq!(service.fire::<Opened>("new").await, ["new"]);
@@ -95,7 +96,9 @@ async fn a_subscribed_handler_is_chosen_at_the_firing(service: &Service) {
     assert_eq!(left.pending, 0, "the old id has a delivery");
 }
 
-async fn an_unsubscribed_handler_keeps_its_delivery(service: &Service) {
+async fn a_timer_creates_a_delivery_for_a_removed_handler_that_had_no_durable_subscription(
+    service: &Service,
+) {
     service.set("old", false, opened(1)).await;
     assert!(service.fire::<Closed>("other").await.is_empty());
     let needs = service.operator().await.admin().needs().await.unwrap();
@@ -108,7 +111,7 @@ async fn an_unsubscribed_handler_keeps_its_delivery(service: &Service) {
     assert_eq!(service.fire::<Opened>("new").await, ["new"]);
 }
 
-async fn a_retired_event_type_is_stored_and_logged(service: &Service) {
+async fn a_timer_without_handlers_stores_its_event_and_logs_a_warning(service: &Service) {
     static LOGGING: Once = Once::new();
     // Use a global subscriber, because a thread-local one would miss a log statement that another thread reached first.
     LOGGING.call_once(|| {

@@ -28,9 +28,10 @@ pub(super) struct Row {
     /// Adds the new route's events. The old route has [`Placed`].
     pub(super) route: fn(Route) -> Route,
     pub(super) steps: &'static [Step],
-    /// What the new handlers must do for each event.
+    /// The names of the tasks that the new handlers must record in the journal for each event.
     pub(super) duties: &'static [&'static str],
-    /// Whether work moves between handler ids. It can then be reported as missed, and another order of deployment can repeat it.
+    /// Whether the change moves work to another handler id. Events may then be reported as missed, and an undocumented
+    /// deployment order may handle them twice.
     pub(super) may_repeat: bool,
 }
 
@@ -38,10 +39,10 @@ pub(super) struct Row {
 pub(super) enum Step {
     /// Starts a version beside the running one, and then stops the previous one.
     Roll(Part, Version),
-    /// Stops the running version first.
+    /// Stops the running version, and then starts this one.
     Replace(Part, Version),
     Act(fn() -> Action),
-    /// Waits until these duties are done for every event.
+    /// Waits until the handlers have recorded these tasks for every event.
     Drain(&'static [&'static str]),
 }
 
@@ -73,7 +74,7 @@ fn one(event: impl Event) -> EventBatch {
     EventBatch::from_iter([event])
 }
 
-/// A handler with one duty, which reads an order and its amount in cents.
+/// A handler that records each order and its amount in cents in the journal, under the task name `duty`.
 fn handler<E: Event>(
     id: &str,
     duty: &'static str,
@@ -117,7 +118,8 @@ const UNCHANGED: Row = Row {
     may_repeat: false,
 };
 
-/// The row of a change that replaces [`Placed`] with `$event`, which converts from an order and has `order` and `euros`.
+/// Builds the test case that replaces [`Placed`] with `$event`, which converts from an order and has the fields `order`
+/// and `euros`.
 macro_rules! replaced_by {
     ($event:ty) => {
         Row {
@@ -367,7 +369,7 @@ pub(super) fn rename_a_handler() -> Row {
     }
 }
 
-/// A handler with the first list of duties for events before the cut-over, and the second for later ones.
+/// A handler that records the tasks `duties[0]` for events before `CUT_OVER`, and `duties[1]` for the others.
 fn by_time(id: &str, journal: &Journal, duties: [&'static [&'static str]; 2]) -> Handler {
     let journal = journal.clone();
     Handler::new(id, move |event: Envelope<Placed>, _| {

@@ -64,7 +64,7 @@ impl Order {
 /// Orders with their amounts in cents, in the order in which they were handled.
 type Done = Vec<(Order, u64)>;
 
-/// What the handlers of one service have done, by duty.
+/// The orders that one service's handlers have processed, by task name.
 #[derive(Clone, Default)]
 pub(super) struct Journal {
     done: Arc<Mutex<BTreeMap<&'static str, Done>>>,
@@ -248,7 +248,7 @@ impl<'r> Services<'r> {
         }
     }
 
-    /// Repeats an action that is rejected because of a running backfill.
+    /// Performs an admin action, and retries while a running backfill causes its rejection.
     async fn act(&self, bus: &RelayBus, action: Action) {
         let admin = bus.admin().allow_unknown_handlers();
         for tick in 0.. {
@@ -265,7 +265,8 @@ impl<'r> Services<'r> {
         }
     }
 
-    /// Lets every handler succeed, applies remedies until the duties are done for every event, and checks the result.
+    /// Lets every handler succeed, applies the fixes that `bus.admin()` suggests until every event has the tasks in
+    /// `duties` recorded, and checks the result.
     pub(super) async fn drain(&mut self, duties: &[&'static str]) {
         let journals = self.sides.each_ref().map(|(_, journal)| journal.clone());
         let set_draining = |is_draining| {
