@@ -27,9 +27,9 @@ const SERVERS: &[Service] = &[
         ..rabbitmq::SERVICE
     },
 ];
-/// The group that needs all peers, which are the other job queues that relaybus is compared with.
+/// The benchmark group that needs all the job queues in `bench/peers`, which relaybus is compared with.
 const PEERS: &str = "postgres-peers";
-/// The group that needs only the peers that run the headline workload.
+/// The benchmark group whose results the README quotes. It needs only some of the job queues in `bench/peers`.
 const HEADLINE: &str = "postgres-headline";
 
 /// PostgreSQL settings that avoid waiting for the disk. Benchmarks that need durability enable it themselves.
@@ -61,7 +61,7 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     if wants(PEERS) {
         command.env(peers::VARIABLE, peers::build()?);
     }
-    // The combined phase needs neither obix nor the other clients.
+    // The benchmark phase `combined` compares relaybus only with `riverqueue`, so it needs no other library.
     let only_combined = std::env::var("RELAYBUS_BENCH_PHASES").is_ok_and(|list| list == "combined");
     if wants("postgres-fleet") || wants(HEADLINE) && only_combined {
         command.env(peers::VARIABLE, peers::build_crates(&["riverqueue"])?);

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_quotes_the_scenario_with_the_lower_ratios() {
+    fn the_readme_quotes_the_benchmark_scenario_that_favours_relaybus_less() {
         let saved: Value = load("postgres-headline").unwrap();
         for name in [
             "relaybus",

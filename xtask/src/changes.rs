@@ -1,4 +1,5 @@
-//! Finds the files that changed since a commit, and names the groups of paths that select parts of the release gate.
+//! Finds the files that changed since a commit, and lists the paths that decide which checks `cargo xtask release
+//! --since` runs.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -112,16 +113,16 @@ pub(crate) const EXCHANGE_TESTS: &[Paths] = &[
     Path("tests/tests/exchange"),
     Path("tests/tests/exchange.rs"),
 ];
-/// The code that the stores share is in no list, so it selects every part.
+/// Omits the code that the stores share, because a change to an unlisted file runs every release check.
 pub(crate) const STORES: &[Paths] = &[Group(POSTGRES), Group(MONGODB), Group(SQLITE)];
-/// The store, its contract and its tests.
+/// The PostgreSQL store, its tests, and the conformance tests that all stores share.
 pub(crate) const POSTGRES_CONTRACT: &[Paths] = &[
     Group(POSTGRES),
     Group(STORE_API),
     Group(CONTRACT),
     Group(POSTGRES_TESTS),
 ];
-/// The store, its contract and its tests.
+/// The MongoDB store, its tests, and the conformance tests that all stores share.
 pub(crate) const MONGODB_CONTRACT: &[Paths] = &[
     Group(MONGODB),
     Group(STORE_API),
@@ -136,7 +137,7 @@ pub(crate) const CLIENTS_CONTRACT: &[Paths] = &[
     Path("tests/clients"),
     Path("relaybus-stores/tests/postgres/log.rs"),
 ];
-/// Lists the modules of the core and the stores one by one, so that a new module selects every part.
+/// Lists library modules one by one, so that a new module is unlisted and therefore runs every release check.
 pub(crate) const LIBRARIES: &[Paths] = &[
     Group(STORE_API),
     Group(DISPATCHER),
@@ -153,7 +154,7 @@ pub(crate) const LIBRARIES: &[Paths] = &[
     Path("relaybus/src/memory"),
     Path("relaybus-testing/src"),
 ];
-/// Paths that need no part, unless a part lists them.
+/// A change to these paths runs only the release checks that list the path explicitly.
 pub(crate) const UNGATED: &[Paths] = &[
     Path(".ci"),
     Path(".github"),

@@ -46,7 +46,7 @@ struct Process {
     id: u32,
     parent: u32,
     has_exited: bool,
-    /// Its own time and that of the children that it has waited for.
+    /// The CPU time of the process and of the children that it has waited for.
     time: Duration,
 }
 

@@ -9,7 +9,7 @@ use crate::Outcome;
 use crate::test_command::finished;
 use crate::workspace::{cargo, metadata, packages};
 
-/// The feature of `relaybus-stores` that an ordinary change is most likely to break alone.
+/// The feature of `relaybus-stores` that is most likely to fail to compile when it is the only one enabled.
 const COMMONEST: &str = "_bson-2";
 
 /// Lints the stores with only the feature [`COMMONEST`], and checks that no build depends on a database client that it
@@ -24,8 +24,8 @@ pub(crate) fn commonest() -> Outcome {
     lint(true)
 }
 
-/// Lints every published member that has features once without any and once with each alone, except for the choices of
-/// [`commonest`].
+/// Lints each published crate without features and with each feature alone, except for the builds that [`commonest`]
+/// lints.
 pub(crate) fn others() -> Outcome {
     lint(false)
 }

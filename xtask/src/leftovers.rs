@@ -32,12 +32,12 @@ impl Mark {
         ))
     }
 
-    /// The mark that `.ci/run` puts on plain `cargo test`.
+    /// The value of [`VARIABLE`] that `.ci/run` sets for `cargo test`.
     pub(crate) fn of_cargo_test() -> Self {
         Self("cargo-test".to_owned())
     }
 
-    /// Marks a command before it is started.
+    /// Sets [`VARIABLE`] on a command, so that its descendant processes can be found later.
     pub(crate) fn put_on(&self, command: &mut Command) {
         command.env(VARIABLE, &self.0);
     }
@@ -93,7 +93,7 @@ mod tests {
     use super::is_ours;
 
     #[test]
-    fn only_marked_programs_of_the_workspace_are_left_over() {
+    fn only_workspace_executables_with_the_marker_variable_count_as_leftover_processes() {
         let target = Path::new("/project/target");
         let worker = Path::new("/project/target/debug/worker");
         let marked = b"PATH=/bin\0RELAYBUS_XTASK_RUN=7\0".as_slice();

@@ -11,14 +11,14 @@ use crate::workspace;
 /// The variable that tells the benchmarks where the built peers are.
 pub(crate) const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
 
-/// The peers in Rust.
+/// The Rust job queues that relaybus is compared with.
 const CRATES: [&str; 3] = ["riverqueue", "graphile-worker-rs", "apalis"];
-/// The peers that run the headline workload.
+/// The libraries that the `postgres-headline` benchmark compares relaybus with.
 pub(crate) const HEADLINE_CRATES: [&str; 2] = ["riverqueue", "obix"];
-/// The peers that run under sustained load.
+/// The libraries that the `postgres-sustained` benchmark compares relaybus with.
 pub(crate) const SUSTAINED_CRATES: [&str; 2] = ["riverqueue", "awa"];
 
-/// Builds every peer, and returns the folder that holds their programs.
+/// Builds the job queues that relaybus is compared with, and returns the folder with their executables.
 pub(crate) fn build() -> Result<PathBuf, Box<dyn Error>> {
     let folder = workspace::target().join("peers");
     fs::create_dir_all(&folder)?;
@@ -30,7 +30,7 @@ pub(crate) fn build() -> Result<PathBuf, Box<dyn Error>> {
     Ok(folder)
 }
 
-/// Builds the named peers in Rust, and returns the folder that holds their programs.
+/// Builds the named crates of `bench/peers`, and returns the folder with their executables.
 pub(crate) fn build_crates(names: &[&str]) -> Result<PathBuf, Box<dyn Error>> {
     let folder: PathBuf = workspace::target().join("peers");
     fs::create_dir_all(&folder)?;

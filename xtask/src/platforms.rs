@@ -25,7 +25,7 @@ const TESTS: [&str; 2] = ["codec", "sqlite"];
 /// The soft limit of open files on macOS, and the stack of the main thread on Windows.
 const LIMITS: &str = "ulimit -Sn 256 && ulimit -s 1024";
 
-/// Checks the working tree for the other systems, and runs a clone of `HEAD` under their conditions.
+/// Runs `cargo check` for macOS and Windows, and tests a clone of `HEAD` with their resource limits and Git settings.
 pub(crate) fn run(tally: &mut Tally) -> Outcome {
     let libraries = TARGETS.map(|target| format!("rust-std-{target}"));
     let toolchain = tools::conda_with("rust", &libraries, MSRV)?;
@@ -76,7 +76,7 @@ fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
     let folder = Folder::new("platforms with spaces")?;
     let clone = folder.path().join("clone");
     let mut git = Command::new("git");
-    // The objects are copied, because `chown` would change the originals through hard links.
+    // Copy Git's object files, because `chown` would change the originals through hard links.
     git.args(["clone", "--quiet", "--no-hardlinks"]);
     // These are the defaults of Git for Windows.
     git.args(["-c", "core.autocrlf=true", "-c", "core.symlinks=false"]);

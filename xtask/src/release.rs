@@ -30,7 +30,7 @@ struct Part {
     name: &'static str,
     /// What the part checks, for `--list`.
     checks: &'static str,
-    /// A change to one of these paths selects the part.
+    /// With `--since`, this release check runs if one of these paths has changed.
     paths: &'static [Paths],
     run: fn(&mut Tally) -> Outcome,
 }
@@ -359,7 +359,7 @@ const PARTS: &[Part] = &[
     },
 ];
 
-/// The releases before the previous one, which the full suite already tests.
+/// The older relaybus versions to test compatibility with. `cargo xtask test` covers only the latest release.
 const OLDER_RELEASES: [&str; 5] = ["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 
 /// The server versions that the manual lists as tested. They are downloaded from conda-forge.
@@ -375,7 +375,8 @@ const NEED_NEWER_POSTGRES: [&str; 2] = [
     // The server checks for a lost client during a statement since version 14.
     "a_transaction_whose_process_is_gone_ends_in_the_middle_of_a_statement",
 ];
-/// On a sharded cluster, a commit wakes its own process at once, and again through the delayed change stream.
+/// A test to skip on sharded MongoDB, where a commit wakes the local dispatcher twice: at once, and through the change
+/// stream.
 const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";
 
 /// The groups of the contract that also run during chunk migrations. A migration waits for open transactions and then blocks other
@@ -389,7 +390,7 @@ const BESIDE_MIGRATIONS: [&str; 3] = [
 /// The test targets with modules named `fleet`.
 const FLEET_TARGETS: [&str; 4] = ["postgres", "postgres_failures", "mongodb", "sqlite"];
 
-/// The test target, the filter, and the variable and value that enlarge those tests.
+/// Tests to rerun at a larger size: the test target, a name filter, and an environment variable with its value.
 const FULL_SIZES: [(&str, &str, &str, &str); 13] = [
     ("mongodb", "fail_points::", "RELAYBUS_EVERY_FAULT", "1"),
     ("mongodb", "admin_query_costs::", "RELAYBUS_CROWD", "200000"),
@@ -477,7 +478,8 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    /// The named parts and those that the changed files affect. Without names and `--since`, every part.
+    /// Returns the release checks that were named or that the changed files affect. Without names and `--since`,
+    /// returns all.
     fn select(&self, changed: &BTreeSet<String>) -> Vec<&'static Part> {
         let needs_all = (self.names.is_empty() && self.since.is_none())
             || changed.iter().any(|file| is_unlisted(file));
@@ -493,7 +495,7 @@ fn is_unlisted(file: &str) -> bool {
     !contains(UNGATED, file) && !PARTS.iter().any(|part| contains(part.paths, file))
 }
 
-/// The store's tests, with the other half of the contract's configurations.
+/// Runs the PostgreSQL tests on the newest server version, with the store configurations [`swapped`].
 fn on_newest_postgres(tally: &mut Tally) -> Outcome {
     let server: Started = start_postgres(NEWEST_POSTGRES)?;
     let suite =
@@ -511,7 +513,7 @@ fn start_postgres(version: &str) -> io::Result<Started> {
     postgres::start(copy.join("bin"), folder, postgres::SETTINGS)
 }
 
-/// Gives each case of the contract the configuration that it does not get otherwise.
+/// Swaps which store conformance tests use the default configuration and which use the optional features.
 fn swapped(suite: Suite) -> Suite {
     suite.with(halves::SWAP, variable(halves::SWAP).map_or("1", |_| ""))
 }
@@ -544,12 +546,14 @@ fn with_packet_loss(tally: &mut Tally) -> Outcome {
     Servers::start(&[])?.run(suites, tally)
 }
 
-/// The contract of the adapters. The versions are resolved anew, as for a new application.
+/// Tests the PostgreSQL client adapters with the clients' previous versions. The lock file is regenerated, as for a new
+/// application.
 fn on_previous_clients(tally: &mut Tally) -> Outcome {
     let cargo = |verb: &str| {
         let mut command: Command = workspace::cargo();
         command.args([verb, "--manifest-path", "tests/clients/previous/Cargo.toml"]);
-        // Its `client-worker` must not replace the workspace's.
+        // Use a separate target folder, so that this build does not overwrite the workspace's `client-worker`
+        // executable.
         command.env(
             "CARGO_TARGET_DIR",
             workspace::target().join("previous-clients"),
@@ -563,7 +567,7 @@ fn on_previous_clients(tally: &mut Tally) -> Outcome {
     Servers::start(&[])?.run(vec![Suite { name, command }], tally)
 }
 
-/// The store's contract. Without the address of a server, the tests start one of this version.
+/// Runs the store conformance tests on MongoDB. Unless a server address is set, they start a server of this version.
 fn on_mongodb(version: &str, tally: &mut Tally) -> Outcome {
     let suite: Suite = Suite::only("mongodb", "contract::")
         .with(mongodb::VERSION_VARIABLE, version)
@@ -585,7 +589,8 @@ fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
     Servers::start(&[])?.run(suites, tally)
 }
 
-/// RabbitMQ runs at a higher priority. Beside it, a Kafka broker restarts so slowly that the tests time out.
+/// Tests one broker at a time. RabbitMQ runs at a higher CPU priority, and would slow Kafka's restarts until the tests
+/// time out.
 fn on_each_broker(tally: &mut Tally) -> Outcome {
     let kafka = Servers::start(&["kafka"])?.run(gated("brokers: Kafka"), tally);
     let rabbitmq = Servers::start(&["rabbitmq"])?.run(gated("brokers: RabbitMQ"), tally);
@@ -654,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_selects_its_part_and_no_name_selects_every_part() {
+    fn release_checks_are_selected_by_name_and_all_run_by_default() {
         for part in PARTS {
             assert_eq!(selected(&[part.name], &[]), [part.name]);
         }
@@ -663,7 +668,7 @@ mod tests {
     }
 
     #[test]
-    fn named_parts_are_added_to_those_of_the_changed_files() {
+    fn named_checks_run_in_addition_to_the_checks_for_changed_files() {
         let changed = ["bench/src/main.rs", "fuzz/decode.rs"];
         assert_eq!(
             selected(&["model", "--since", "main"], &changed),
@@ -672,7 +677,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unlisted_file_selects_every_part() {
+    fn changing_a_file_that_is_in_no_path_list_selects_every_check() {
         for file in [
             "Cargo.lock",
             "new-crate/src/lib.rs",
@@ -684,13 +689,13 @@ mod tests {
     }
 
     #[test]
-    fn an_unchanged_tree_or_an_ungated_file_selects_no_part() {
+    fn no_check_is_selected_if_nothing_or_only_an_exempt_file_changed() {
         assert!(selected(&["--since", "main"], &[]).is_empty());
         assert!(selected_by("CHANGELOG.md").is_empty());
     }
 
     #[test]
-    fn a_store_selects_its_own_parts_but_not_those_of_another_store() {
+    fn changing_one_store_selects_its_checks_but_not_those_of_another_store() {
         let parts = selected_by("relaybus-stores/src/mongodb/mod.rs");
         for part in PARTS.iter().filter(|part| part.name.starts_with("mongodb")) {
             assert!(parts.contains(&part.name), "{}", part.name);
@@ -699,7 +704,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_trait_and_attempts_select_the_contracts_of_mongodb_and_the_clients() {
+    fn changing_the_store_api_selects_the_mongodb_and_postgres_client_checks() {
         for file in ["relaybus/src/store/mod.rs", "relaybus/src/attempt/mod.rs"] {
             let parts = selected_by(file);
             assert!(parts.contains(&"mongodb-contract") && parts.contains(&"clients"));
@@ -708,7 +713,7 @@ mod tests {
     }
 
     #[test]
-    fn postgres_attempts_and_the_network_tests_select_the_network_part() {
+    fn changing_postgres_attempt_code_or_network_tests_selects_the_network_check() {
         for file in [
             "relaybus-stores/src/postgres/mod.rs",
             "relaybus/src/attempt/mod.rs",

@@ -107,7 +107,7 @@ const QUICKSTART: [&str; 4] = [
     "invalid_arguments_and_files_get_specific_errors",
 ];
 
-/// The suites that a part of the release gate runs instead of the full suite.
+/// Returns the suites that run in `cargo xtask release <part>` instead of `cargo xtask test`.
 pub(crate) fn gated(part: &str) -> Vec<Suite> {
     let own = GATED.iter().filter(|(name, ..)| *name == part);
     own.map(|(_, target, filter)| Suite::only(target, filter))
@@ -136,7 +136,7 @@ impl Suite {
         }
     }
 
-    /// The tests of one target that the release gate does not run.
+    /// The tests of one target, except those that [`GATED`] reserves for `cargo xtask release`.
     pub(crate) fn ungated(target: &str, arguments: &[&str]) -> Self {
         let mut suite: Self = Self::of(target, arguments);
         for (.., filter) in GATED.iter().filter(|(_, own, _)| *own == target) {
@@ -164,7 +164,7 @@ impl Suite {
     }
 }
 
-/// Builds the test programs of the full suite.
+/// Builds the test executables for `cargo xtask test`.
 pub(crate) fn build() -> Outcome {
     let metadata: Value = workspace::metadata(&["--no-deps"])?;
     let mut command: Command = Suite::new("build", &["--no-run"]).command;
@@ -181,7 +181,7 @@ pub(crate) fn build_one(target: &str) -> Command {
     Suite::new(target, &["--no-run", "--test", target]).command
 }
 
-/// The suites of the full suite.
+/// Returns the suites that `cargo xtask test` runs in addition to plain `cargo test`.
 pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
     let metadata: Value = workspace::metadata(&["--no-deps"])?;
     let targets: Vec<String> = remaining_targets(&metadata);

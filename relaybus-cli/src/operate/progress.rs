@@ -10,7 +10,8 @@ use relaybus::clock::{Clock, SystemClock};
 
 use super::views;
 
-/// The first poll comes early, so that the operator sees the action's number at once. A short backfill prints nothing.
+/// The delay before progress is first printed. It is short, so that the operator soon sees the backfill's number in the
+/// audit log.
 const FIRST_POLL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How many recent admin actions are searched for the running one.

@@ -64,7 +64,8 @@ pub(super) async fn unverified(options: &Options) -> Result<Admin> {
     Ok(admin_over(AnyStore::new(Arc::new(store)), options))
 }
 
-/// Detects timers when they are first used, because the database may be unavailable when the dashboard starts.
+/// A store wrapper that checks for the timers table on first use, because the database may be unavailable when the
+/// dashboard starts.
 struct LazyTimers {
     store: AnyStore,
     options: Options,
@@ -102,8 +103,8 @@ impl EventStore for LazyTimers {
         }
     }
 
-    /// Triggers the detection, because every dashboard page reads the time first. The detection also calls `verify`,
-    /// through which `store` discovers its optional tables.
+    /// Also checks for the timers table, because every dashboard page calls this method first. That check calls
+    /// `verify`, through which `store` discovers its other optional tables.
     async fn server_time(&self) -> Result<Option<Timestamp>> {
         let time = self.store.server_time().await?;
         drop(self.detected().await);
@@ -199,7 +200,7 @@ pub(super) fn upgrade_steps(options: &Options) -> Result<String> {
     #[cfg(feature = "postgres")]
     if let Place::Postgres(builder) = &place {
         let steps: String = builder.upgrade_steps()?.iter().map(step_script).collect();
-        // By default psql would continue after a failed step, and record the revision without it.
+        // By default, psql would continue after a failed step, and record the incomplete schema upgrade as done.
         return Ok(format!("\\set ON_ERROR_STOP on\n\n{steps}"));
     }
     drop(place);

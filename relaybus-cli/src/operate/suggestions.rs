@@ -43,12 +43,12 @@ pub(super) fn remember(options: &Options) {
     *FLAGS.write().unwrap_or_else(PoisonError::into_inner) = flags;
 }
 
-/// Completes a line that consists of one command.
+/// Inserts the flags that select the store, such as `--store`, into a suggested `relaybus` command.
 pub(super) fn command(line: &str) -> String {
     line.replacen("relaybus ", &program(), 1)
 }
 
-/// Completes the commands that `text` quotes in backticks.
+/// Inserts the flags that select the store into each `relaybus` command that `text` quotes in backticks.
 pub(super) fn in_prose(text: &str) -> String {
     text.replace("`relaybus ", &format!("`{}", program()))
 }

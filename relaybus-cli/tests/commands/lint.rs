@@ -45,7 +45,7 @@ fn compare(name: &str, output: &Output) -> String {
 }
 
 #[test]
-fn planted_faults_are_found_and_shown() {
+fn the_lint_prints_the_violations_in_the_fixture_package() {
     let output = shop(&[]);
     assert_eq!(
         output.status.code(),
@@ -57,7 +57,7 @@ fn planted_faults_are_found_and_shown() {
 }
 
 #[test]
-fn every_planted_fault_and_nothing_else_is_found() {
+fn the_lint_reports_exactly_the_lines_marked_as_faults() {
     let output = shop(&["--json"]);
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let mut found: Vec<(String, u64)> = Vec::new();
@@ -102,7 +102,7 @@ fn json_output_matches_its_snapshot() {
 }
 
 #[test]
-fn tests_are_left_out_unless_they_are_asked_for() {
+fn test_code_is_linted_only_with_all_targets() {
     let with_tests = String::from_utf8(shop(&["--all-targets"]).stdout).unwrap();
     assert!(with_tests.contains("--> src/lib.rs:11:9"), "{with_tests}");
     assert!(

@@ -1,4 +1,5 @@
-//! Blocks an admin action after its first step, so that a test can interrupt it without a race.
+//! Blocks a bulk admin action, such as a requeue, after its first batch, so that a test can interrupt it without a
+//! race.
 
 use std::time::Duration;
 
@@ -9,18 +10,18 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, PgConnection};
 
 use crate::incident_drill::Evening;
 
-/// Keeps actions of several steps from finishing until it is dropped.
+/// Keeps bulk admin actions from finishing until this guard is dropped.
 pub(crate) struct Blocker<'a>(Option<Box<dyn FnOnce() + 'a>>);
 
 impl<'a> Blocker<'a> {
-    /// SQLite has no row locks, so the second step runs a query that takes minutes.
+    /// Blocks the admin action's second batch with a query that takes minutes, because SQLite has no row locks.
     pub(crate) fn sqlite(evening: &'a Evening) -> Self {
         let slow = "SELECT count(*) FROM \
             (WITH RECURSIVE c (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 2000000000) SELECT n FROM c)";
         Self::sqlite_trigger(evening, slow)
     }
 
-    /// Runs `statement` inside the transaction of every step but the first.
+    /// Installs a trigger that runs `statement` in every batch of an admin action except the first.
     pub(crate) fn sqlite_trigger(evening: &'a Evening, statement: &str) -> Self {
         let file = SqliteConnectOptions::new()
             .filename(evening.folder.path().join("orders.db"))
@@ -38,7 +39,7 @@ impl<'a> Blocker<'a> {
         Self(Some(Box::new(move || run("DROP TRIGGER blocker".into()))))
     }
 
-    /// The second step waits for a lock on a table of the test.
+    /// Makes the admin action's second batch wait for a table lock that the test holds.
     pub(crate) fn postgres(evening: &'a Evening, url: &str, schema: &str) -> Self {
         let create = format!(
             "CREATE TABLE {schema}.gate ();
@@ -58,7 +59,7 @@ impl<'a> Blocker<'a> {
         Self(Some(Box::new(release)))
     }
 
-    /// The last step conflicts with an open transaction that has written the newest dead letter.
+    /// Blocks the admin action's last batch with an open transaction that has written to the newest dead letter.
     pub(crate) fn mongodb(evening: &'a Evening, url: &str, database: &str) -> Self {
         let write = r#"{
             "findAndModify": "relaybus_outbox", "query": { "x": { "$exists": true } },

@@ -190,7 +190,7 @@ fn an_interrupted_discard_can_be_abandoned_and_saved_dead_letters_discarded() {
     assert_eq!(evening.dead(), 1);
 }
 
-/// The incident drill on a server.
+/// Sets up the simulated incident of `incident_drill.rs` on a database server.
 pub(crate) fn evening_in(database: &TestDatabase) -> Evening {
     Evening::on(variables_of(database), async |_| {
         database.open_with(StoreOptions::default()).await
@@ -215,7 +215,7 @@ fn the_incident_drill_is_resolved_on_postgres() {
 }
 
 #[test]
-fn the_printed_upgrade_stops_at_a_failed_step_and_can_be_finalized() {
+fn the_printed_schema_upgrade_script_stops_at_a_failed_step_and_can_be_finalized() {
     let database = TestDatabase::postgres();
     let (schema, variables) = (database.name(), variables_of(&database));
     let evening = Evening::on_sqlite();

@@ -1,4 +1,4 @@
-//! A search among events with custom ids goes from newest to oldest, or makes no claim about time.
+//! `relaybus find` on events with custom ids: it searches newest first, or else does not report a searched time range.
 
 use relaybus::Event;
 use relaybus_tests::database::TestDatabase;
@@ -52,7 +52,7 @@ fn mongodb_is_searched_newest_first() {
 }
 
 #[test]
-fn a_search_on_postgres_makes_no_claim_about_time() {
+fn find_on_postgres_does_not_report_a_searched_time_range() {
     let database = TestDatabase::postgres();
     let evening = evening_in(&database);
     let (text, json) = search(&evening);

@@ -91,7 +91,8 @@ impl Evening {
             let store = open(folder.path()).await;
             store.setup().await.unwrap();
             let old = service(store.clone(), &world, "search.reindex");
-            // These come before the new version starts, which would otherwise report them as missed events.
+            // Publish before the service's new version starts, or its renamed handler would be reported as missing
+            // these events.
             old.publish_all_detached((0..18).map(|_| Changed {}).collect::<EventBatch>())
                 .await
                 .unwrap();

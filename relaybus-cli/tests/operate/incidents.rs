@@ -121,7 +121,7 @@ fn outage(evening: &Evening, is_back: &Arc<AtomicBool>, handled: &Arc<AtomicUsiz
     bus
 }
 
-/// Runs on every store.
+/// Checks that the CLI reports a failing handler's retries and can resolve them. Each store's tests call this.
 pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
     let (is_back, handled): (Arc<AtomicBool>, Arc<AtomicUsize>) = Default::default();
     let bus: RelayBus = outage(evening, &is_back, &handled);
@@ -172,7 +172,7 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
     );
     counts(230, 110, 0);
 
-    // With a long spread, each retry is moved once and stays a retry.
+    // With a long `--spread`, each delivery is rescheduled once and still counts as retrying.
     says(
         evening,
         0,
@@ -214,7 +214,7 @@ fn with_refused_payments() -> Evening {
 }
 
 #[test]
-fn dead_letters_are_ranked_filtered_and_saved_truthfully() {
+fn dead_letter_commands_show_the_commonest_error_first_and_apply_filters() {
     let evening: Evening = with_refused_payments();
     says(
         &evening,
@@ -350,7 +350,7 @@ fn a_mistyped_name_fails_with_a_suggestion() {
 }
 
 #[test]
-fn ids_work_as_pasted() {
+fn pasted_ids_are_accepted_despite_case_quotes_or_missing_hyphens() {
     let evening: Evening = with_two_mails();
     let upper: String = ID.to_uppercase();
     for id in [
@@ -404,7 +404,7 @@ fn ids_work_as_pasted() {
 }
 
 #[test]
-fn an_address_is_read_as_written_or_the_error_names_the_cause() {
+fn store_url_variants_are_accepted_and_invalid_urls_get_specific_errors() {
     let evening = Evening::on_sqlite();
     for address in [
         "'sqlite://orders.db?mode=rwc'",

@@ -74,7 +74,7 @@ async fn setup_warns_once_about_a_sequence_that_it_advances() {
     assert_eq!(relaybus("setup", server.address()), (true, String::new()));
 }
 
-/// The driver rejects this host, which has a port, only if it knows the scheme. It makes no DNS query.
+/// A `mongodb+srv` URL must not have a port, so a driver that supports the scheme rejects this URL without a DNS query.
 #[test]
 fn mongodb_srv_is_a_known_scheme() {
     let (is_ok, error) = relaybus("status", "mongodb+srv://localhost:1/shop");

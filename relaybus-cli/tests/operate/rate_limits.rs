@@ -68,7 +68,7 @@ fn status_and_explain_show_rate_limits_and_resume_ends_them() {
 }
 
 #[test]
-fn handlers_shows_global_limits_and_their_owner() {
+fn the_handlers_command_shows_global_limits_and_the_worker_that_enforces_them() {
     let evening: Evening = Evening::on_sqlite();
     let (bus, owner): (RelayBus<SqliteStore>, String) = evening.runtime.block_on(async {
         let store = SqliteStore::builder(evening.folder.path().join("orders.db"));
@@ -85,7 +85,7 @@ fn handlers_shows_global_limits_and_their_owner() {
             if let Some(owner) = handlers.into_iter().find_map(|view| view.owner) {
                 return (bus, owner);
             }
-            // sleep: `start` does not wait for the election.
+            // sleep: `bus.start` returns before a worker is elected to run the globally limited handler.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         (bus, "no worker became the owner".to_owned())

@@ -144,7 +144,7 @@ fn a_backfill_prints_its_progress_also_when_it_is_continued() {
 }
 
 #[test]
-fn missed_events_are_the_first_problem_and_the_live_view_backfills_them() {
+fn events_that_a_handler_missed_are_reported_first_and_relaybus_top_backfills_them() {
     let evening = Evening::on_sqlite();
     let store: SqliteStore = open(&evening);
     let worker = |is_durable: bool| {

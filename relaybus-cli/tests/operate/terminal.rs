@@ -71,7 +71,7 @@ fn an_action_asks_for_confirmation_and_a_large_discard_requires_typing_its_count
 }
 
 #[test]
-fn the_incident_drill_is_resolved_in_the_live_view() {
+fn the_incident_drill_is_resolved_with_relaybus_top() {
     let evening = Evening::on_sqlite();
     evening.services_are_back();
     let terminal = Terminal::run(&evening, "relaybus top");
@@ -106,7 +106,7 @@ fn the_incident_drill_is_resolved_in_the_live_view() {
 }
 
 #[test]
-fn the_live_view_shows_everything_without_colour_and_without_acting() {
+fn relaybus_top_shows_every_tab_in_read_only_mode_without_colour() {
     let evening = Evening::on_sqlite();
     evening.turn_hostile();
     let terminal = Terminal::run(&evening, "NO_COLOR=1 relaybus top --read-only");

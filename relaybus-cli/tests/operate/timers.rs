@@ -21,7 +21,8 @@ struct TrialEnding {
     note: String,
 }
 
-/// Sets timers as if an hour ago, each with its delay. The file must have the table.
+/// Sets timers, given as name and delay, with a clock that is an hour behind. The SQLite `file` must have the timers
+/// table.
 pub(crate) fn set(evening: &Evening, file: &str, timers: &[(&str, &str)]) {
     evening.runtime.block_on(async {
         let store = SqliteStore::builder(evening.folder.path().join(file)).timers(true);
@@ -50,7 +51,7 @@ fn json(evening: &Evening, command: &str) -> Value {
 }
 
 #[test]
-fn setup_adds_timers_and_the_list_has_pages() {
+fn setup_creates_the_timers_table_and_the_timers_command_paginates() {
     let evening = &Evening::on_sqlite();
     cli(evening, 0, "setup");
     assert!(!cli(evening, 0, "setup --print").contains("relaybus_timers"));

@@ -52,7 +52,7 @@ impl Count {
 
 /// A client that is destroyed on a thread of its own.
 pub(super) struct Client<T: Send + Sync + 'static> {
-    // Fields are dropped in their order, so `_last` has the last reference.
+    // Fields are dropped in declaration order, so `_last` holds the last reference to the client.
     client: Arc<T>,
     _last: DropElsewhere,
 }

@@ -87,8 +87,8 @@ impl Connection {
         }
     }
 
-    /// Starts the probe task. Every operation calls this, because a bus that only drains sends without calling
-    /// `connect`.
+    /// Starts the task that checks whether the cluster is reachable. Every operation calls this, because `bus.drain`
+    /// can send without calling `connect`.
     pub(super) fn begin(self: &Arc<Self>) -> Result<()> {
         if self.life.closing.is_cancelled() {
             return Err(closed());

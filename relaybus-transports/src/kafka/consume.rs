@@ -54,16 +54,16 @@ use crate::shared::invalid::Invalid;
 /// How long dead-lettering may block all partitions before its own partition is paused. Pausing discards prefetched
 /// records.
 const PAUSE_AFTER: Duration = Duration::from_secs(1);
-/// How often an idle consumer marks its positions, which the markers of transactions advance.
+/// How often an idle consumer marks its offsets for commit. Kafka's transaction markers advance them without a record.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a failed offset query is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Ends a consumer whose topic was recreated.
+/// The error that stops a consumer whose topic was deleted and recreated.
 const RECREATED: KafkaError = KafkaError::MessageConsumption(Code::InconsistentTopicId);
 
 type Consumer = Arc<Client<StreamConsumer<Member>>>;
 
-/// The remaining work of a paused partition.
+/// A future that handles the invalid records of a paused partition, and then resumes the partition.
 type Paused<'c> = BoxFuture<'c, ()>;
 
 /// A batch's invalid records from one partition.
@@ -150,7 +150,8 @@ struct Subscription {
     inbox: Inbox,
     dead_letters: DeadLetters,
     status: watch::Sender<Status>,
-    /// With `from_beginning(false)`: where the topics ended at the start, until the group has offsets for them.
+    /// With `from_beginning(false)`, the topics' end offsets at startup. They are kept until the group has committed
+    /// offsets.
     ends: Mutex<Option<TopicPartitionList>>,
     /// Once it is cancelled, no new batch or attempt starts, and the methods below return `None`.
     stop: CancellationToken,
@@ -170,7 +171,7 @@ impl Subscription {
         consumer.subscribe(&topics).map_err(unusable)
     }
 
-    /// Checks the permissions, and notes the ends of the topics if the history is not wanted.
+    /// Checks that the consumer may read its topics. With `from_beginning(false)`, also records their end offsets.
     async fn prepare(&self, consumer: &Consumer) -> Result<()> {
         let mut checked = None;
         if self.connection.health.is_up() {
@@ -187,7 +188,8 @@ impl Subscription {
             .send_modify(|status| status.record_access(checked));
         while !self.connection.options.from_beginning && lock(&self.ends).is_none() {
             let (consumer, mut topics) = (consumer.clone(), self.topics.clone());
-            // The broker would reject the commit for such a topic, and with it the start of all others.
+            // Skip topics without read permission: the broker would reject the offset commit, and no topic could be
+            // consumed.
             topics.retain(|topic| !self.status.borrow().access.forbids(topic));
             match on_a_thread(move || offsets::ends(&consumer, &topics)).await {
                 Ok(Ok(ends)) => *lock(&self.ends) = Some(ends),
@@ -197,14 +199,14 @@ impl Subscription {
         Ok(())
     }
 
-    /// Whether the ends of the topics must be committed now. Even a member without partitions must not keep them for later,
-    /// because it may crash or the topics may be recreated.
+    /// Whether the end offsets for `from_beginning(false)` must be committed now. Even a consumer without partitions
+    /// must not delay the commit, because it may crash or the topics may be recreated.
     fn owes_ends(&self, status: &Status) -> bool {
         status.has_joined && !status.has_sought && !self.connection.options.from_beginning
     }
 
-    /// One attempt to move newly assigned partitions to their start. Nothing is polled meanwhile, so the assignment
-    /// stays as it is. Returns whether none is left.
+    /// Tries once to seek newly assigned partitions to their starting offsets, and returns whether all seeks are done.
+    /// The consumer is not polled meanwhile, so its assignment cannot change.
     async fn seek(&self, consumer: &Consumer) -> bool {
         let (partitions, ends) = (consumer.context().unsought(), lock(&self.ends).clone());
         if partitions.is_none() && !self.owes_ends(&self.status.borrow()) {
@@ -345,7 +347,8 @@ impl Subscription {
         Some(ends?.into_iter().flatten().collect())
     }
 
-    /// Returns the remaining work if the partition had to be paused.
+    /// Applies the `OnInvalid` policy to a partition's invalid records. If that exceeds `PAUSE_AFTER`, pauses the
+    /// partition and returns a future that finishes the work.
     async fn put_aside_or_pause<'c>(
         &'c self,
         consumer: &'c Consumer,
@@ -417,7 +420,8 @@ fn bytes_of(polled: &KafkaResult<BorrowedMessage<'_>>) -> usize {
     polled.as_ref().map_or(0, BorrowedMessage::payload_len)
 }
 
-/// The client recovers from all other errors by itself, and has reported them to `Health`.
+/// Whether `error` requires a new consumer. librdkafka recovers from all other errors, and has reported them to
+/// `Health`.
 fn ends_the_consumer(error: &KafkaError) -> bool {
     matches!(
         error,
@@ -440,7 +444,7 @@ fn up_to_a_failure(
     (records, None)
 }
 
-/// `invalid` is in the order of the records.
+/// Groups the invalid records by partition. `invalid` must be sorted by record index.
 fn by_partition(
     records: Vec<BorrowedMessage<'_>>,
     invalid: Vec<Invalid>,

@@ -99,7 +99,7 @@ impl fmt::Debug for OnInvalid {
     }
 }
 
-/// The policy, applied to the topics of a subscription.
+/// Applies the `OnInvalid` policy to the invalid records of the subscribed topics.
 pub(super) struct DeadLetters {
     policy: OnInvalid,
     /// The dead-letter topic of each source topic.
@@ -127,7 +127,7 @@ impl DeadLetters {
         })
     }
 
-    /// Makes one attempt to apply the policy to the record.
+    /// Tries once to dead-letter an invalid record, pass it to the callback or skip it, as `OnInvalid` specifies.
     pub(super) async fn put_aside(
         &self,
         record: &BorrowedMessage<'_>,
@@ -200,7 +200,7 @@ fn copy_of<'m>(
         partition: None,
         key: record.key(),
         payload: record.payload(),
-        // With the time of an old record, retention could delete the copy at once.
+        // Omit the original timestamp. If it is old, Kafka's retention could delete the copy at once.
         timestamp: None,
         headers: Some(headers),
     }

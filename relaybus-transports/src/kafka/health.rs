@@ -23,7 +23,7 @@ pub(super) enum Reach {
     Rejected(String),
 }
 
-/// Clones share the state.
+/// The last known connection state of the Kafka cluster. Clones share it.
 #[derive(Clone)]
 pub(super) struct Health {
     transport: Arc<str>,
@@ -82,7 +82,8 @@ impl Health {
 
 impl ClientContext for Health {
     fn log(&self, level: Level, facility: &str, text: &str) {
-        // `error` also receives the failures, and the configuration warnings concern the transport's own settings.
+        // The `error` callback already receives failures, and configuration warnings concern only settings that
+        // relaybus chose.
         let is_known = matches!(facility, "FAIL" | "FATAL" | "CONFWARN");
         if is_known || matches!(level, Level::Notice | Level::Info | Level::Debug) {
             tracing::debug!(transport = %Escaped(&self.transport), facility, "{text}", text = Escaped(&text));

@@ -176,7 +176,8 @@ fn beyond_end<C: ConsumerContext>(
 ///
 /// A position has the leader epoch, and is past the markers of transactions, so the group's lag reaches zero.
 pub(super) fn mark(consumer: &StreamConsumer<Member>) {
-    // The positions may then be in the new topic, or past a record that was dropped.
+    // After a topic was recreated, the consumer's positions may be in the new topic, or past a record that was not
+    // stored.
     if consumer.context().topic_ids.has_changed() {
         return;
     }

@@ -22,18 +22,19 @@ use crate::shared::background::pause;
 /// The time between two checks while there is a problem.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The result of a check. A topic whose broker did not answer counts as readable.
+/// The topics that the consumer cannot read. A topic whose broker did not respond counts as readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Access {
     forbidden: Vec<String>,
-    /// Filled only if no topic is readable, and only with `group.protocol=consumer`. A classic member does not join then.
+    /// The topics that do not exist. Filled only if no topic is readable and `group.protocol=consumer`: with the
+    /// classic protocol, such a consumer does not join its group.
     missing: Vec<String>,
     /// Whether there is a problem, and every topic is forbidden or missing.
     pub(super) reads_nothing: bool,
 }
 
 impl Access {
-    /// Returns `None` if no broker answered.
+    /// Checks which of `topics` the consumer can read. Returns `None` if no broker responded.
     pub(super) async fn check(config: &ClientConfig, topics: &[String]) -> Option<Self> {
         let (config, topics) = (config.clone(), topics.to_vec());
         let checked = on_a_thread(move || {
@@ -83,7 +84,8 @@ impl Access {
     }
 }
 
-/// Checks again whenever the access is in doubt, and then until no problem is left. It never returns.
+/// Rechecks the topics' read permissions whenever `doubts_access` is set, and repeats until no problem is left. Never
+/// returns.
 pub(super) async fn watch(
     config: &ClientConfig,
     topics: &[String],

@@ -15,7 +15,7 @@ use super::health::Health;
 use super::message::Record;
 use crate::shared::background::pause;
 
-/// How often the first waiting send checks a full queue for space.
+/// How often a blocked send checks the full producer queue for space.
 const ROOM_INTERVAL: Duration = Duration::from_millis(5);
 /// The timeout of a metadata or offset request.
 pub(super) const ANSWER_TIME: Duration = Duration::from_secs(3);

@@ -26,7 +26,8 @@ use super::settings::has_new_protocol;
 use super::topic_ids::TopicIds;
 use crate::shared::background::lock;
 
-/// The client fetches a batch that it cannot unpack again and again. After this long without an error, it has stopped.
+/// librdkafka keeps refetching a batch that it cannot decode. After this long without an error, the problem counts as
+/// solved.
 const UNPACK_ERROR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state of a subscription.
@@ -40,7 +41,7 @@ pub(super) struct Status {
     pub(super) access: Access,
     /// Whether `access` must be checked again.
     pub(super) doubts_access: bool,
-    /// Whether an assigned partition awaits its seek.
+    /// Whether the consumer must still seek a newly assigned partition to its committed offset.
     pub(super) is_seeking: bool,
     /// Whether a seek has succeeded. The first one commits the end offsets for `from_beginning(false)`.
     pub(super) has_sought: bool,
@@ -51,7 +52,8 @@ pub(super) struct Status {
 }
 
 impl Status {
-    /// A check without an answer keeps the previous result, and is repeated.
+    /// Stores the result of a topic permission check. `None` (no broker responded) keeps the old result and requests
+    /// another check.
     pub(super) fn record_access(&mut self, checked: Option<Access>) {
         match checked {
             Some(access) => self.access = access,
@@ -136,7 +138,7 @@ pub(super) struct Member {
     /// For each paused partition, the handle that aborts its dead-lettering, and the offset of its first invalid
     /// record.
     paused: Mutex<BTreeMap<Partition, (AbortHandle, i64)>>,
-    /// Assigned partitions that await their seek. See `offsets.rs`.
+    /// The assigned partitions that the consumer must still seek to their committed offsets. See `offsets.rs`.
     unsought: Mutex<BTreeSet<Partition>>,
 }
 
@@ -196,7 +198,7 @@ impl Member {
         log("resumed", &list, consumer.resume(&list));
     }
 
-    /// The assigned partitions that await their seek, if there are any.
+    /// Returns the assigned partitions that still need a seek to their committed offsets, if any.
     pub(super) fn unsought(&self) -> Option<TopicPartitionList> {
         let unsought = lock(&self.unsought);
         unsought.first()?;
@@ -264,7 +266,7 @@ impl Member {
     }
 
     fn give_up(&self, consumer: &impl Consumer<Self>, partitions: &TopicPartitionList) {
-        // The client would still have it paused when it is assigned again.
+        // Resume each revoked partition, or it would still be paused when it is assigned again.
         for one in partitions.elements() {
             let partition = Partition::new(one.topic(), one.partition());
             self.resume(consumer, &partition);
@@ -309,7 +311,7 @@ fn log(done: &str, partitions: &TopicPartitionList, outcome: KafkaResult<()>) {
     }
 }
 
-/// Defers revocations until it is dropped.
+/// A guard that defers partition revocations while a batch of records is processed.
 pub(super) struct InHand<'c>(&'c StreamConsumer<Member>);
 
 impl<'c> InHand<'c> {

@@ -68,7 +68,8 @@ struct Run<'a> {
     request: SendRequest<'a>,
     /// The events that are not confirmed.
     rest: &'a [&'a Envelope],
-    /// The producer that has had a record of this run confirmed, so the key's partition knows it.
+    /// The producer through which the broker has acknowledged a record of this run. From then on, the partition checks
+    /// that producer's sequence numbers, which preserves the order.
     known: Option<Arc<Producer>>,
     /// Whether a batch with events of this run was rejected. Any of them may be the cause and would stop the next
     /// producer too, so the remaining events are sent individually.
@@ -159,7 +160,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Also returns `Ok` if events remain that can be retried immediately.
+    /// Sends events in batches of at most `bytes`. After `Ok`, events may remain, which the caller can send
+    /// immediately.
     async fn send_batched(&mut self, next: &Encoded<'a>, bytes: usize) -> Result<()> {
         let name = self.request.destination;
         let producer = self.connection.producer(Way::Batched(bytes))?;

@@ -4,7 +4,7 @@
 use relaybus::codec::Message;
 
 const BATCH_HEADER: usize = 61;
-/// The attributes, the timestamp delta and the offset delta.
+/// The bytes that a record's attributes, timestamp delta and offset delta take.
 const RECORD_HEADER: usize = 3;
 
 pub(super) fn size_of_record(message: &Message<'_>) -> usize {

@@ -30,7 +30,7 @@ pub(super) struct Topic {
     pub(super) is_refusing: AtomicBool,
     pub(super) pending: Pending,
     pub(super) faults: PartitionFaults,
-    /// The age at which a record may be deleted. `None` if its own timestamp does not decide that.
+    /// The topic's retention period. `None` if deletion does not depend on the timestamp that the producer sets.
     retention: OnceLock<Option<Duration>>,
     has_warned_of_age: AtomicBool,
 }
@@ -104,7 +104,8 @@ impl Topic {
     }
 }
 
-/// The client is not kept: nothing reads its errors, and they would pile up.
+/// Reads the topic's configuration with a temporary client. A long-lived client would accumulate errors that nothing
+/// reads.
 async fn settings_of(topic: &str, config: &ClientConfig, life: &Life) -> Option<ConfigResource> {
     let admin: Client<AdminClient<DefaultClientContext>> = Client::new(config.create().ok()?, life);
     let options = AdminOptions::new().request_timeout(Some(ANSWER_TIME));

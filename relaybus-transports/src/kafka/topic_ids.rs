@@ -44,7 +44,7 @@ impl TopicIds {
         }
     }
 
-    /// Whether a topic was recreated or the cluster is another, so that this consumer must be replaced.
+    /// Whether a topic's id or the cluster's id has changed, so that this consumer must be replaced.
     pub(super) fn has_changed(&self) -> bool {
         self.has_changed.load(Relaxed)
     }

@@ -29,12 +29,12 @@ use crate::shared::background::{lock, pause};
 /// default maximum backoff.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the first waiting send recounts its topic's unacknowledged records.
+/// How often a send that waits for queue space recounts its topic's unacknowledged records.
 const ROOM_INTERVAL: Duration = Duration::from_millis(50);
-/// The queue's size divided by this is one topic's share. Records of running sends do not count toward it.
+/// One topic's records from timed-out or cancelled sends may fill `1 / SHARES` of the producer queue.
 const SHARES: usize = 8;
 
-/// A part of a producer's queue.
+/// An amount of space in the producer queue.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Load {
     records: usize,
@@ -42,7 +42,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Returns one topic's share of a producer with these settings.
+    /// Returns how much of the producer queue one topic may fill, given the producer's settings.
     pub(super) fn share_of(config: &ClientConfig) -> Self {
         let setting = |name| config.get(name)?.parse().ok().filter(|limit| *limit > 0);
         let share = |limit: Option<usize>| limit.unwrap_or(usize::MAX).div_ceil(SHARES);
@@ -148,7 +148,7 @@ fn content_of(event: &Envelope) -> u64 {
     hasher.finish()
 }
 
-/// The records that a send waits for, in their order. Dropping it leaves them pending.
+/// The queued records whose acknowledgements a send awaits, in order. On drop, they move to `Pending` for the retry.
 pub(super) struct Awaited<'a> {
     pending: &'a Pending,
     records: VecDeque<(&'a Envelope, MaybeDone<DeliveryFuture>)>,

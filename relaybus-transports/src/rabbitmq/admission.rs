@@ -1,10 +1,10 @@
 //! Limits how many members of an ordered group subscribe to its queue at the same time.
 //!
-//! When a node closes its connections, the broker passes the first message to each closing standby in turn, and counts
+//! When a node closes its connections, the broker passes the first message to each inactive consumer in turn, and counts
 //! each of them toward the delivery limit. That limit is an argument of the queue, which cannot be changed and which
 //! earlier releases must declare identically. So the number of subscribers is kept below it instead.
 //!
-//! The broker does not reveal the number of standbys. An empty queue, `<queue>.relaybus-members`, therefore serves as a
+//! The broker does not reveal the number of inactive consumers. So an empty queue, `<queue>.relaybus-members`, is a
 //! semaphore: a member consumes it, then reads its consumer count, and withdraws if the count is too high. The last
 //! member to register sees all the others, so concurrent members cannot exceed the capacity.
 //!
@@ -40,9 +40,10 @@ pub(super) struct Admission {
     semaphore: ShortString,
     capacity: u32,
     timeout: Duration,
-    /// It outlasts a connection, because the broker closes a connection that consumes a damaged queue.
+    /// Consecutive checks that found messages but no consumer. The count survives reconnects, because the broker closes
+    /// a connection that consumes a damaged queue.
     stalled_checks: AtomicU32,
-    /// The broker releases it when the connection ends.
+    /// This member's consumer on the semaphore queue. The broker cancels it when the connection ends.
     registration: Mutex<Option<(Consumer, Channel)>>,
 }
 
@@ -56,8 +57,8 @@ impl Admission {
         Some(Self {
             queue: queue.clone(),
             semaphore: name(&format!("{queue}.relaybus-members")).ok()?,
-            // Even a message that cannot be stored meanwhile survives the maintenance of three nodes. A small limit
-            // still allows one standby.
+            // A node restart can cost a message one redelivery per subscriber, so a third of the delivery limit
+            // tolerates three restarts. Any limit above 1 allows at least two subscribers, for failover.
             capacity: (limit / 3).max(limit.clamp(1, 2)),
             timeout: options.startup_timeout / 6,
             stalled_checks: AtomicU32::new(0),
@@ -87,7 +88,7 @@ impl Admission {
     }
 
     async fn is_stalled(&self, channel: &Channel) -> lapin::Result<bool> {
-        // A queue without a leader reports zero for both counts.
+        // A quorum queue without a leader reports zero messages and zero consumers.
         let queue = find_queue(channel, &self.queue).await?;
         let is_stalled: bool = queue.message_count() > 0 && queue.consumer_count() == 0;
         let checks: u32 = if is_stalled {

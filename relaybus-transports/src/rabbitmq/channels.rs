@@ -17,7 +17,7 @@ impl Channels {
         let count: u16 = if channel_max == 0 {
             u16::MAX
         } else {
-            // The client never reuses the number that it assigned last, so one number must stay spare.
+            // lapin never reuses the channel id that it assigned last, so one id must stay spare.
             (channel_max - 1).max(1)
         };
         Self {

@@ -57,7 +57,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether another attempt may reach another node.
+    /// Whether the URL can differ between connection attempts, so that a retry may reach another cluster node.
     pub(super) fn may_vary(&self) -> bool {
         !matches!(&self.url, Url::Fixed(list) if urls_in(list).len() == 1)
     }
@@ -127,7 +127,7 @@ fn after_host(url: &str) -> &str {
     rest.find(['/', '?', '#']).map_or("", |end| &rest[end..])
 }
 
-/// A panic of the user's function would end the task that reconnects.
+/// Calls the application's URL callback. Catches its panics, which would otherwise end the reconnect task.
 async fn ask(find: &FindUrl) -> Result<String, BoxError> {
     let asked = AssertUnwindSafe(async { find().await }).catch_unwind();
     asked
@@ -158,7 +158,7 @@ impl Link {
         let uri: AMQPUri = endpoint.parse(&url)?;
         let (host, port) = (uri.authority.host.as_str(), uri.authority.port);
         let what: String = if after_host(&url).contains('@') {
-            // The host and the port may be parts of the password.
+            // Omit the host and the port, because in a malformed URL they may be parts of the password.
             "connect to RabbitMQ, whose URL may have an unescaped `/` or `?` in its password"
                 .to_owned()
         } else {
@@ -311,7 +311,7 @@ impl Link {
                 let _ = channel.close(REPLY_SUCCESS, "OK".into()).await;
             }
             let _ = self.connection.close(REPLY_SUCCESS, "OK".into()).await;
-            // The client reads on for a moment, and would log a cut socket as an error.
+            // Wait until lapin stops reading, or it would log the socket's shutdown as an error.
             while self.connection.status().closing() {
                 pause(Duration::from_millis(1)).await;
             }

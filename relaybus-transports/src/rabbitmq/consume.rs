@@ -35,9 +35,9 @@ pub(super) struct Consuming {
     settler: Settler,
     admission: Option<Admission>,
     patterns: Vec<ShortString>,
-    /// Why it is not consuming.
+    /// The reason why the transport is not consuming its queue, if any.
     problem: Mutex<Option<String>>,
-    /// Why the queue is not bound to a foreign exchange. Its backlog is consumed meanwhile.
+    /// Why binding the queue to the `existing_exchange` failed. Messages already in the queue are still consumed.
     unbound: Mutex<Option<String>>,
 }
 
@@ -61,7 +61,8 @@ impl Duty for Consuming {
             return Err(error);
         }
         let opening = self.open(&link, &mut channel).await;
-        // A bad message can cause any other failure, and must not prevent the service from starting.
+        // Only a missing permission fails startup. Other errors may come from one bad message, which must not stop the
+        // service.
         if let Err(error) = &opening
             && reply_code(error) == Some(ACCESS_REFUSED)
         {
@@ -97,7 +98,7 @@ impl Duty for Consuming {
         *lock(&self.problem) = Some(why.to_string());
     }
 
-    /// A transient exchange loses its bindings when the broker restarts.
+    /// Caps the reconnect delay, because a broker restart removes the bindings of a transient `existing_exchange`.
     fn max_wait(&self) -> Duration {
         self.settler.options.rebind_every().unwrap_or(Duration::MAX)
     }
@@ -123,7 +124,8 @@ impl Consuming {
         problem.or_else(|| lock(&self.unbound).clone())
     }
 
-    /// Returns `None` if this member must wait for its admission.
+    /// Starts consuming the queue. Returns `None` if this consumer must wait because of the subscriber limit (see
+    /// `admission.rs`).
     async fn open(&self, link: &Link, channel: &mut Channel) -> lapin::Result<Option<Opening>> {
         if let Some(admission) = &self.admission
             && !admission.try_enter(link, channel).await?
@@ -240,7 +242,8 @@ impl Consuming {
         }
     }
 
-    /// The owner's messages are lost while the queue is unbound, so the bindings are renewed more often than the rest.
+    /// Periodically binds the queue to the `existing_exchange` again, because messages are lost while a binding is
+    /// missing.
     async fn rebind(&self, link: &Link) -> Infallible {
         let mut channel = None;
         let rebinding = async {
@@ -253,7 +256,8 @@ impl Consuming {
         std::future::pending().await
     }
 
-    /// Binds on a separate channel, because a failure closes it. Logs only when the outcome changes.
+    /// Binds the queue to the exchange, and logs when the outcome changes. A failed bind closes its AMQP channel, so
+    /// this does not use the consumer's channel.
     async fn bind(&self, link: &Link, channel: Option<Channel>) -> Result<Channel> {
         let (topology, transport) = (&self.settler.topology, self.settler.options.name.as_str());
         let binding = async {

@@ -11,15 +11,15 @@ use super::message::{COUNTERS, ROUTING_KEY, number, routing_key, text};
 use crate::shared::invalid::Invalid;
 
 const REDELIVERIES: &str = "x-relaybus-redeliveries";
-/// In milliseconds since the Unix epoch.
+/// The header with the time when storing the message first failed, in milliseconds since the Unix epoch.
 const FIRST_FAILURE_AT: &str = "x-relaybus-first-failure-at";
 
-/// How often it has been through a retry queue.
+/// Returns how many times the message has been through a retry queue.
 pub(super) fn redeliveries(delivery: &Delivery) -> usize {
     number::<u16>(delivery, REDELIVERIES).map_or(0, usize::from)
 }
 
-/// When a member of the group first failed to store it, if it has been through a retry queue.
+/// Returns when a consumer first failed to store the message, if it has been through a retry queue.
 pub(super) fn first_failure(delivery: &Delivery) -> Option<Timestamp> {
     let millis: i64 = number(delivery, FIRST_FAILURE_AT)?;
     millis.checked_mul(1000).map(Timestamp::from_micros)
@@ -35,7 +35,8 @@ pub(super) fn for_retry(delivery: &Delivery, failed_at: Timestamp) -> BasicPrope
     copy(delivery, state)
 }
 
-/// The copy has no retry state, so a replayed message gets the full `redelivery_max_age` again.
+/// Returns the properties of a message's dead-letter copy. They omit the retry headers, so a replayed message gets the
+/// full `redelivery_max_age` again.
 pub(super) fn for_dead_letters(delivery: &Delivery, why: &Invalid) -> BasicProperties {
     let reasons = [
         ("x-relaybus-dead-letter-reason", text(why.reason.as_str())),

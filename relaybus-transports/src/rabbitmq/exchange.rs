@@ -21,7 +21,7 @@ pub(super) struct Exchange {
     pub(super) name: ShortString,
     /// `None` for an exchange that only its owner may declare.
     kind: Option<ExchangeKind>,
-    /// Clones share it.
+    /// Whether the exchange has ever been declared or found. Clones share the flag.
     has_existed: Arc<AtomicBool>,
 }
 
@@ -38,7 +38,8 @@ impl Exchange {
         self.kind.is_none()
     }
 
-    /// Succeeds if the exchange exists afterwards. `advice` ends the error for a missing exchange.
+    /// Declares the exchange or checks that it exists. `advice` is appended to the error message for a missing
+    /// exchange.
     pub(super) async fn ensure(&self, link: &Link, advice: &str) -> Result<()> {
         let name = &self.name;
         let channel = self.channel(link).await.map_err(|error| match (&self.kind, reply_code(&error)) {
@@ -52,7 +53,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// A new channel, once the exchange exists.
+    /// Declares or finds the exchange, and returns a new channel.
     pub(super) async fn channel(&self, link: &Link) -> lapin::Result<Channel> {
         if self.kind.is_none() || self.has_existed.load(Relaxed) {
             match self.request(link, None).await {

@@ -135,12 +135,12 @@ pub(super) fn incoming(delivery: &Delivery, now: Timestamp) -> Message<'_> {
     message
 }
 
-/// None after the year 9999: many producers put milliseconds where seconds belong.
+/// Converts an AMQP timestamp. Returns `None` after the year 9999, because many producers wrongly send milliseconds.
 fn time_of(seconds: u64) -> Option<Timestamp> {
     (seconds < 253_402_300_800).then(|| Timestamp::from_micros(seconds.cast_signed() * 1_000_000))
 }
 
-/// The routing key that the producer gave it, also after a round through a retry queue.
+/// Returns the message's original routing key, even after it has been through a retry queue.
 pub(super) fn routing_key(delivery: &Delivery) -> &str {
     let noted = header(delivery, ROUTING_KEY).and_then(AMQPValue::as_long_string);
     let noted = noted.and_then(|key| str::from_utf8(key.as_bytes()).ok());

@@ -377,7 +377,7 @@ impl RabbitMqOptions {
         self.redeclare_interval.unwrap_or(Duration::from_secs(30))
     }
 
-    /// `None` unless the consumer binds to an exchange that another service owns.
+    /// How often the consumer renews its queue's bindings to an `existing_exchange`. `None` if it has no such bindings.
     pub(super) fn rebind_every(&self) -> Option<Duration> {
         (self.is_existing_exchange && !self.is_existing_queue)
             .then(|| self.redeclare_interval.unwrap_or(Duration::from_secs(1)))
@@ -389,7 +389,8 @@ impl RabbitMqOptions {
             .unwrap_or(if takes_one { 1 } else { PREFETCH })
     }
 
-    /// The end of a batched consumer counts against a whole prefetch, so that mode tolerates more of them.
+    /// Returns the queue's delivery limit. The default is higher with `ordered_batches`, where each disconnect counts
+    /// as a redelivery of every prefetched message.
     pub(super) fn returns_allowed(&self) -> u32 {
         self.delivery_limit
             .unwrap_or(if self.ordered_batches { 100 } else { 10 })

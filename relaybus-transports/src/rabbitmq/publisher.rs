@@ -1,4 +1,5 @@
-//! The connection that publishes: events, and the consumer's copies. It has a writer for each address.
+//! The connection that publishes events, and copies of received messages for the retry and dead-letter queues. It has
+//! one writer task for each exchange and routing key.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -131,7 +132,7 @@ impl Duty for Publishing {
     }
 }
 
-/// Ends the publisher when dropped, however many sends still hold it.
+/// A guard that disconnects the publisher on drop, even if running sends still hold references to it.
 pub(super) struct Owned(Arc<Publisher>);
 
 impl Drop for Owned {
@@ -148,7 +149,7 @@ pub(super) struct Publisher {
     exchange: Exchange,
     patience: Duration,
     writers: Mutex<HashMap<Address, mpsc::Sender<Run>>>,
-    /// A writer that is known to have nothing in flight.
+    /// The idle writer task that `send_alone` reuses. It has no unconfirmed message.
     alone: tokio::sync::Mutex<Option<(Address, mpsc::Sender<Run>)>>,
     ended: CancellationToken,
 }

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_are_rounded_to_tiers_and_keep_their_mean() {
+    fn rounding_to_retry_queue_delays_preserves_the_mean_delay() {
         let tiers = Tiers(Backoff::new(
             Duration::from_secs(2),
             Duration::from_secs(300),
@@ -85,9 +85,9 @@ mod tests {
         }
     }
 
-    /// The delays are the names of existing queues, so rounding must not change them.
+    /// Retry queues are named after their delays, so a change in rounding would rename deployed queues.
     #[test]
-    fn the_factor_decides_the_tiers() {
+    fn the_backoff_factor_determines_the_retry_queue_delays() {
         let tiers = |first: u64, last: u64, factor: f64| -> Vec<u64> {
             let backoff = Backoff::new(Duration::from_millis(first), Duration::from_millis(last));
             Tiers(Backoff { factor, ..backoff }).all().collect()

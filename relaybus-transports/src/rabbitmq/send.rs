@@ -26,7 +26,7 @@ impl Sending<'_> {
         // Otherwise, each attempt during a resource alarm would queue more messages in the writer.
         self.publisher.link.unblocked().await;
         let mut messages = Vec::with_capacity(request.events.len());
-        // The run ends before an event that cannot be written.
+        // Send only the events before the first one that cannot be encoded.
         let encoded = request
             .events
             .iter()

@@ -62,7 +62,7 @@ impl Settler {
         {
             return self.finish(channel, held, &invalid).await;
         }
-        // Only the first message waits and ages, as with a prefetch of 1.
+        // Settle the messages one at a time, so that `redelivery_max_age` runs only for the first unstored message.
         for delivery in held {
             if self.stopping.is_cancelled() || !channel.status().connected() {
                 break;
@@ -135,7 +135,7 @@ impl Settler {
         Some(batch.store(&self.inbox).await)
     }
 
-    /// None when the transport stops or the channel ends first.
+    /// Sleeps for `delay`. Returns `None` if the transport stops or the channel closes first.
     async fn wait(&self, channel: &Channel, delay: Duration) -> Option<()> {
         let ended = async {
             while channel.status().connected() {

@@ -132,8 +132,9 @@ impl Topology {
 
     async fn declare_all(&self, link: &Link, patterns: &[ShortString]) -> lapin::Result<Channel> {
         let mut channel = self.dead_exchange.channel(link).await?;
-        // RabbitMQ forgets the quorum queue that it created last, with its confirmed messages, if it crashes within about
-        // a second. A later retry queue is still empty then. Without one, the dead-letter queue is the smallest loss.
+        // If RabbitMQ crashes within about a second of creating a quorum queue, it loses the newest queue and its
+        // messages. So declare the least valuable queue last: a retry queue that is still empty, or else the
+        // dead-letter queue.
         let is_dead_queue_last: bool = self.arguments.is_some() && self.retry_queues.len() < 2;
         if !is_dead_queue_last {
             self.declare_dead_queue(link, &mut channel).await?;
@@ -201,7 +202,7 @@ impl Topology {
         let mut arguments = FieldTable::default();
         arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
         match ensure_queue(link, channel, &self.dead_queue, arguments).await {
-            // It exists with arguments of its owner's choice.
+            // The dead-letter queue already exists with other arguments, so use it as it is.
             Err(error) if reply_code(&error) == Some(PRECONDITION_FAILED) => {
                 lock(&link.undeclarable).insert(self.dead_queue.clone());
                 *channel = link.channel().await?;

@@ -46,7 +46,7 @@ pub(super) enum Answer {
     Rejected,
     /// The channel ended, because of this message or of any other.
     Closed(lapin::Error),
-    /// There was no channel to write it to.
+    /// The message was not sent, because no channel could be opened.
     Unwritten(lapin::Error),
     /// The connection ended, or the broker stayed silent.
     Missing,
@@ -59,7 +59,7 @@ pub(super) struct Writer {
     pub(super) link: Arc<Link>,
     pub(super) channels: Arc<Channels>,
     pub(super) address: Address,
-    /// Set for the exchange of events, which a new channel checks: it may have been deleted.
+    /// The exchange for events, if this writer publishes to it. Each new channel checks that it still exists.
     pub(super) exchange: Option<Exchange>,
     /// How long the writer waits for a confirm before it replaces the channel.
     pub(super) patience: Duration,
@@ -209,9 +209,10 @@ mod tests {
 
     use super::*;
 
-    /// A real broker does this only at the moment when a binding is removed.
+    /// The confirms are simulated, because a real broker causes this mismatch only at the moment when a binding is
+    /// removed.
     #[test]
-    fn a_return_attached_to_another_confirm_is_matched_by_message_id() {
+    fn an_unroutable_message_is_identified_by_id_when_returned_with_the_wrong_confirm() {
         let mut flight = VecDeque::new();
         let [mut routed, mut returned] = ["routed", "returned"].map(|id| {
             let (answer, answered) = oneshot::channel();

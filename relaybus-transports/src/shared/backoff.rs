@@ -21,7 +21,7 @@ pub enum Jitter {
     None,
 }
 
-/// The waits of one series of failures. Each series starts with a copy of the configured value.
+/// The retry delays for consecutive failures. Each series of failures starts with a copy of the configured `Backoff`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     pub(crate) next: Duration,
@@ -57,13 +57,13 @@ impl Backoff {
         Ok(())
     }
 
-    /// The step after `step`, before jitter.
+    /// Returns the backoff delay that follows the delay `step`, before jitter.
     pub(crate) fn grown(&self, step: Duration) -> Duration {
         let grown = Duration::try_from_secs_f64(step.as_secs_f64() * self.factor);
         grown.unwrap_or(Duration::MAX).min(self.max)
     }
 
-    /// A random delay for `step`.
+    /// Applies random jitter to the backoff delay `step`.
     #[allow(
         clippy::disallowed_methods,
         reason = "a real broker repeats from no seed"

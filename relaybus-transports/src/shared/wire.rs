@@ -9,7 +9,7 @@ use relaybus::codec::{Binding, Codec, Message, Refusal};
 use relaybus::transport::{ApplyWireTypes, WireType};
 use relaybus::{Envelope, Error, Result};
 
-/// Clones share the codec.
+/// A transport's codec, and the names that event types have in broker messages (wire names). Clones share the codec.
 #[derive(Clone)]
 pub(crate) struct Wire {
     given: Arc<dyn Codec>,

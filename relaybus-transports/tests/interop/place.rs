@@ -49,7 +49,7 @@ impl Place {
         place
     }
 
-    /// A routing key, with a queue that peers read.
+    /// Creates a RabbitMQ destination: a routing key, and a queue that third-party clients read.
     pub(crate) async fn rabbitmq() -> Self {
         let place = Self::at(rabbitmq::SERVICE);
         let connection = Connection::connect(&place.address, ConnectionProperties::default())

@@ -85,7 +85,7 @@ async fn records_in_every_compression_are_read() {
     assert_eq!(heard.ids(), ["gzip", "snappy", "lz4", "zstd", "none"]);
 }
 
-/// The client ends its connection at such a message, until the broker makes it a dead letter.
+/// lapin disconnects whenever it receives a non-UTF-8 property, until the broker dead-letters the message.
 #[tokio::test]
 async fn a_non_utf8_amqp_property_dead_letters_only_its_own_message() {
     let place = Place::rabbitmq().await;

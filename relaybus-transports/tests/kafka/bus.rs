@@ -69,7 +69,7 @@ async fn one_bus_handles_the_events_of_another_in_key_order() {
 }
 
 #[tokio::test]
-async fn a_route_sends_its_wire_names_or_fails_to_build() {
+async fn wire_type_renames_sent_events_or_fails_the_bus_build_if_unsupported() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let bus = |transport| {

@@ -21,7 +21,7 @@ async fn an_unavailable_partition_is_reported_and_does_not_prevent_a_restart() {
     let _guard = tracing::subscriber::set_default(subscriber.finish());
     let cluster = Cluster(first.brokers());
     let new: String = cluster.topic(1, &[]).await;
-    // This creates the topic of the groups' offsets on the broker that stays.
+    // Joining a group creates `__consumer_offsets` on the broker that will stay up.
     listening(cluster.member("early"), &new)
         .await
         .0

@@ -1,4 +1,4 @@
-//! The contract of all transports.
+//! Runs the conformance tests that all transports share against Kafka.
 
 use std::sync::Mutex;
 use std::time::Duration;

@@ -12,14 +12,14 @@ use crate::kit::*;
 use crate::offsets::record;
 
 #[tokio::test]
-async fn no_record_is_skipped() {
+async fn the_consumer_skips_no_record_of_a_damaged_recreated_or_truncated_log() {
     let mut kafka = Kafka::start().unwrap();
     a_damaged_batch_blocks_only_its_partition(&kafka).await;
     a_recreated_topic_is_read_from_its_beginning(&kafka).await;
     a_truncated_log_is_read_from_where_it_diverged(&mut kafka).await;
 }
 
-/// The new log has passed the old offset by the time the consumer sees it.
+/// The recreated topic has grown past the old committed offset before the consumer sees it.
 async fn a_recreated_topic_is_read_from_its_beginning(kafka: &Kafka) {
     let cluster = Cluster(kafka.brokers());
     let topic: String = cluster.topic(1, &[]).await;
@@ -94,7 +94,7 @@ async fn a_damaged_batch_blocks_only_its_partition(kafka: &Kafka) {
     transport.close().await.unwrap();
 }
 
-/// As after an unclean leader election.
+/// Simulates the log truncation that follows an unclean leader election.
 async fn a_truncated_log_is_read_from_where_it_diverged(kafka: &mut Kafka) {
     let cluster = Cluster(kafka.brokers());
     let topic: String = cluster.topic(1, &[]).await;

@@ -38,7 +38,8 @@ impl Receive for Slow {
     }
 }
 
-/// Two members join a permanent one, and then leave through `leave`. Returns the number of duplicates received.
+/// Two consumers join a group that has one member, and then leave through `leave`. Returns the number of duplicates
+/// received.
 async fn come_and_go(
     member: impl Fn(&Cluster, &str) -> KafkaOptions,
     leave: impl AsyncFn(KafkaTransport),
@@ -130,7 +131,7 @@ async fn a_member_without_a_partition_starts_and_is_ready() {
 }
 
 #[tokio::test]
-async fn the_offset_waits_for_the_store_even_when_the_group_drops_the_member() {
+async fn offsets_of_unstored_records_are_not_committed_even_when_the_consumer_is_evicted() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let impatient = cluster
@@ -231,7 +232,7 @@ async fn a_running_consumer_reads_a_recreated_topic_from_its_beginning() {
 }
 
 #[tokio::test]
-async fn a_member_of_the_new_protocol_is_not_ready_without_its_topic() {
+async fn with_group_protocol_consumer_a_missing_topic_makes_the_transport_unready() {
     let (cluster, topic) = (Cluster::shared(), unique("late"));
     let options = cluster
         .options()

@@ -86,7 +86,7 @@ async fn a_dead_letter_is_the_untouched_record_with_its_reason() {
 }
 
 #[tokio::test]
-async fn without_its_dead_letter_topic_the_record_waits() {
+async fn an_invalid_record_is_retried_until_its_dead_letter_topic_exists() {
     let (cluster, dead) = (Cluster::shared(), unique("dead"));
     let topic = cluster.topic(1, &[]).await;
     let options = cluster
@@ -220,7 +220,7 @@ impl Receive for Shared {
 }
 
 #[tokio::test]
-async fn a_slow_callback_keeps_running_while_the_store_waits_for_it() {
+async fn a_slow_on_invalid_callback_keeps_running_while_the_inbox_waits_for_its_lock() {
     let cluster = Cluster::shared();
     let (stuck, flowing) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
     cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;
@@ -247,7 +247,7 @@ async fn a_slow_callback_keeps_running_while_the_store_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_callback_is_called_until_it_succeeds_and_skipping_copies_nothing() {
+async fn on_invalid_call_retries_until_success_and_on_invalid_skip_writes_no_dead_letter() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     cluster.put(FutureRecord::to(&topic).payload(b"{}")).await;
@@ -290,7 +290,7 @@ async fn a_callback_is_called_until_it_succeeds_and_skipping_copies_nothing() {
 }
 
 #[tokio::test]
-async fn a_record_without_room_for_the_reason_is_copied_without_it() {
+async fn a_dead_letter_omits_its_error_headers_if_they_exceed_the_size_limit() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let dead = cluster.topic(1, &[("max.message.bytes", "1000")]).await;

@@ -1,4 +1,4 @@
-//! Where a group starts, what it commits, and records that are at risk.
+//! A consumer group's starting and committed offsets, and cases in which records could be skipped or lost.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) fn record<'r>(
 }
 
 #[tokio::test]
-async fn a_group_that_skips_the_history_skips_nothing_later() {
+async fn from_beginning_false_skips_only_records_written_before_the_first_start() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let put = async |partition: i32, id: &str| {
@@ -87,7 +87,7 @@ async fn a_group_that_skips_the_history_skips_nothing_later() {
 
 /// The client retries a commit that was rejected because its topic is gone, and the retry can reach the new topic.
 #[tokio::test]
-async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
+async fn a_late_offset_commit_for_a_deleted_topic_skips_no_record_of_the_recreated_topic() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let put = async |ids: &[&str]| {
@@ -112,10 +112,10 @@ async fn a_late_commit_for_a_deleted_topic_skips_nothing_in_its_successor() {
     cluster.create(&[new_topic(&topic, 1)]).await;
     let new: [&str; 5] = ["v", "w", "x", "y", "z"];
     put(&new[..2]).await;
-    // As release 0.3.0 commits it.
+    // relaybus 0.3.0 commits offsets without a topic id in their metadata.
     let without_id: TopicPartitionList = old.clone();
     without_id.elements()[0].set_metadata("none");
-    // The client's first fetch races with the seek, and hides the fault when it wins.
+    // Repeat the case, because librdkafka's first fetch races with the seek, and would hide a bug when it wins.
     for (old, length) in [(&without_id, 2); 5].into_iter().chain([(&old, 5)]) {
         put(&new[2..length]).await;
         late.commit(old, CommitMode::Sync).unwrap();
@@ -174,9 +174,9 @@ async fn an_offset_from_another_cluster_causes_no_replay() {
     );
 }
 
-/// As after an operator has moved the group to the end of the topic.
+/// An operator who resets a group to the end of a topic can put its offset past an open Kafka transaction.
 #[tokio::test]
-async fn an_offset_behind_an_open_transaction_causes_no_replay() {
+async fn a_committed_offset_past_an_open_kafka_transaction_causes_no_replay() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     cluster.put(record(&topic, 0, "old", "note.v1", b"1")).await;
@@ -206,7 +206,7 @@ async fn an_offset_behind_an_open_transaction_causes_no_replay() {
 }
 
 #[tokio::test]
-async fn the_lag_reaches_zero_behind_a_transactional_producer() {
+async fn consumer_lag_reaches_zero_on_a_topic_with_a_transactional_producer() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let (transport, heard) = listening(cluster.member(&topic), &topic).await;
@@ -238,7 +238,7 @@ async fn the_lag_reaches_zero_behind_a_transactional_producer() {
 }
 
 #[tokio::test]
-async fn a_group_with_another_assignor_is_reported_with_the_setting() {
+async fn the_error_for_an_assignor_mismatch_names_partition_assignment_strategy() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let (other, _) = listening(
@@ -316,7 +316,7 @@ async fn an_undecodable_record_is_a_dead_letter_only_if_its_type_is_handled() {
 
 /// End offsets that a member kept for later would be lost in a crash, or could be committed to a recreated topic.
 #[tokio::test]
-async fn a_member_without_a_partition_has_committed_its_end_offsets_when_it_has_started() {
+async fn from_beginning_false_commits_end_offsets_at_startup_even_without_a_partition() {
     let cluster = Cluster::shared();
     for protocol in ["classic", "consumer"] {
         let topic = cluster.topic(1, &[]).await;

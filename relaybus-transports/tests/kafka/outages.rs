@@ -16,7 +16,7 @@ use crate::kit::*;
 
 const SHORT: Duration = Duration::from_millis(200);
 
-/// Sends runs of ten keys until it is ended.
+/// A background task that keeps sending events with ten ordering keys until `end` is called.
 pub(crate) struct Load {
     is_over: Arc<AtomicBool>,
     sending: JoinHandle<usize>,
@@ -110,15 +110,19 @@ async fn a_leader_dies(first: &Kafka) {
     assert_in_order(&heard.ids(), sent);
     until("one broker is enough", || both.is_ready()).await;
     both.close().await.unwrap();
-    a_topic_without_a_leader_leaves_room_for_others(&cluster, &mut leader).await;
+    a_leaderless_topic_does_not_fill_the_shared_producer_queue(&cluster, &mut leader).await;
 }
 
-async fn a_topic_without_a_leader_leaves_room_for_others(cluster: &Cluster, leader: &mut Kafka) {
+async fn a_leaderless_topic_does_not_fill_the_shared_producer_queue(
+    cluster: &Cluster,
+    leader: &mut Kafka,
+) {
     let options = cluster.options().publish_timeout(SHORT);
     let sender = connected(options.producer_set("queue.buffering.max.messages", "20")).await;
     route(&sender, "moving", &runs(1, 0..1)).await;
     let orphans = runs(50, 0..1);
-    // Repeat the sends, because nothing is queued until the transport has read the topic's size limit.
+    // Send to the leaderless topic (`orphan`) repeatedly, because the transport queues no record until it has read the
+    // topic's size limit.
     for some in orphans.chunks(5).cycle().take(20) {
         let sends = some.iter().map(|run| refusal(&sender, "orphan", &run[0]));
         for error in join_all(sends).await {

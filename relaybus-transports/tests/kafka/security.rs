@@ -177,7 +177,8 @@ async fn permissions_are_granted_and_revoked(kafka: &Kafka, options: KafkaOption
     a_forbidden_topic_does_not_block_the_others(kafka, options, &topic).await;
 }
 
-/// The user may read and write `readable`. Without the history, the start commits an offset for each topic.
+/// The user may read and write the topic `readable`. With `from_beginning(false)`, startup commits an offset for each
+/// topic.
 async fn a_forbidden_topic_does_not_block_the_others(
     kafka: &Kafka,
     options: KafkaOptions,

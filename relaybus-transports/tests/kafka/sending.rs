@@ -64,7 +64,7 @@ async fn lowering_the_size_limit_dead_letters_no_small_event() {
 }
 
 #[tokio::test]
-async fn the_size_in_the_error_is_the_limit_that_the_record_needs() {
+async fn the_error_for_an_oversized_record_states_the_required_max_message_bytes() {
     let cluster = Cluster::shared();
     let sender = connected(cluster.options()).await;
     let mut large = event("large", Some("k"));
@@ -140,7 +140,8 @@ async fn no_later_record_of_a_run_is_written_after_a_rejected_one() {
     assert_eq!(cluster.ids(&topic).await, ["0-0", "0-1", "2-0"]);
 }
 
-/// This uses a mock, because a real broker does it only if a partition gets its leader between two requests.
+/// Uses a mock cluster, because a real broker rejects one request and accepts the next only if the partition gets its
+/// leader in between.
 #[tokio::test]
 async fn a_rejected_record_is_not_confirmed_by_the_success_of_the_next() {
     let broker = MockCluster::new(1).unwrap();
@@ -199,7 +200,7 @@ async fn sends_report_a_missing_topic_and_succeed_once_it_is_created() {
 }
 
 #[tokio::test]
-async fn a_key_goes_where_the_java_producer_puts_it() {
+async fn a_key_maps_to_the_same_partition_as_in_the_java_producer() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(15, &[]).await;
     let mut keys: Vec<String> = (0..40).map(|number| format!("order-{number}")).collect();

@@ -19,7 +19,7 @@ async fn the_failure_of_one_node_loses_and_reorders_nothing() {
     let mut nodes = RabbitMq::cluster().unwrap();
     maintenance_dead_letters_nothing(&nodes).await;
     a_list_of_urls_skips_a_frozen_node(&mut nodes).await;
-    a_waiting_member_replaces_those_on_a_killed_node(&mut nodes).await;
+    a_consumer_over_the_subscriber_limit_replaces_the_consumers_of_a_killed_node(&mut nodes).await;
     a_classic_queue_on_a_stopped_node_is_an_outage(&mut nodes).await;
 }
 
@@ -55,8 +55,10 @@ async fn a_list_of_urls_skips_a_frozen_node(nodes: &mut [RabbitMq; 3]) {
     nodes[2].process().thaw().unwrap();
 }
 
-/// The broker still counts the three members of the killed node.
-async fn a_waiting_member_replaces_those_on_a_killed_node(nodes: &mut [RabbitMq; 3]) {
+/// The killed node's three consumers still count toward the queue's subscriber limit.
+async fn a_consumer_over_the_subscriber_limit_replaces_the_consumers_of_a_killed_node(
+    nodes: &mut [RabbitMq; 3],
+) {
     let rig = Rig::at(&nodes[1].url()).ordered();
     let _subscribed = blocked_group(rig.options_at(&nodes[2].url()), 3).await;
     let (_waiting, inbox) = listening(rig.options()).await;
@@ -66,7 +68,7 @@ async fn a_waiting_member_replaces_those_on_a_killed_node(nodes: &mut [RabbitMq;
     nodes[2].restart().unwrap();
 }
 
-/// One rig has its queue on the stopped node, and the other has its dead-letter queue there.
+/// The stopped node hosts the main queue of `down`, and only the dead-letter queue of `healthy`.
 async fn a_classic_queue_on_a_stopped_node_is_an_outage(nodes: &mut [RabbitMq; 3]) {
     let [down, healthy] = [(); 2].map(|()| Rig::at(&nodes[1].url()));
     let options = |rig: &Rig| rig.options().existing_queue(rig.queue(""));

@@ -34,7 +34,7 @@ async fn killed_after_the_first_start(rig: Rig, broker: &mut RabbitMq) {
     heard.fail_always(false);
     broker.restart().unwrap();
     heard.until(10).await;
-    // The manual's repair: a forgotten queue works again once it is deleted and declared.
+    // The crash may have lost this queue. As the manual says, it works again once it is deleted and redeclared.
     rig.delete_queue(".dead").await;
     let _restarted = listening(options).await;
     rig.put_plain(THERE, b"no event", BasicProperties::default())

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_are_exchanged_in_key_order_if_the_owner_starts_first() {
+    async fn events_keep_key_order_if_the_service_that_declares_the_exchange_starts_first() {
         let (rig, logs) = (Rig::new(), Logs::capture());
         let owner = start_owner(&rig).await;
         let (bus, handled) = start_billing(&rig).await;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_are_exchanged_in_key_order_if_the_owner_starts_last() {
+    async fn events_keep_key_order_if_the_service_that_declares_the_exchange_starts_last() {
         let rig = Rig::new();
         let (bus, handled) = start_billing(&rig).await;
         assert!(!bus.is_ready());

@@ -49,7 +49,7 @@ async fn an_existing_exchange_is_declared_neither_at_start_nor_after_its_deletio
 }
 
 #[tokio::test]
-async fn a_consumer_is_unready_without_its_existing_exchange_and_binds_without_a_backoff() {
+async fn a_consumer_is_unready_while_its_exchange_is_missing_and_rebinds_once_it_exists() {
     let rig = Rig::new();
     let options = rig.options().existing_exchange(&rig.exchange);
     let (owner, name) = (rig.plain().await, || rig.exchange.as_str().into());
@@ -105,7 +105,7 @@ async fn exchanges_of_another_type_are_used_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_classic_queue_requires_existing_queue_and_loses_no_dead_letter() {
+async fn a_classic_queue_requires_the_existing_queue_option_and_loses_no_dead_letter() {
     let rig = Rig::new();
     let options = rig
         .options()

@@ -53,7 +53,7 @@ async fn disconnecting_all_members_dead_letters_nothing() {
 }
 
 #[tokio::test]
-async fn a_waiting_member_subscribes_when_another_leaves() {
+async fn a_consumer_over_the_subscriber_limit_subscribes_when_the_active_consumer_closes() {
     let rig = Rig::new().ordered();
     let options = rig.options().delivery_limit(1).close_timeout(NEVER);
     let (first, _) = listening(options.clone()).await;
@@ -103,9 +103,9 @@ async fn a_poison_message_is_dead_lettered_and_logged() {
     until("the dead letter is logged", async || warnings() > 0).await;
 }
 
-/// A member of release 0.7.0 subscribes without registering.
+/// Simulates a relaybus 0.7.0 consumer, which does not register in the `.relaybus-members` queue.
 #[tokio::test]
-async fn a_member_takes_over_from_an_unregistered_consumer() {
+async fn a_consumer_takes_over_the_queue_from_a_consumer_of_an_older_release() {
     let rig = Rig::new().ordered();
     backlog(rig.options(), 10).await;
     let old = rig.plain().await;

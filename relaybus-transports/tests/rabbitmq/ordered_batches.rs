@@ -12,7 +12,7 @@ use relaybus_transports::rabbitmq::RabbitMqTransport;
 use crate::receiving::backlog;
 use crate::rig::*;
 
-/// Stores a number of batches in a common inbox, and then never answers again.
+/// An inbox that stores a set number of batches in a shared inbox, and then hangs.
 #[derive(Debug)]
 struct Failing {
     inbox: Listener,

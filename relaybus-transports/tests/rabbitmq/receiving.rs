@@ -70,7 +70,7 @@ async fn a_message_that_cannot_be_stored_moves_to_a_retry_queue() {
 }
 
 #[tokio::test]
-async fn a_foreign_message_is_the_same_event_after_more_retries_than_the_delivery_limit() {
+async fn a_third_party_message_keeps_its_metadata_through_more_retries_than_the_delivery_limit() {
     let rig = Rig::new();
     let options = rig
         .options()
@@ -265,7 +265,7 @@ async fn only_the_poison_message_reaches_the_delivery_limit() {
 }
 
 #[tokio::test]
-async fn closing_finishes_the_current_batch_before_the_standby_takes_over() {
+async fn a_closing_consumer_stores_its_batch_before_the_next_consumer_takes_over() {
     let rig = Rig::new().ordered();
     backlog(rig.options(), 8).await;
     let (active, first, signals) = (
@@ -331,7 +331,7 @@ async fn an_existing_dead_letter_queue_is_used_unchanged() {
 }
 
 #[tokio::test]
-async fn a_message_without_an_id_does_not_inherit_the_previous_messages_age() {
+async fn redelivery_max_age_restarts_for_each_message_even_without_message_ids() {
     let rig = Rig::new().ordered();
     let codec = || PlainJson::typed_by(fixed("order.placed.v1")).id(from_field("id"));
     let elsewhere = rig.options_at(&rig.direct).codec(codec());

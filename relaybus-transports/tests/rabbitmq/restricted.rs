@@ -78,7 +78,7 @@ async fn permissions(broker: &RabbitMq) {
     let rig = Rig::at(&broker.url());
     let (_receiver, heard) = listening(rig.options()).await;
     broker.control(&["add_user", "clerk", "guest"]).unwrap();
-    // It may declare and bind, and neither write to the exchange nor read the queue.
+    // This user may declare and bind, but may neither write to the exchange nor read the queue.
     let exchanges = format!("^{}(.dead)?$|retry", rig.exchange);
     broker
         .control(&[

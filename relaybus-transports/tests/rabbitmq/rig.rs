@@ -194,7 +194,7 @@ impl TransportFactory for Rig {
 
     async fn create(&self, group: &str) -> RabbitMqTransport {
         self.groups.lock().unwrap().insert(group.to_owned());
-        // The contract asks for order, which a message loses in a retry queue.
+        // The shared transport tests expect ordering, which a retry queue would break.
         let attempts = if self.is_ordered { 2 } else { u32::MAX };
         self.options()
             .group(group)

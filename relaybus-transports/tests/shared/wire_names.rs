@@ -25,7 +25,8 @@ enum Outbound {
     Sent(Sent),
 }
 
-/// The catalog's route sends the wire name and its subset's route the event type. The receiver's codec is given neither.
+/// Checks that a handler receives an event both under its `#[wire]` name and under its event type, although the
+/// receiver's codec is configured with neither.
 pub(crate) async fn are_received(
     name: &str,
     destination: &str,

@@ -77,7 +77,8 @@ pub(crate) fn check_sections(files: &[File], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Finds a label that a line uses and its page does not define, or that the line defines and `labels` lacks.
+/// Reports a Markdown link label that `line` uses but `page` does not define, or that `line` defines but `labels`
+/// lacks.
 fn label_problem(page: &File, line: &str, labels: &str) -> Option<String> {
     let Some((label, link)) = definition(line) else {
         let outside_code: String = line.split('`').step_by(2).collect();

@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
 pub(crate) enum Rule {
     /// A call to another service inside a transaction.
     ExternalCall,
-    /// An event published outside of the transaction whose handle is in scope.
+    /// An event that is published in a separate transaction, although the current transaction is in scope.
     PublishDetached,
     /// An allow attribute or comment that gives no reason.
     MissingReason,

@@ -1,4 +1,4 @@
-//! Walks a target's call graph from each transaction, and reports the violations that it reaches.
+//! Reports the lint violations in each transaction of a Cargo target, and in the functions that the transaction calls.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -43,7 +43,7 @@ pub(crate) fn findings(sources: &Sources) -> (Vec<Finding>, usize) {
     let mut findings = Vec::new();
     let mut seen = HashSet::new();
     let mut transactions = 0;
-    // A violation that several transactions reach is reported only for the first of them.
+    // If several transactions call the same function, each lint violation in that function is reported only once.
     for (number, node) in nodes.iter().enumerate() {
         for region in 0..node.scan.regions.len() {
             transactions += 1;

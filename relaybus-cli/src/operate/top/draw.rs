@@ -15,7 +15,7 @@ use crate::operate::tables::sparkline;
 use crate::operate::text::{Text, Tone};
 use crate::operate::views;
 
-/// The usual kinds of problem fit this width, so the headlines rarely move when problems come and go.
+/// The minimum width of the column with each problem's kind. The usual kinds fit, so the next column rarely shifts.
 const MIN_KIND_WIDTH: usize = 9;
 
 pub(super) fn screen(frame: &mut Frame<'_>, state: &State) {

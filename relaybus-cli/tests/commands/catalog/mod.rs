@@ -245,7 +245,7 @@ fn json_output_lists_each_change_and_who_is_affected() {
 }
 
 #[test]
-fn a_caution_level_change_fails_only_in_strict_mode() {
+fn a_change_that_needs_a_deployment_order_fails_only_in_strict_mode() {
     let schemas = Schemas::committed("care");
     schemas.change("books.json", |file| {
         let condition =

@@ -14,7 +14,7 @@ struct Incident {
     name: &'static str,
     /// Set if the incident can happen on only one store.
     only_on: Option<Store>,
-    /// Causes the incident, and returns texts that the problem must contain.
+    /// Causes the incident, and returns the texts that `relaybus status` must show for it.
     begin: fn(&mut Site) -> Vec<String>,
     end: fn(&mut Site),
 }
@@ -258,7 +258,7 @@ fn drill(incident: &Incident, mut site: Site) {
         for problem in &problems {
             let [command, detail] =
                 ["command", "detail"].map(|name| problem[name].as_str().unwrap());
-            // The problem of a failing handler describes what to run once the cause has ended.
+            // For a failing handler, `relaybus status` suggests a `run-now` command to use after the fix.
             let later = detail
                 .split('`')
                 .find(|part| part.starts_with("relaybus run-now"));

@@ -24,7 +24,7 @@ pub(super) enum Store {
     MongoDb,
 }
 
-/// Ends a transaction that the test holds open.
+/// A callback that ends a transaction which the test holds open.
 type Release = Box<dyn FnOnce(&mut Site)>;
 
 pub(super) struct Site {
@@ -48,7 +48,7 @@ impl Site {
         let runtime = Runtime::new().unwrap();
         let database = match store {
             Store::Sqlite => TestDatabase::sqlite(),
-            // A lock wait is reported to every store in its database.
+            // Use a separate database, because every store in a database reports that database's lock waits.
             Store::Postgres => {
                 TestDatabase::postgres_database_on(&postgres::SERVICE.shared().unwrap())
             }
@@ -102,7 +102,7 @@ impl Site {
         std::fs::remove_file(self.file(fault)).unwrap();
     }
 
-    /// Starts a worker with these traits, and returns its process id.
+    /// Starts a worker process with `traits` as its options (see `worker::ROLE`), and returns its process id.
     pub(super) fn start(&mut self, traits: &[&str]) -> u32 {
         self.is_supervised |= traits.contains(&"supervised");
         self.handlers.extend(traits.contains(&OLD).then_some(OLD));
@@ -152,7 +152,7 @@ impl Site {
         self.keeps_publishing = true;
     }
 
-    /// Does what the supervisor and the application do while the operator works.
+    /// Restarts crashed workers and publishes more events, if the incident is configured to do so.
     pub(super) fn keep_going(&mut self) {
         for worker in &mut self.workers {
             if self.is_supervised && !worker.is_running() {
@@ -166,7 +166,7 @@ impl Site {
         std::thread::sleep(std::time::Duration::from_millis(700));
     }
 
-    /// Returns the id of the last event.
+    /// Publishes `count` events, and returns the id of the last one.
     pub(super) fn publish(&mut self, count: usize, key: Option<&str>, fault: &str) -> String {
         for _ in 0..count {
             let id: String = format!("job-{}", self.published.len());

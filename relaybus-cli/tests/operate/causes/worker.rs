@@ -11,13 +11,13 @@ use relaybus_tests::database::{StoreOptions, open};
 use serde::{Deserialize, Serialize};
 use sqlx::{Connection, Executor, PgConnection};
 
-/// The variable with the worker's traits: [`OLD`], `broken` and `supervised`.
+/// The environment variable that lists the worker's options: [`OLD`], `broken` and `supervised`.
 pub(super) const ROLE: &str = "RELAYBUS_TEST_WORKER";
 pub(super) const WORK: &str = "shop.work";
 /// A second handler, which not every version of the service has.
 pub(super) const OLD: &str = "shop.old";
 
-/// The handler does what `fault` says, for as long as a file with that name exists.
+/// An event whose handler simulates the failure named in `fault`, for as long as a file with that name exists.
 #[derive(Event, Serialize, Deserialize)]
 #[event("job.v1", key = key)]
 pub(super) struct Job {
@@ -36,7 +36,7 @@ pub(super) fn run_if_requested() {
     runtime.unwrap().block_on(async {
         let [address, database] = ["RELAYBUS_STORE", "RELAYBUS_SCHEMA"]
             .map(|name| std::env::var(name).unwrap_or_default());
-        // An ordinary retry does not come by itself during the test. A retry after a crash does.
+        // The retry delay outlasts the test, except in a `supervised` worker, which must retry soon after a crash.
         let delay = Duration::from_millis(if role.contains("supervised") {
             500
         } else {

@@ -18,7 +18,7 @@ pub(crate) enum Peer {
 }
 
 impl Peer {
-    /// Runs the steps on `place`, and returns the messages that the peer has read.
+    /// Makes the third-party client run `steps` on the topic or queue `place`, and returns the messages that it read.
     pub(crate) async fn does(self, place: &Place, steps: Value) -> Vec<Value> {
         let mut command = match self {
             Self::Python => python(),
@@ -99,7 +99,7 @@ fn installed(
 /// The distribution's kcat, for this topic.
 pub(crate) fn kcat(place: &Place, arguments: &[&str]) -> Command {
     let mut command = program("kcat", "kcat");
-    // Cargo adds the folder of the librdkafka that it has built.
+    // Cargo puts its own build of librdkafka on this path, but kcat must load the system's.
     command.env_remove("LD_LIBRARY_PATH");
     command
         .args(["-b", &place.address, "-t", &place.name, "-m", "60"])
