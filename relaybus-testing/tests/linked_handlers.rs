@@ -20,8 +20,8 @@ fn unlinked_crates_with_handlers_are_reported() {
 
 const HANDLER: &str = "#[framework::consumer(Placed)] async fn ship(_: Placed) {}";
 
-/// Libraries as their name, whether they have a handler, and their `lib.rs`. `HANDLER` stands for a handler, and each
-/// library has the files `src/inner/mod.rs` and `src/outer/nested.rs`, which hold one.
+/// Test crates as (name, whether it has a handler, contents of `lib.rs`). `HANDLER` is a placeholder for a
+/// handler. Each crate also has a handler in the files `src/inner/mod.rs` and `src/outer/nested.rs`.
 const LIBRARIES: &[(&str, bool, &str)] = &[
     ("reexport", true, "HANDLER"),
     ("below_tests", true, "#[cfg(test)]\nmod tests;\nHANDLER"),

@@ -152,7 +152,7 @@ async fn only_authenticated_users_get_access() {
 }
 
 #[tokio::test]
-async fn read_only_and_cross_site_actions_are_rejected_and_a_plan_runs_once() {
+async fn read_only_and_cross_site_actions_are_rejected_and_a_resubmitted_action_runs_once() {
     let admin = bus().await.admin();
     let router = &dashboard(admin.clone()).router();
     let read_only = &dashboard(admin.clone()).read_only().router();

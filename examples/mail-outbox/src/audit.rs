@@ -49,7 +49,8 @@ pub struct Entry {
     pub correlation_id: String,
     /// The number of the attempt, or 0 outside an attempt.
     pub attempt: u32,
-    /// The delivery's claim counter. Unlike `attempt`, it does not repeat after a rate limit or a `retry`.
+    /// How often the delivery has been claimed. Unlike `attempt`, this number never repeats after a rate
+    /// limit or a `retry`.
     pub claim: i64,
     /// Whether a worker had claimed the job before this attempt.
     pub redelivered: bool,

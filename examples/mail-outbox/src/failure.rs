@@ -3,7 +3,7 @@
 use relaybus::admin::words::printable;
 use serde::{Deserialize, Serialize};
 
-/// Why an attempt failed. Failures are stored unsealed, so they never quote the job's context.
+/// Why an attempt failed. Failures are stored unencrypted, so they never quote the job's template variables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{code}: {reason}")]
 pub struct Failure {

@@ -174,9 +174,10 @@ impl Attempt<'_> {
         Err(verdict)
     }
 
-    /// Commits the attempt's last audit entry together with the change to the key.
+    /// Commits the attempt's last audit entry together with the change to the idempotency key.
     ///
-    /// Giving up here would turn a known outcome into an unknown delivery, so a database error is retried.
+    /// Retries after a database error, because later attempts would otherwise not know whether the mail was
+    /// sent.
     async fn record(&self, kind: Kind, failure: Option<Failure>, change: KeyChange<'_>) -> Result {
         for _ in 1..RECORD_TRIES {
             match self.try_record(kind, failure.clone(), change).await {

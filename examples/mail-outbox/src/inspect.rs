@@ -233,7 +233,8 @@ impl Outbox {
                 }),
             }
         }
-        // The bus dead-letters a job whose workers crashed without calling the handler, so no entry records that.
+        // After repeated worker crashes, the bus dead-letters a job without calling the handler. No audit
+        // entry records that failure.
         for summary in &mut jobs {
             let explanation: Explanation = self.explain(&summary.job.id).await?;
             let enqueued_at: Option<Timestamp> =

@@ -16,7 +16,8 @@ use crate::Result;
 const NONCE_BYTES: usize = 24;
 const MAX_ID_BYTES: usize = 16;
 
-/// The sealing keys. The first key seals, and every key opens. Without keys, data is stored in plain text.
+/// The encryption keys. The first key encrypts, and any key can decrypt. Without keys, data is stored in
+/// plain text.
 #[derive(Default)]
 pub struct Keyring(Vec<(String, XChaCha20Poly1305)>);
 

@@ -15,7 +15,8 @@ use crate::smtp::Receipt;
 pub struct Key {
     /// The job.
     pub job: JobRef,
-    /// The claim counter of the attempt that reserved the key. A release must present the same number.
+    /// Identifies the attempt that reserved the key. `Tables::release` deletes the key only if this number
+    /// matches.
     pub claim: i64,
     /// Until when other attempts wait for this attempt's result.
     pub deadline: Timestamp,

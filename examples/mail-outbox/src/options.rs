@@ -126,8 +126,8 @@ pub enum RetainData {
 
 impl WorkOptions {
     pub(crate) fn dispatcher(&self) -> DispatcherOptions {
-        // A shutdown cancels handlers after four fifths of its timeout. A cancelled send would be an unknown delivery,
-        // so even the slowest send gets the time to finish.
+        // A shutdown cancels handlers after four fifths of its timeout. The outcome of a cancelled send is
+        // unknown, so the timeout must let even the slowest send finish.
         let slowest_send: Duration = self.smtp_timeout * 2 + WRITE_ALLOWANCE;
         DispatcherOptions::default()
             .concurrency(self.concurrency)

@@ -252,7 +252,7 @@ fn an_unusable_store_or_file_path_gets_a_specific_error() {
 }
 
 #[test]
-fn the_import_succeeds_on_the_in_memory_store() {
+fn the_quickstart_passes_its_final_check_on_the_in_memory_store() {
     let folder = Folder::new("memory");
     assert_counts(&folder.run_ok(&["--store", "memory:", "--times", "3"]), 3);
 }
@@ -463,7 +463,8 @@ fn healthy_workers_stop_with_their_parent() {
 #[test]
 fn the_import_resumes_after_repeated_kills() {
     let folder = Folder::new("killed");
-    // The last killed run has no workers, which would close the file while the test counts its rows.
+    // The last killed process gets no workers, because they would close the SQLite file while the test counts
+    // rows.
     killed_again_and_again(&folder, &["0", "2", "1", "0"], &[], |table| {
         folder.rows(table)
     });

@@ -21,7 +21,7 @@ impl Erased {
         }
     }
 
-    /// Lets the contract end a transaction early, by calling `roll_back`.
+    /// Sets the function with which contract tests simulate the database rolling back an open transaction.
     pub(crate) fn with_early_rollback(mut self, roll_back: fn(&mut AnyTransaction)) -> Self {
         self.roll_back = Some(roll_back);
         self

@@ -220,7 +220,7 @@ async fn a_crash_hangs_every_call_and_keeps_the_stored_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seed_reproduces_its_faults_and_spared_operations_never_fail() {
+async fn the_same_seed_injects_the_same_faults_and_excluded_operations_never_fail() {
     let story = |seed: u64| async move {
         let plan = FaultPlan::new()
             .seeded(seed)

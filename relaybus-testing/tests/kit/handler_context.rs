@@ -54,7 +54,7 @@ async fn a_built_context_equals_that_of_a_real_attempt() -> relaybus::Result {
 }
 
 #[test]
-fn a_test_chooses_the_last_attempt_and_cancels_one_context() {
+fn the_builder_can_mark_the_last_attempt_and_contexts_are_cancelled_independently() {
     let third = HandlerContextBuilder::new("charge", "e-1").attempt(3);
     let last = third.clone().max_attempts(3).build();
     let unlimited = third.max_attempts(None).build();
@@ -65,6 +65,6 @@ fn a_test_chooses_the_last_attempt_and_cancels_one_context() {
 
 #[test]
 #[should_panic(expected = "`a#b` is not a handler id")]
-fn an_id_that_the_bus_rejects_is_rejected() {
+fn the_context_builder_rejects_an_invalid_handler_id() {
     let _ = HandlerContextBuilder::new("a#b", "e-1");
 }

@@ -224,7 +224,7 @@ enum OrderEvents {
     OrderPlaced(OrderPlaced),
 }
 
-/// A bus whose catalog gives its event a name on the wire.
+/// Builds a bus that routes `OrderEvents`, a catalog that renames its event type on the broker.
 fn naming(transport: &InMemoryTransport) -> relaybus::Result<RelayBus<MemoryStore>> {
     RelayBus::builder(MemoryStore::new())
         .source("shop")
@@ -247,7 +247,7 @@ async fn events_travel_under_the_names_that_a_catalog_gives_them() {
         "order.placed.v1"
     );
 
-    // What arrives under the name is the event again.
+    // A message received under the catalog's wire name is decoded as `OrderPlaced`.
     let seen = Recorder::<OrderPlaced>::new();
     let receiving = RelayBus::builder(MemoryStore::new())
         .source("other")

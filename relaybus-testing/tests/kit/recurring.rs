@@ -164,7 +164,7 @@ fn bad_schedules_are_configuration_errors() {
 }
 
 #[tokio::test]
-async fn a_tick_is_one_event_whatever_the_source_and_the_type() {
+async fn buses_that_share_a_schedule_name_publish_one_event_per_tick() {
     #[derive(Event, serde::Serialize, serde::Deserialize)]
     #[event("report.due.v2", key = region)]
     struct Keyed {
@@ -223,7 +223,7 @@ async fn catch_up_selects_among_the_missed_ticks() {
 }
 
 #[tokio::test]
-async fn a_changed_schedule_continues_from_the_last_check() {
+async fn a_changed_schedule_catches_up_only_from_when_the_old_schedule_last_ran() {
     let (old, new): (&str, &str) = ("0 3 * * *", "0 4 * * *");
     let (three, four): (Timestamp, Timestamp) = (at("01-01T03:00"), at("01-01T04:00"));
     for (running, expected) in [
@@ -290,7 +290,7 @@ async fn ticks_continue_after_the_clock_has_jumped_ahead_and_back() {
 }
 
 #[tokio::test]
-async fn ticks_that_a_jump_has_published_early_do_not_run_again() {
+async fn ticks_published_early_after_a_clock_jump_are_not_repeated() {
     let service: Service = Service::new();
     let daily: Recurring = schedule("0 3 * * *").catch_up(CatchUp::All);
     let bus: RelayBus<MemoryStore> = service.deploy("01-01T02:00", daily).await;
@@ -302,7 +302,7 @@ async fn ticks_that_a_jump_has_published_early_do_not_run_again() {
 }
 
 #[tokio::test]
-async fn a_step_back_after_an_unrelated_outage_repeats_no_purged_tick() {
+async fn setting_the_clock_back_after_an_outage_does_not_republish_a_purged_tick() {
     let service: Service = Service::new();
     let builder: RelayBusBuilder<MemoryStore> = service.builder(schedule("0 3 * * *"));
     let retention: RetentionOptions = RetentionOptions::default().completed("10m");
@@ -434,7 +434,7 @@ fn case_and_surrounding_whitespace_do_not_change_a_schedule() {
 }
 
 #[test]
-fn a_step_may_have_a_start_and_a_step_of_one_restricts_nothing() {
+fn cron_steps_accept_a_start_value_and_a_step_of_one_acts_as_a_wildcard() {
     let mondays = ["01-04T09:00", "01-11T09:00"];
     for (cron, ticks) in [
         (cron!("0 9 */1 * MON", "UTC"), mondays),
@@ -468,8 +468,8 @@ async fn a_reused_name_does_not_catch_up_for_a_schedule_that_was_removed_long_ag
 }
 
 #[tokio::test]
-async fn schedules_share_one_read_after_a_restart_or_an_outage() {
-    /// Counts the reads and writes of schedules, each of which asks for the admin operations.
+async fn all_schedules_are_loaded_in_one_store_read_after_a_restart_or_outage() {
+    /// A store that counts calls of `operate`. The bus makes one for each read or write of schedules.
     struct Counting(MemoryStore, AtomicUsize);
     impl EventStore for Counting {
         type Family = <MemoryStore as EventStore>::Family;

@@ -29,7 +29,7 @@ struct World {
 }
 
 impl World {
-    /// An idempotent provider, which holds a lock across its fault points.
+    /// Simulates an idempotent mail provider. Holds a mutex while the simulation may inject a fault.
     fn send(&self) -> Result {
         let mut is_sent = self.is_sent.lock().unwrap();
         self.run.fault_point()?;
@@ -45,7 +45,8 @@ impl World {
     }
 }
 
-/// Checks that `handler` sends its mail in the last of these hourly drains.
+/// Simulates `drains` calls of `bus.drain`, an hour apart, and checks that `handler` sends its mail in the
+/// last.
 async fn check<F: Future<Output = Result> + Send + 'static>(
     simulation: Simulation,
     drains: usize,
@@ -77,7 +78,7 @@ async fn check<F: Future<Output = Result> + Send + 'static>(
 }
 
 #[tokio::test]
-async fn an_abandoned_call_finds_a_marker_that_only_the_error_handling_removes() {
+async fn the_simulation_catches_a_handler_that_cleans_up_after_errors_but_not_after_crashes() {
     for another_task in [false, true] {
         let handler = move |world: Arc<World>| async move {
             if world.is_marked.swap(true, SeqCst) {
@@ -97,7 +98,7 @@ async fn an_abandoned_call_finds_a_marker_that_only_the_error_handling_removes()
 }
 
 #[tokio::test]
-async fn an_abandoned_call_neither_poisons_a_mutex_nor_ends_another_task() {
+async fn a_simulated_handler_crash_neither_poisons_a_mutex_nor_ends_another_task() {
     for another_task in [false, true] {
         let runs = check(Simulation::new(), 1, move |world| {
             world.send_from(another_task)
@@ -107,7 +108,7 @@ async fn an_abandoned_call_neither_poisons_a_mutex_nor_ends_another_task() {
 }
 
 #[tokio::test]
-async fn a_handler_may_wait_for_the_reservation_of_an_abandoned_call() {
+async fn the_simulation_lets_a_handler_postpone_or_dead_letter_after_a_crashed_attempt() {
     for wait in [
         || Error::postponed(HOUR),
         || Error::non_retryable("the outcome is unknown"),

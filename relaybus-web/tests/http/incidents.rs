@@ -105,7 +105,7 @@ async fn links_keep_the_prefix_that_a_proxy_has_removed() {
 }
 
 #[tokio::test]
-async fn a_limit_is_never_dropped_from_a_discard() {
+async fn a_discard_applies_or_rejects_each_filter_instead_of_ignoring_it() {
     let router: &Router = &dashboard(bus().await.admin()).router();
     let discard = Action::Discard {
         selection: DeadLetters::of(HandlerId::from_static("mail")),
@@ -134,7 +134,7 @@ async fn a_limit_is_never_dropped_from_a_discard() {
 }
 
 #[tokio::test]
-async fn retries_are_a_problem_until_they_are_given_up() {
+async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters_them() {
     let long = Duration::from_secs(3_000 * 86_400);
     let fails =
         |_: Envelope<Joined>, _| async { Err::<(), BoxError>("the partner is down".into()) };
@@ -205,7 +205,7 @@ async fn retries_are_a_problem_until_they_are_given_up() {
 }
 
 #[tokio::test]
-async fn a_problem_quotes_a_reason_with_its_backticks() {
+async fn the_overview_preserves_backticks_in_an_operators_name_and_pause_reason() {
     let admin: Admin = bus().await.admin();
     let pause: Action = serde_json::from_str(PAUSE).unwrap();
     let plan = admin.plan(pause).await.unwrap();

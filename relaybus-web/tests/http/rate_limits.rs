@@ -15,7 +15,7 @@ struct Requested {
 }
 
 #[tokio::test]
-async fn a_rate_limit_is_listed_as_text_and_ended_only_with_full_access() {
+async fn a_rate_limit_is_html_escaped_and_ending_it_needs_full_access() {
     let send = Handler::new(
         "send",
         async |_: Envelope<Requested>, _| -> relaybus::Result {
@@ -55,7 +55,7 @@ async fn a_rate_limit_is_listed_as_text_and_ended_only_with_full_access() {
 
 #[tokio::test(start_paused = true)]
 #[allow(clippy::disallowed_methods, reason = "the test runs in virtual time")]
-async fn a_handlers_page_shows_its_global_limits_and_their_owner() {
+async fn a_handlers_page_shows_its_global_limits_and_the_worker_that_enforces_them() {
     let send: Handler = Handler::new("send", async |_: Envelope<Requested>, _| {})
         .global_concurrency(3)
         .global_rate(100, Duration::from_secs(60));
@@ -64,7 +64,7 @@ async fn a_handlers_page_shows_its_global_limits_and_their_owner() {
         .build()
         .unwrap();
     bus.start().await.unwrap();
-    // sleep: virtual time, in which the worker becomes the owner.
+    // sleep: virtual time, until the worker has taken ownership of the globally limited handler.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let owner: String = bus.admin().workers().await.unwrap().remove(0).id;
     let html: String = page(&dashboard(bus.admin()).router(), "/handlers?id=send").await;

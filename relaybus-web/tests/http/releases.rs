@@ -60,7 +60,7 @@ async fn every_released_route_shows_the_fields_of_timers() {
     }
 }
 
-/// Leaves durable subscriptions, a rate limit and a parked key.
+/// Creates durable subscriptions, a rate limit and a parked key in `store`.
 async fn use_features(store: MemoryStore) -> Result {
     let send: Handler = Handler::new("text.send", async |_: Envelope<Text>, _| -> Result {
         Err(Error::tenant_rate_limited(Duration::from_secs(3_600)))

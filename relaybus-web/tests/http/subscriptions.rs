@@ -13,7 +13,7 @@ use crate::{FORM, LOOK, TOKEN, ask, dashboard, page};
 #[event("parcel.shipped.v1")]
 struct Shipped {}
 
-/// Its long poll interval makes a backfill wait 20 seconds before the scan.
+/// Builds a worker whose long poll interval makes a backfill wait 20 seconds before it scans events.
 fn worker(store: &MemoryStore, id: &str, is_durable: bool) -> RelayBus<MemoryStore> {
     let handle = |_: Envelope<Shipped>, _| async { Ok::<(), Error>(()) };
     RelayBus::builder(store.clone())
@@ -67,7 +67,7 @@ async fn assert_listed_as_text(router: &Router) {
 }
 
 #[tokio::test]
-async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_access() {
+async fn a_retired_handler_is_html_escaped_and_unsubscribing_it_needs_full_access() {
     let store = MemoryStore::new();
     let retired = worker(&store, "<i>old", true);
     retired.start().await.unwrap();
@@ -102,7 +102,7 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
     while admin.overview().await.unwrap().totals.workers == 0 {
         tokio::task::yield_now().await;
     }
-    // A dashboard caches its overview, so each change of the store gets a new one.
+    // A dashboard caches its overview, so create a new dashboard after each change to the store.
     let router: &Router = &dashboard(admin.clone()).router();
     assert_listed_as_text(router).await;
 
@@ -144,7 +144,7 @@ async fn a_retired_handler_is_listed_as_text_and_unsubscribed_only_with_full_acc
 }
 
 #[tokio::test(start_paused = true)]
-async fn missed_events_are_severe_and_a_long_backfill_shows_its_progress() {
+async fn the_dashboard_flags_missed_events_and_shows_the_progress_of_their_backfill() {
     let store = MemoryStore::new();
     let (old, new) = (worker(&store, "mail", false), worker(&store, "mail", true));
     old.start().await.unwrap();

@@ -40,7 +40,7 @@ fn after<'a>(html: &'a str, start: &str) -> &'a str {
 }
 
 #[tokio::test]
-async fn a_timer_is_listed_as_text_and_its_button_cancels_it() {
+async fn a_timer_is_html_escaped_and_its_button_cancels_it() {
     let bus = bus_with(&["<i>trial\r\n\u{202e}&".to_owned()]).await;
     let router: &Router = &dashboard(bus.admin()).router();
     assert!(page(router, "").await.contains(MENU));
@@ -73,7 +73,7 @@ async fn a_timer_is_listed_as_text_and_its_button_cancels_it() {
 }
 
 #[tokio::test]
-async fn the_list_and_its_json_have_pages() {
+async fn the_timer_list_is_paginated_in_html_and_json() {
     let names: Vec<String> = (10..=60).map(|number| format!("trial {number}&")).collect();
     let router: &Router = &dashboard(bus_with(&names).await.admin()).router();
     let first: String = page(router, "/timers").await;

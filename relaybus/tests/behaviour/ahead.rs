@@ -76,7 +76,7 @@ async fn claimed<S: EventStore>(bus: &RelayBus<S>) -> usize {
     left(bus).await.iter().filter(is_claimed).count()
 }
 
-/// The largest claim for 1,000 events, and the most handlers that ran at once.
+/// Handles 1,000 events, and returns the largest claim size and the peak handler concurrency.
 async fn drain(handler: impl FnOnce(&Arc<Record>) -> Handler) -> (usize, usize) {
     let (record, store): (Arc<Record>, Probe) = (Arc::default(), Probe::new(MemoryStore::new()));
     let bus = builder(store.clone()).handler(handler(&record));
@@ -129,7 +129,7 @@ async fn when_all_slots_hang_the_waiting_events_are_released_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_urgent_event_passes_the_events_that_were_claimed_ahead() {
+async fn an_urgent_event_overtakes_prefetched_events() {
     let record: Arc<Record> = Arc::default();
     let bus = memory().handler(worker(&record, |_| Some(ms(1))));
     let bus: RelayBus<MemoryStore> = bus.build().unwrap();
@@ -148,7 +148,7 @@ async fn an_urgent_event_passes_the_events_that_were_claimed_ahead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rate_limit_or_a_shutdown_starts_no_waiting_event() {
+async fn prefetched_events_do_not_start_after_a_rate_limit_or_shutdown() {
     for limits in [true, false] {
         let record: Arc<Record> = Arc::default();
         let handler: Handler = match limits {

@@ -68,7 +68,7 @@ fn incoming(payload: &str) -> Received {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_route_sends_the_opened_payload() {
+async fn a_route_sends_the_decrypted_payload() {
     let broker = Broker::new("kafka");
     let route = Route::to("kafka", "notes").event::<Note>();
     let bus = memory()
@@ -111,7 +111,7 @@ async fn a_received_event_is_sealed_even_if_its_sender_marks_it_as_sealed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_key_loses_nothing() {
+async fn a_missing_encryption_key_fails_the_publish_or_retries_the_delivery() {
     let (store, seen) = (MemoryStore::new(), Seen::default());
     let worker = || builder(store.clone()).retry(soon(10)).handler(reads(&seen));
     let unable = worker().sealer(Key("")).build().unwrap();

@@ -186,7 +186,7 @@ impl Observer for Overdue {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_that_wait_in_a_slot_are_not_reported_as_stuck() {
+async fn only_the_running_event_of_a_batch_is_reported_as_overdue() {
     let overdue: Seen = Seen::default();
     let builder = memory().observer(Arc::new(Overdue(overdue.clone())));
     let bus: RelayBus<MemoryStore> = builder.handlers(handlers![slow]).build().unwrap();

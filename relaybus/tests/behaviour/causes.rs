@@ -8,7 +8,7 @@ use relaybus::{AnyTransaction, Envelope, Handler, HandlerContext, MemoryStore, R
 
 use crate::kit::{Note, Placed, Seen, Shipped, memory, note, placed, shipped};
 
-/// A bus that handlers reach through a clone that they captured.
+/// Gives handlers access to the bus, which is built after them.
 type Late = Arc<OnceLock<RelayBus<MemoryStore>>>;
 
 fn told(event: &Envelope<Note>) -> (String, String, Option<String>) {

@@ -89,7 +89,7 @@ async fn drain_counts_a_failed_attempt_and_does_not_retry_it_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_publishes_what_it_handles_never_drains() {
+async fn drain_fails_if_a_handler_keeps_republishing_its_event() {
     let bus_of_handler = Arc::new(OnceLock::<RelayBus>::new());
     let its_bus = bus_of_handler.clone();
     let bus = memory()
@@ -358,7 +358,7 @@ async fn stop_waits_for_a_manual_run_and_no_delivery_starts_afterwards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_waits_for_a_cancelled_drain_that_another_drain_stopped_waiting_for() {
+async fn stop_waits_for_a_cancelled_drains_cleanup_even_after_a_later_run_once() {
     let (store, log) = (Probe::new(MemoryStore::new()), Seen::default());
     let bus = one_after_the_other(&store, &log);
     bus.publish_detached(placed("a", 1)).await.unwrap();
@@ -421,7 +421,7 @@ async fn drain_continues_after_a_claim_that_missed_due_deliveries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manual_batch_does_not_consume_the_dispatchers_wake_ups() {
+async fn run_once_does_not_consume_the_dispatchers_wake_ups() {
     let (memory, seen, ended) = (
         MemoryStore::new(),
         Seen::default(),

@@ -48,7 +48,7 @@ fn workers(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
     })
 }
 
-/// Starts two workers. The second has a session and reports, but claims nothing, like one that owns other lanes.
+/// Starts two workers. The second looks healthy but claims nothing, as if it owned other lanes.
 async fn pair(orders: impl Fn() -> Handler) -> [RelayBus<Probe>; 2] {
     let workers = workers(orders);
     workers[1].start().await.unwrap();
@@ -90,7 +90,7 @@ async fn a_few_retries_are_prompt_on_busy_workers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_does_not_claim_a_retry_again_while_the_other_may_find_it() {
+async fn a_worker_waits_before_reclaiming_a_retry_that_it_left_to_another_worker() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled).retry(limited(3))).await;
     bus.publish_detached(placed("a", 2)).await.unwrap();
@@ -105,7 +105,7 @@ async fn a_worker_does_not_claim_a_retry_again_while_the_other_may_find_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_failing_events_among_a_few_healthy_ones_are_retried_in_place() {
+async fn a_worker_keeps_its_retries_while_some_of_its_events_succeed() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled)).await;
     for number in 0..400 {
@@ -118,7 +118,7 @@ async fn many_failing_events_among_a_few_healthy_ones_are_retried_in_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_only_fails_passes_on_early_retries_after_five_seconds() {
+async fn a_worker_that_only_fails_for_five_seconds_leaves_its_retries_to_other_workers() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled)).await;
     for key in 0..30 {
@@ -134,7 +134,7 @@ async fn a_worker_that_only_fails_passes_on_early_retries_after_five_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_that_is_passed_on_keeps_its_error_and_is_no_failure() {
+async fn leaving_a_retry_to_another_worker_keeps_its_error_and_counts_no_failure() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled).retry(limited(3))).await;
     bus.publish_detached(placed("a", 2)).await.unwrap();
@@ -153,7 +153,7 @@ async fn a_retry_that_is_passed_on_keeps_its_error_and_is_no_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_blamed_only_for_failures_on_many_keys() {
+async fn a_worker_is_reported_as_impaired_only_if_it_fails_on_many_keys() {
     for (keys, is_blamed) in [(1, false), (2, false), (30, true)] {
         let handled = Seen::default();
         let [bus, _other] = pair(|| flaky(&handled).retry(limited(1))).await;
@@ -170,7 +170,7 @@ async fn a_worker_is_blamed_only_for_failures_on_many_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_passes_on_every_retry_warns_with_the_error() {
+async fn a_worker_that_leaves_every_retry_to_other_workers_warns_with_the_error() {
     let (log, handled) = (Logged::capture(), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled).retry(limited(2))).await;
     for key in 0..10 {
@@ -260,7 +260,7 @@ async fn retries_that_succeed_leave_only_the_start_and_the_stop_in_the_log() {
     bus.stop().await.unwrap();
     bus.stop().await.unwrap();
     let mut lines = log.with("");
-    // Those are the handlers of other tests.
+    // Ignore the warnings about other tests' handlers.
     lines.retain(|line| !line.starts_with("a handler is not registered"));
     assert_eq!((handled.count(), lines.len()), (60, 2), "{lines:?}");
     assert!(
@@ -277,7 +277,7 @@ async fn retries_that_succeed_leave_only_the_start_and_the_stop_in_the_log() {
 async fn ledger(_: &Placed, _: &mut AnyTransaction) {}
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_without_transactions_is_reported_and_does_not_delay_a_plain_one() {
+async fn a_failure_to_begin_transactions_is_reported_and_delays_no_plain_handler() {
     let (log, store, notes) = (
         Logged::capture(),
         Probe::new(MemoryStore::new()),

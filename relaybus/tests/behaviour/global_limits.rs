@@ -112,7 +112,8 @@ async fn started(builder: RelayBusBuilder<Probe>) -> RelayBus<Probe> {
     bus
 }
 
-/// The most starts in any `period`. For calls that last this long, it is also their highest concurrency.
+/// The highest number of calls that start within any `period`. If each call lasts `period`, this is the peak
+/// concurrency.
 fn most_in(period: Duration, calls: &[Call]) -> usize {
     let from =
         |first: usize| calls[first..].partition_point(|call| call.at < calls[first].at + period);
@@ -125,9 +126,9 @@ fn workers(calls: &[Call]) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn six_rivals_elect_one_owner_which_fills_the_concurrency_limit() {
+async fn one_of_six_workers_runs_the_handler_and_reaches_its_global_concurrency() {
     let cluster: Cluster = Cluster::with_backlog(400, 50).await;
-    // All six find no session before the first one opens.
+    // Hold the six workers until each has seen that no other worker runs the handler.
     let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
     let mut buses: Vec<RelayBus<Probe>> = Vec::new();
     for worker in 1..=6 {
@@ -147,7 +148,7 @@ async fn six_rivals_elect_one_owner_which_fills_the_concurrency_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_reaches_the_rate_and_never_exceeds_it_across_a_change_of_owner() {
+async fn global_rate_is_reached_and_never_exceeded_when_another_worker_takes_over() {
     for (rate, period) in [
         (1, secs(60)),
         (5, secs(10)),
@@ -179,7 +180,7 @@ async fn a_backlog_reaches_the_rate_and_never_exceeds_it_across_a_change_of_owne
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_after_idle_time_stays_pending_and_delays_neither_others_nor_a_shutdown() {
+async fn deliveries_waiting_for_global_rate_stay_pending_and_delay_no_other_handler_or_shutdown() {
     let (cluster, notes): (Cluster, Seen) = (Cluster::with_backlog(1, 1).await, Seen::default());
     let seen: Seen = notes.clone();
     let other: Handler = Handler::new("other", move |event: Envelope<Note>, _| {
@@ -217,7 +218,7 @@ async fn in_batches(events: &[Placed], cluster: State<Cluster>) -> relaybus::Res
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_is_one_call_and_so_is_each_split_and_retry() {
+async fn global_rate_counts_each_batch_split_batch_and_retry_as_one_call() {
     for keys in [1, 7, 1_000] {
         let cluster: Cluster = Cluster::with_backlog(200, keys).await;
         let bus: RelayBus<Probe> = started(
@@ -252,7 +253,7 @@ async fn in_transaction(_: &Placed, _: &mut AnyTransaction, cluster: State<Clust
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_whose_transactions_were_held_up_do_not_start_together() {
+async fn global_rate_still_spaces_calls_whose_transactions_began_late() {
     let cluster: Cluster = Cluster::with_backlog(10, 10).await;
     let bus: RelayBus<Probe> =
         started(cluster.builder(1).handlers(handlers![in_transaction])).await;
@@ -310,7 +311,8 @@ async fn a_limit_costs_no_store_call_per_delivery() {
     let global: [usize; 3] = cost(|handler| handler.global_concurrency(3)).await;
     let rate: [usize; 3] = cost(|handler| handler.global_rate(300, secs(1))).await;
     assert!(global[0] <= local[0], "{global:?} against {local:?}");
-    // Spaced calls cannot share a cycle, but the cycle that claims one also completes its predecessor.
+    // Under `global_rate`, each delivery takes one dispatch cycle, which also completes the previous
+    // delivery.
     assert!(rate[0] <= 315, "{rate:?}");
     for [_, calls, admin_uses] in [local, global, rate] {
         assert_eq!((calls, admin_uses), (0, 0));
@@ -318,7 +320,7 @@ async fn a_limit_costs_no_store_call_per_delivery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frozen_owner_is_replaced_after_its_lease_and_then_stands_by() {
+async fn a_frozen_worker_loses_its_limited_handler_when_its_lease_expires() {
     let cluster: Cluster = Cluster::with_backlog(600, 5).await;
     let limit = |handler: Handler| handler.global_concurrency(2).global_rate(10, secs(1));
     let frozen: RelayBus<Probe> = cluster.worker(1, ms(150), limit).await;
@@ -363,7 +365,7 @@ async fn a_rolling_deployment_adds_changes_and_removes_a_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn operators_see_the_limits_and_the_owner_and_drain_ignores_them() {
+async fn operators_see_global_limits_and_their_worker_and_drain_ignores_the_limits() {
     let cluster: Cluster = Cluster::with_backlog(20, 20).await;
     let limit = |handler: Handler| handler.global_concurrency(3).global_rate(1, secs(60));
     let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
@@ -388,7 +390,7 @@ async fn operators_see_the_limits_and_the_owner_and_drain_ignores_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_middleware_has_held_up_do_not_start_together() {
+async fn global_rate_still_spaces_calls_that_middleware_delayed() {
     let cluster: Cluster = Cluster::with_backlog(10, 10).await;
     let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
     let layer = tower::limit::GlobalConcurrencyLimitLayer::with_semaphore(gate.clone());
@@ -401,7 +403,7 @@ async fn calls_that_middleware_has_held_up_do_not_start_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_that_cannot_take_a_vacant_handler_is_not_ready() {
+async fn a_worker_is_not_ready_while_it_fails_to_take_over_a_limited_handler() {
     for call in ["open_session", "operate"] {
         let cluster: Cluster = Cluster::with_backlog(1, 1).await;
         let limit = |handler: Handler| handler.global_concurrency(1);
@@ -421,7 +423,7 @@ async fn a_standby_that_cannot_take_a_vacant_handler_is_not_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rate_can_use_more_slots_than_the_dispatcher_has() {
+async fn a_handler_with_global_rate_can_exceed_the_dispatchers_concurrency() {
     let cluster = Cluster::with_backlog(600, 600).await;
     let limit = |handler: Handler| handler.global_rate(50, secs(1)).concurrency(100);
     let _owner = cluster.worker(1, secs(2), limit).await;
@@ -462,7 +464,7 @@ async fn explain_names_the_limit_that_holds_a_delivery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unresponsive_owner_is_a_problem_until_it_is_replaced() {
+async fn an_unresponsive_worker_of_a_limited_handler_is_reported_until_it_is_replaced() {
     let cluster = Cluster::with_backlog(100, 100).await;
     let limit = |handler: Handler| handler.global_rate(1, secs(1));
     let owner = cluster.worker(1, ms(0), limit).await;
@@ -495,7 +497,7 @@ async fn an_unresponsive_owner_is_a_problem_until_it_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_owner_warns_once_if_its_shutdown_keeps_the_handler_waiting() {
+async fn a_worker_warns_once_if_its_slow_shutdown_blocks_a_limited_handler() {
     for (takes, warnings) in [(ms(500), 0), (secs(8), 1)] {
         let logged = Logged::capture();
         let cluster = Cluster::with_backlog(1, 1).await;
@@ -527,7 +529,7 @@ mod fleet {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_standby_reads_the_sessions_once_for_all_limits_and_takes_over_all() {
+    async fn a_second_worker_watches_all_limited_handlers_with_one_query_and_takes_them_over() {
         let cluster = Cluster::with_backlog(1, 1).await;
         let owner = started(limited(&cluster, 1, 10)).await;
         let standby = started(limited(&cluster, 2, 10)).await;
@@ -542,7 +544,7 @@ mod fleet {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn limited_handlers_share_one_limit_of_bytes() {
+    async fn globally_limited_handlers_share_the_bytes_in_flight_limit() {
         for count in [1, 10] {
             let cluster = Cluster::with_backlog(1, 1).await;
             let options = relaybus::DispatcherOptions::default().bytes_in_flight(200_000);

@@ -67,7 +67,7 @@ async fn only_an_explicit_source_distinguishes_events_with_the_same_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_record_at_the_same_position_is_another_event() {
+async fn different_records_at_the_same_broker_offset_are_not_deduplicated() {
     let at = |body: &str, micros: i64| record("a", &[], body, micros);
     let events = [
         at("1", 1_000),
@@ -161,7 +161,7 @@ async fn a_route_sends_the_published_event_under_its_own_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_id_that_another_source_commits_first_is_not_lost() {
+async fn concurrent_events_with_the_same_id_from_different_sources_are_both_handled() {
     let (bus, handled) = listening(&Broker::new("kafka"));
     let mut open = bus.begin().await.unwrap();
     bus.publish(open.store_transaction(), note("own"))

@@ -13,7 +13,7 @@ use crate::kit::{Logged, memory, refusal};
 #[event("names.charged.v1")]
 struct Charged {}
 
-/// Copied from `Charged`.
+/// Has the same event type as `Charged`, as after a copy-and-paste mistake.
 #[derive(Event, Serialize, Deserialize)]
 #[event("names.charged.v1")]
 struct Refunded {}
@@ -59,7 +59,7 @@ fn two_handlers_with_one_id_and_one_location_are_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_prefix_is_reported_with_the_one_that_keeps_the_ids() {
+async fn the_missing_prefix_warning_suggests_a_prefix_that_keeps_the_handler_ids() {
     let log = Logged::capture();
     let bus = memory().provide(Handlers).provide(Billing);
     let bus = bus.handlers(handlers![Handlers, Billing]);

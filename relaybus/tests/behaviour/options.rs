@@ -471,7 +471,7 @@ async fn completions(options: DispatcherOptions) -> Vec<usize> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn completions_are_grouped_within_the_window_and_up_to_the_batch() {
+async fn completions_are_batched_within_the_configured_time_window_and_batch_size() {
     assert_eq!(completions(DispatcherOptions::default()).await, [12]);
     assert_eq!(
         completions(DispatcherOptions::default().completion_batch(5)).await,

@@ -81,7 +81,7 @@ async fn stored(bus: &RelayBus<MemoryStore>, event: Envelope) -> Envelope {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_event_keeps_its_place_only_with_the_option() {
+async fn a_retried_received_event_stays_in_order_only_with_keys_from_payloads() {
     for (enabled, order) in [(true, [1, 2, 3]), (false, [1, 3, 2])] {
         let (seen, has_failed) = (Seen::<u32>::default(), AtomicBool::new(false));
         let keep = seen.clone();
@@ -107,7 +107,7 @@ async fn a_failing_event_keeps_its_place_only_with_the_option() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_key_of_the_message_wins_and_a_former_name_gets_a_key_too() {
+async fn the_message_key_overrides_the_payload_key_and_renamed_event_types_get_keys_too() {
     let (bus, log) = (reading::<Tagged>(), Logged::capture());
     let mut keyed = tagged("1", &json!(["a"]));
     keyed.key = OrderingKey::new("own").ok();
@@ -159,7 +159,7 @@ async fn a_missing_priority_or_tenant_comes_from_the_payload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unset_option_changes_no_event_and_warns_once_per_type() {
+async fn leaving_keys_from_payloads_unset_changes_no_event_and_warns_once_per_type() {
     for (bus, warnings) in [(memory(), 2), (memory().keys_from_payloads(false), 0)] {
         let bus = bus.handler(takes::<Tagged>()).handler(takes::<Export>());
         let (bus, log) = (
@@ -183,7 +183,7 @@ async fn an_unset_option_changes_no_event_and_warns_once_per_type() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_receives_for_another_uses_routes_and_linked_handlers_or_warns() {
+async fn a_bus_without_the_handler_reads_payload_keys_if_it_knows_the_rust_type_or_else_warns() {
     let store = MemoryStore::new();
     let all = Handler::raw(
         "all",

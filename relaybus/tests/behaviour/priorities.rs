@@ -31,7 +31,7 @@ fn without_scheduling() -> Probe {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scheduled_handler_needs_a_store_with_scheduling() {
+async fn a_handler_of_prioritized_events_needs_a_store_with_scheduling() {
     let send = Handler::new("send", async |_: Envelope<Mail>, _| {});
     let message: String = refusal(builder(without_scheduling()).handler(send));
     assert!(
@@ -122,7 +122,8 @@ async fn without_scheduling_a_rate_limit_pauses_the_handler_on_its_own_bus() {
     let send = Handler::new("send", move |_: Envelope<Note>, context: HandlerContext| {
         keep.push(context.attempt());
         let is_first: bool = keep.count() == 1;
-        // The bus finds the limit among the causes. The event has no tenant, so the limit covers the handler.
+        // The bus finds the rate limit in the error's source chain. The event has no tenant, so the whole
+        // handler pauses.
         let refused: BoxError = Refused(Error::tenant_rate_limited(secs(60))).into();
         async move { if is_first { Err(refused) } else { Ok(()) } }
     });

@@ -10,7 +10,7 @@ use relaybus::{MemoryStore, RelayBus};
 use crate::kit::{Logged, note};
 
 #[tokio::test(start_paused = true)]
-async fn a_tick_that_a_schedule_of_another_type_has_taken_is_logged() {
+async fn two_schedules_with_one_name_and_different_event_types_log_a_warning() {
     #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
     #[event("cleanup.due.v1")]
     struct Due {}
@@ -33,7 +33,7 @@ async fn a_tick_that_a_schedule_of_another_type_has_taken_is_logged() {
 }
 
 #[test]
-fn a_zone_that_the_system_lacks_comes_from_the_bundle() {
+fn a_zone_that_the_system_lacks_comes_from_the_bundled_time_zone_database() {
     const ZONES: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/zoneinfo");
     if std::env::var("TZDIR").is_ok_and(|folder| folder == ZONES) {
         jiff::tz::TimeZone::get("US/Eastern").unwrap_err();

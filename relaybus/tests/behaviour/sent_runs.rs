@@ -93,7 +93,7 @@ async fn a_key_continues_immediately_when_its_completions_take_several_dispatch_
 }
 
 #[tokio::test(start_paused = true)]
-async fn claims_do_not_outrun_completions() {
+async fn a_route_holds_at_most_one_uncompleted_run_per_send_slot() {
     let (store, broker) = (
         Probe::new(MemoryStore::new()),
         Broker::new("kafka").taking_runs(),

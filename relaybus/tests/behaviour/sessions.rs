@@ -78,7 +78,7 @@ fn slow(id: &str, seen: &Seen) -> Handler {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_an_outage_beyond_the_lease_no_session_takes_over_its_siblings() {
+async fn sessions_of_one_bus_do_not_take_each_other_over_after_a_long_outage() {
     let (store, seen) = (Probe::new(MemoryStore::new()), Seen::default());
     let bus = builder(store.clone()).dispatcher(sessions(2).concurrency(2));
     let bus = bus

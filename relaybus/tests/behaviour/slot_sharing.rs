@@ -95,7 +95,8 @@ async fn start_with_notes(bus: &RelayBus<Probe>, count: u32) {
     pass(ms(50)).await;
 }
 
-/// Publishes five shipments per second. Returns how many were not followed by a call before the next.
+/// Publishes five `Shipped` events per second. Returns how often no handler call started before the next
+/// publish.
 async fn late_shipments(bus: &RelayBus<Probe>, calls: &Calls, seconds: u32) -> usize {
     let mut late = 0;
     for number in 0..seconds * 5 {
@@ -173,7 +174,7 @@ async fn calls_that_never_end_leave_a_slot_to_a_handler_of_the_same_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_handlers_with_little_work_keep_few_slots_between_them() {
+async fn eight_mostly_idle_handlers_reserve_only_two_slots_in_total() {
     let (mail, others) = (Calls::of(secs(1)), Calls::of(ms(1)));
     let quick = (0..8).map(|number| others.plain::<Shipped>(&format!("quick{number}")));
     let bus = bus(&store(), quick.chain([mail.plain::<Note>("mail")]));
@@ -242,7 +243,7 @@ async fn a_new_backlog_of_long_calls_leaves_a_busy_handler_its_slots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_later_backlog_grows_to_an_equal_share() {
+async fn a_handler_whose_backlog_starts_later_gets_an_equal_share_of_slots() {
     for takes in [
         [2_000, 2_000],
         [2_000, 50],
@@ -287,7 +288,7 @@ async fn one_busy_key_keeps_running_behind_an_older_backlog_of_quick_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_with_a_limit_or_few_keys_keeps_no_share_that_it_cannot_use() {
+async fn a_handler_with_low_concurrency_or_few_keys_reserves_no_slots_that_it_cannot_use() {
     let [mail, limited, keyed] = [500, 1, 300].map(|millis| Calls::of(ms(millis)));
     let handlers = [
         mail.plain::<Note>("mail"),
@@ -322,7 +323,7 @@ async fn more_slow_handlers_than_slots_take_turns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_transactional_handler_leaves_a_connection() {
+async fn a_slow_transactional_handler_leaves_a_connection_for_other_handlers() {
     let (store, connections) = (store(), Arc::new(Semaphore::new(4)));
     store.set_capabilities(|all| all.handler_transactions = Some(4));
     let [mail, invoice] = [secs(3), ms(1)].map(|takes| {
@@ -400,7 +401,7 @@ async fn two_slow_routes_leave_a_slot_to_a_third() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_never_exceeds_a_configured_limit() {
+async fn a_handlers_share_of_slots_never_exceeds_a_configured_concurrency_limit() {
     let (mail, invoice) = (Calls::of(secs(1)), Calls::of(ms(30)));
     let limited = invoice.plain::<Note>("invoice").concurrency(2);
     let bus = bus(&store(), [mail.plain::<Note>("mail"), limited]);
@@ -424,7 +425,7 @@ async fn a_manual_drain_keeps_the_due_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_scan_that_finds_nothing_causes_no_further_claim() {
+async fn a_second_handler_adds_no_dispatch_cycles_while_claims_find_nothing() {
     let mut cycles = Vec::new();
     for ids in [&["a"][..], &["a", "b"]] {
         let (calls, store) = (Calls::of(ms(1)), store());
@@ -439,7 +440,8 @@ async fn a_long_scan_that_finds_nothing_causes_no_further_claim() {
 
 type Kind = fn(&Arc<Calls>, &str) -> Handler;
 
-/// The dispatch cycles in which `busy` of five handlers drain 4,000 deliveries, and those of the idle minute afterwards.
+/// Counts the dispatch cycles while `busy` of five handlers process 4,000 deliveries, and in the idle minute
+/// afterwards.
 async fn cycles(kind: Kind, keys: u32, busy: u32) -> [usize; 2] {
     let (calls, store) = (Calls::of(ms(10)), store());
     let idle = (busy..5).map(|number| calls.plain::<Shipped>(&format!("idle{number}")));
@@ -459,7 +461,8 @@ async fn cycles(kind: Kind, keys: u32, busy: u32) -> [usize; 2] {
 
 #[tokio::test(start_paused = true)]
 async fn sharing_adds_few_cycles_to_a_drain_and_none_to_an_idle_bus() {
-    // The last column has the cycles of release 0.6.0, which does not share, with one and with five busy handlers.
+    // Each array holds the baseline cycle counts for one and five busy handlers, from release 0.6.0, which
+    // has no slot sharing.
     let cases: [(Kind, u32, [usize; 2]); 5] = [
         (Calls::plain::<Placed>, u32::MAX, [431, 431]),
         (Calls::plain::<Placed>, 20, [431, 431]),

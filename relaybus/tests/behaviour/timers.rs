@@ -150,7 +150,8 @@ async fn a_timers_event_is_built_when_it_is_set_and_timestamped_when_it_fires() 
         .await
         .unwrap();
     pass(secs(3_700)).await;
-    // This bus has neither the handler nor a subscription to go by.
+    // The bus that fires the timer knows the handler neither from registration nor from a durable
+    // subscription.
     service
         .plain()
         .source("other")
@@ -217,7 +218,7 @@ async fn a_locked_or_unreadable_timer_blocks_no_other_and_is_reported() {
     let mut open = bus.begin().await.unwrap();
     for number in 0..250 {
         let name: String = format!("t{number:03}");
-        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
+        // relaybus-lint: allow(publish_detached): the test sets a timer outside the open transaction
         bus.publish_detached(reminder(&name))
             .timer(&name)
             .await
@@ -284,7 +285,7 @@ async fn a_resubmitted_plan_does_not_cancel_a_newer_timer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timers_are_listed_in_pages_and_are_a_problem_without_a_bus() {
+async fn timers_are_paginated_and_reported_when_no_bus_fires_them() {
     let service = Service::new();
     let bus = service.worker().build().unwrap();
     for number in 0..130 {
@@ -319,7 +320,7 @@ async fn timers_are_listed_in_pages_and_are_a_problem_without_a_bus() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn handlers_are_chosen_at_the_firing_and_a_timer_without_any_is_logged() {
+async fn a_timers_handlers_are_chosen_when_it_fires_and_an_unhandled_timer_is_logged() {
     let (service, logged) = (Service::new(), Logged::capture());
     let strict = service
         .plain()
@@ -433,7 +434,7 @@ async fn setting_a_timer_detached_inside_the_transaction_that_locks_it_fails_imm
     let bus = Service::new().worker().build().unwrap();
     let inside = bus.transaction(async |tx| {
         bus.cancel_timer(tx, "t").await?;
-        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
+        // relaybus-lint: allow(publish_detached): the test sets a timer outside the open transaction
         bus.publish_detached(reminder("")).timer("t").await
     });
     assert_eq!(

@@ -24,7 +24,8 @@ fn current() -> String {
     CURRENT.with_borrow(|spans| spans.join(" > "))
 }
 
-/// Numbers its spans; the number is the last digit of the parent id that it writes.
+/// A tracer that numbers its spans, and writes the number as the last digit of the parent id in
+/// `traceparent`.
 #[derive(Clone, Default)]
 struct Spans(Seen);
 

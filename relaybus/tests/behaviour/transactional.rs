@@ -102,7 +102,7 @@ async fn a_failed_attempt_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_has_no_effects() {
+async fn the_writes_of_a_dead_lettered_delivery_are_rolled_back() {
     fn never(_: u32) -> BoxFuture<'static, Result> {
         Box::pin(async { Err(Error::non_retryable("no")) })
     }

@@ -33,7 +33,7 @@ async fn starts(builder: RelayBusBuilder<MemoryStore>) {
 }
 
 #[tokio::test]
-async fn a_bare_catalog_needs_a_handler_or_a_route() {
+async fn each_event_of_a_registered_catalog_needs_a_handler_or_a_route() {
     starts(handle::<UserRegistered>(with_wire(), "users").catalog(catalog::<UserEvents>())).await;
     starts(send::<UserRegistered>(with_wire(), "users").catalog(catalog::<UserEvents>())).await;
     let bus = handle::<OrderPlaced>(builder(), "placed")
@@ -95,7 +95,8 @@ async fn one_catalog_can_have_produced_and_consumed_subsets() {
     };
     starts(roles(covered(with_wire()))).await;
     starts(covered(with_wire()).catalog(catalog::<OrderEvents>().only::<Fulfilment>())).await;
-    // Each gap is reported once, even if an event has both roles or the same role twice.
+    // Each missing handler or route is reported once, even if its event is both produced and consumed, or
+    // listed twice.
     let bus = roles(handle::<OrderPlaced>(with_wire(), "placed"))
         .catalog(consume::<OrderEvents>().only::<Fulfilment>())
         .catalog(catalog::<UserEvents>())
@@ -149,7 +150,7 @@ relaybus::module! {
 }
 
 #[tokio::test]
-async fn a_module_brings_its_handlers_and_its_contract() {
+async fn a_module_registers_its_handlers_and_start_checks_its_catalogs() {
     let bus = send::<OrderShipped>(with_wire(), "shipments")
         .module::<shipping>()
         .build()

@@ -149,7 +149,7 @@ fn received(
 }
 
 #[test]
-fn a_receiver_gets_the_names_of_its_events_unless_they_would_change_what_it_sends() {
+fn a_receiving_transport_gets_wire_names_unless_they_would_rename_outgoing_events() {
     let shipped = vec![pair("order.shipped.v1", "Order Shipped")];
     for builder in [builder(), builder().route(route())] {
         assert_eq!(
@@ -176,7 +176,7 @@ fn a_receiver_gets_the_names_of_its_events_unless_they_would_change_what_it_send
 }
 
 #[test]
-fn the_route_of_a_subset_sends_the_event_type_and_names_the_parents_wire_name() {
+fn routing_a_catalog_subset_warns_that_the_parent_catalogs_wire_name_is_unused() {
     let (wire, log) = (Arc::new(Wire::mapping_names()), log::Logged::capture());
     let subset = Route::catalog(produce::<Fulfilment>(), "wire");
     builder()

@@ -53,7 +53,8 @@ fn extractor_functions_supply_the_id_key_source_and_time() {
     assert_eq!(event.id.as_str(), "kafka:orders:3:17");
 }
 
-/// The default id is the record's position, under which an event that is sent twice is handled twice.
+/// Falling back to the default id, the record's position, would defeat deduplication of an event that is sent
+/// twice.
 #[test]
 fn a_present_field_is_never_replaced_by_the_default() {
     let codec = PlainJson::typed_by(fixed("order.placed.v1"))

@@ -89,7 +89,7 @@ fn ids(entries: &[Entry]) -> Vec<&str> {
 }
 
 #[test]
-fn a_type_has_its_methods_as_handlers() {
+fn the_consumers_macro_lists_a_types_methods_as_handlers() {
     let entries = <Shipping<Carrier> as Consumers>::ENTRIES;
     assert_eq!(
         ids(entries),
@@ -109,7 +109,7 @@ fn a_type_has_its_methods_as_handlers() {
 }
 
 #[test]
-fn methods_are_registered_too() {
+fn consumer_methods_are_registered_for_discovery() {
     let registered = |id| {
         relaybus::__private::inventory::iter::<Entry>()
             .filter(|entry| entry.id == id)
@@ -123,7 +123,7 @@ fn methods_are_registered_too() {
 }
 
 #[test]
-fn a_list_takes_functions_and_types_that_fit_the_store() {
+fn the_handlers_macro_accepts_functions_and_types_compatible_with_the_store() {
     fn check<F: Family>(list: HandlerList<F>) -> Vec<Entry> {
         list.entries().to_vec()
     }

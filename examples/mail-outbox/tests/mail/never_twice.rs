@@ -11,7 +11,7 @@ use crate::kit::{
     Mailpit, Reply, Rig, Scripted, eventually, job, on_both_stores, on_sqlite, work_options,
 };
 
-/// Checks that a job has failed as an unknown delivery, and that only `retry --force` sends it again.
+/// Checks that a job has failed with `UNKNOWN_DELIVERY`, and that only `retry --force` sends it again.
 async fn assert_unknown_until_forced(rig: &Rig, server: &Scripted, failed: Job) {
     let (id, sends): (&str, usize) = (&failed.id, server.taken().len());
     assert_eq!(failed.state, JobState::Failed);
@@ -77,7 +77,7 @@ fn when_two_workers_have_the_same_key_one_sends_and_the_other_postpones() {
 }
 
 #[test]
-fn one_of_many_concurrent_reservations_succeeds() {
+fn only_one_concurrent_reservation_of_an_idempotency_key_succeeds() {
     on_both_stores(async |rig| {
         let job = JobRef {
             id: "job".to_owned(),
@@ -138,7 +138,7 @@ fn a_job_whose_key_is_marked_as_sent_completes_without_sending() {
         };
         let record = rig.outbox.bus().transaction(async |tx| -> Result {
             rig.outbox.tables().record_sent(tx, &key).await?;
-            // A release must not delete a key that has been sent.
+            // `release` must not delete the idempotency key of a sent mail.
             rig.outbox.tables().release(tx, &key).await
         });
         record.await.unwrap();
@@ -152,7 +152,7 @@ fn a_job_whose_key_is_marked_as_sent_completes_without_sending() {
 }
 
 #[test]
-fn a_rejection_or_a_failure_to_connect_releases_the_key() {
+fn an_smtp_rejection_or_connection_failure_releases_the_idempotency_key() {
     on_both_stores(async |rig| {
         let (mailpit, closed) = (
             Mailpit::start(),
@@ -189,7 +189,7 @@ fn a_rejection_or_a_failure_to_connect_releases_the_key() {
 }
 
 #[test]
-fn a_worker_killed_mid_send_ends_in_unknown_delivery() {
+fn killing_a_worker_mid_send_fails_the_job_as_possibly_sent() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let flags: &str =
@@ -213,7 +213,7 @@ fn a_worker_killed_mid_send_ends_in_unknown_delivery() {
 }
 
 #[test]
-fn a_lost_reply_ends_in_unknown_delivery() {
+fn a_lost_smtp_reply_fails_the_job_as_possibly_sent() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Disconnect);
         let id: String = rig.enqueue(job("ada")).await;
@@ -224,7 +224,7 @@ fn a_lost_reply_ends_in_unknown_delivery() {
 }
 
 #[test]
-fn a_reply_that_times_out_ends_in_unknown_delivery() {
+fn an_smtp_reply_timeout_fails_the_job_as_possibly_sent() {
     on_sqlite(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;

@@ -122,7 +122,7 @@ fn the_audit_keeps_the_hash_the_provider_and_its_message_id() {
 }
 
 #[test]
-fn keys_expire_but_not_before_failed_jobs() {
+fn idempotency_keys_expire_only_after_their_jobs() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Accept);
         server.reply_to("lost", Reply::Disconnect);

@@ -75,7 +75,7 @@ fn worker_processes_share_the_queue_each_with_its_own_concurrency() {
         let mut taken: Vec<String> = server.taken();
         taken.sort();
         assert_eq!(taken, names);
-        // A second worker on the same job would have recorded that it found the key.
+        // If two workers had run the same job, the second would have written one of these audit entries.
         assert!(
             !rig.database_contains("Postponed").await
                 && !rig.database_contains("AlreadySent").await
@@ -296,7 +296,8 @@ fn a_change_stream_wakes_the_worker_and_is_reopened() {
         let mailpit = Mailpit::start();
         // The worker neither polls nor renews its lease during this test.
         let worker: Process = rig.worker_process("worker", &mailpit.url(), "--poll 1h --lease 3h");
-        // The claim after a start or a reconnect may find the first job of each pair, but not the second.
+        // Send two jobs, because the poll after a start or reconnect may find the first without the change
+        // stream.
         send_each(rig, ["first", "second"]).await;
         eventually("the failed stream is logged", async || {
             kill_change_streams(rig.mongodb.as_ref().unwrap()).await;

@@ -51,7 +51,8 @@ impl Mutant {
             .iter()
             .filter(|_| self.is(Fault::ErasesThePending))
         {
-            // The in-memory store erases no pending event, so its deliveries are dead-lettered first.
+            // The in-memory store does not erase the payload of an event with pending deliveries, so
+            // dead-letter them first.
             for delivery in self
                 .inner
                 .locate(id)

@@ -48,7 +48,7 @@ pub(crate) struct Mutant {
 /// State that the faults keep between calls.
 #[derive(Default)]
 pub(crate) struct Notes {
-    /// The events by id, as they were stored.
+    /// The ids of the stored events.
     pub(crate) seen: HashSet<String>,
     /// The keys of events whose key was hidden from the store.
     pub(crate) keys: HashMap<String, OrderingKey>,

@@ -85,8 +85,8 @@ transport_contract! {
     factory = Memory::in_runs();
 }
 
-/// Runs a case on one thread with a paused clock, which advances only when every task is idle. The
-/// load of the machine can then neither hide a fault nor cause a timeout that passes for a catch.
+/// Runs a case on one thread with a paused clock, which advances only when every task is idle. Machine load
+/// can then neither hide a fault nor cause a timeout that is mistaken for detecting it.
 fn run_in_virtual_time(fault: Fault, case: impl AsyncFnOnce(&Mutants)) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();

@@ -50,7 +50,7 @@ async fn a_pause_takes_effect_in_the_middle_of_a_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plan_that_had_nothing_to_do_does_nothing_later() {
+async fn an_action_that_matched_nothing_when_planned_changes_nothing_when_executed() {
     let shop = Shop::new();
     let plan = shop
         .plan(Action::GiveUp {
@@ -64,7 +64,7 @@ async fn a_plan_that_had_nothing_to_do_does_nothing_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn giving_up_skips_a_delivery_that_a_worker_claimed_after_the_plan() {
+async fn the_give_up_action_skips_a_delivery_that_was_claimed_after_planning() {
     let shop = Shop::new();
     shop.publish("h#e", "takes 5").await;
     let plan = shop
@@ -208,7 +208,7 @@ async fn a_purge_measures_age_from_the_time_of_its_plan() {
 }
 
 #[test]
-fn commands_are_safe_to_paste() {
+fn suggested_cli_commands_are_safe_to_paste_into_a_shell() {
     let of_key = |text| Action::Pause(target("h", Some(text))).command();
     assert_eq!(of_key("--yes"), "relaybus pause h --key=--yes");
     assert_eq!(

@@ -184,7 +184,7 @@ async fn a_worker_with_several_sessions_is_listed_once_until_it_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_without_reports_is_known_by_its_session() {
+async fn a_worker_with_reports_disabled_is_listed_by_its_session() {
     let shop = Shop::new();
     let _worker = started(shop.bus().reports(false).handler(shop.handler("h"))).await;
     shop.publish("h#e", "").await;

@@ -146,7 +146,7 @@ async fn find_locates_an_event_by_any_of_its_ids_or_by_payload_text() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_uuid_may_be_shortened() {
+async fn only_uuid_event_ids_can_be_looked_up_by_prefix() {
     let shop = Shop::new();
     let made = ["h#0193d2b9-1c40", "h#0193d2b9-7b1e", "i#0193d2b9-7b1f"]
         .map(|stem| format!("{stem}-7000-8000-000000000000"));

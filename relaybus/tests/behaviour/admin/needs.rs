@@ -184,7 +184,7 @@ async fn a_hung_attempt_is_one_problem_and_the_suggested_steps_stop_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_without_a_slot_names_the_handler_that_holds_them() {
+async fn the_report_of_a_starved_handler_names_the_handler_that_holds_the_slots() {
     let shop = Shop::new();
     shop.publish_many("slow#e", 12, "takes 4000").await;
     let _worker = started(
@@ -204,7 +204,7 @@ async fn a_handler_without_a_slot_names_the_handler_that_holds_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn explain_names_a_share_only_while_it_limits_the_handler() {
+async fn explain_mentions_slot_sharing_only_while_it_limits_the_handler() {
     let shop = Shop::new();
     let bus = shop.bus().handler(shop.handler("slow"));
     let _worker = started(bus.handler(shop.handler("quick"))).await;
@@ -244,7 +244,7 @@ async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
         ("relaybus handlers mail.send", None)
     );
     says(&need.detail, "No worker of billing is running");
-    // The other service has had this event too, so nothing suggests a rename.
+    // `mail.sender` also gets this event, so it does not look like a new name of the stopped handler.
     shop.publish("mail.sender#e", "").await;
     let need = shop.needs().await.remove(0);
     assert_eq!(
@@ -261,7 +261,7 @@ async fn a_blocked_key_is_found_among_failures_that_block_nothing() {
         shop.publish(&format!("h#k{n}:0"), "fails no").await;
     }
     shop.drain("h").await;
-    // The key that has failed most often is not among the next due.
+    // Retry one delivery until it is no longer among the ten that are due next.
     let last = shop.list(|_| {}).await.remove(0);
     while shop.list(|_| {}).await[..10].contains(&last) {
         shop.act(Action::RunNow {
@@ -317,7 +317,7 @@ async fn a_rate_limited_tenant_does_not_hide_the_backlog_of_another() {
             count
         ]
     };
-    // The larger number exceeds the sample that the overview reads.
+    // 150 deliveries are more than the overview samples.
     for limited in [3, 150] {
         let shop = Shop::new();
         let send = Handler::new("h", |mail: Envelope<Mail>, _| async move {
@@ -372,7 +372,7 @@ async fn leave_a_crashed_worker(shop: &Shop, number: u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_workers_that_end_one_after_another_are_a_crash_loop() {
+async fn a_crash_loop_is_reported_only_if_workers_crash_one_after_another() {
     let shop = Shop::new();
     shop.publish("h#e", "").await;
     for number in 0..5 {

@@ -93,7 +93,7 @@ async fn each_filter_narrows_a_dead_letter_selection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_trial_requeue_runs_once_however_often_its_plan_is_submitted() {
+async fn a_requeue_of_the_first_ten_dead_letters_runs_once_even_if_resubmitted() {
     let shop = Shop::new();
     shop.publish_many("h#k:", 30, "dies no").await;
     shop.drain("h").await;
@@ -125,7 +125,7 @@ async fn a_trial_requeue_runs_once_however_often_its_plan_is_submitted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spread_requeue_keeps_its_rate_and_key_order() {
+async fn a_throttled_requeue_keeps_its_rate_and_key_order() {
     let shop = Shop::new();
     shop.publish_many("h#k:", 600, "dies no").await;
     shop.drain("h").await;

@@ -96,7 +96,8 @@ impl Shop {
         bus.stop().await.unwrap();
     }
 
-    /// Stores the event of a delivery: `<handler>#<id>`, where an id `<key>:<rest>` has a key.
+    /// Stores an event for `delivery`, written as `<handler>#<event id>`. An event id of the form
+    /// `<key>:<rest>` also sets the ordering key.
     pub(super) async fn publish(&self, delivery: &str, does: &str) {
         let payload = serde_json::json!({ "does": does }).to_string();
         self.publish_with(delivery, &payload, |_| {}).await;

@@ -208,7 +208,7 @@ async fn a_requeue_by_id_is_recorded_in_the_audit_log() {
 }
 
 #[tokio::test]
-async fn the_default_counts_and_requeue_need_an_admin_interface() {
+async fn the_default_requeue_statistics_and_backlog_methods_fail_without_an_admin_store() {
     use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
     use relaybus::store::{EventStore, forward_store};
 

@@ -18,7 +18,7 @@ use self::worker::Call;
 const SEEDS: u64 = 6;
 
 #[test]
-fn a_service_that_fits_keeps_up_and_few_slots_stay_idle() {
+fn a_service_with_enough_slots_keeps_up_with_its_traffic_and_few_slots_stay_idle() {
     let (mut failures, mut fitting, mut overtaken) = (Vec::new(), 0, Vec::new());
     for seed in seeds() {
         let mut rng = Rng::with_seed(seed);
@@ -42,7 +42,7 @@ fn a_service_that_fits_keeps_up_and_few_slots_stay_idle() {
 }
 
 #[test]
-fn a_bystander_starts_within_two_polls_in_an_overloaded_service() {
+fn a_lightly_loaded_handler_starts_within_two_polls_in_an_overloaded_service() {
     let mut failures = Vec::new();
     for seed in seeds().step_by(4) {
         let mut rng = Rng::with_seed(seed);
@@ -88,7 +88,8 @@ impl Run {
         (0..2).filter_map(of).collect()
     }
 
-    /// The consumers whose p95 wait exceeds twice the oracle's plus two polls.
+    /// The consumers whose p95 wait exceeds twice that of the reference scheduler (`oracle`), plus two poll
+    /// intervals.
     fn late_consumers(&self) -> Vec<usize> {
         let oracle = oracle::starts(&self.service, &self.traffic, self.service.slots, None);
         let is_late = |&one: &usize| self.p95(&self.starts, one) > self.bound(&oracle, one);
@@ -109,8 +110,9 @@ impl Run {
             .then(|| format!("consumer {consumer} waited {wait:?} at p95, and may wait {bound:?}"))
     }
 
-    /// The bystander is the last consumer. Until its first call, the others may use every slot. Afterwards, nine of ten events
-    /// must be prompt, as on the real stores: a slow handler that holds no slot may take the last one.
+    /// Returns an error message if a tenth of the events of the lightly loaded last consumer waited more than
+    /// two poll intervals. Some may be late, because a slow handler can take the last free slot. Events
+    /// before the consumer's first call are ignored, because other handlers may use every slot until then.
     fn late_bystander(&self) -> Option<String> {
         let own = self.waits(&self.starts, self.service.consumers.len() - 1);
         let first_call = own.clone().map(|wait| wait.end).min().unwrap();

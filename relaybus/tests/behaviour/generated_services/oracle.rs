@@ -13,7 +13,8 @@ struct Slot {
     end: Duration,
 }
 
-/// When the first call of each delivery starts on a worker with `slots`. The consumer `last` comes after all others.
+/// Returns each delivery's first start time on a worker with `slots` slots. The consumer `last` has the
+/// lowest priority.
 pub(super) fn starts(
     service: &Service,
     traffic: &[Delivery],

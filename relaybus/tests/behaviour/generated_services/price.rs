@@ -9,12 +9,12 @@ use crate::kit::ms;
 
 /// The resolution of the check. A worker may also wait this long to refill several slots together.
 const TICK: Duration = ms(10);
-/// A slot is also idle while claims check handlers that turn out to have no work.
+/// The allowance for slots that are idle while the dispatcher polls handlers without due deliveries.
 const SEARCHING: f64 = 0.05;
 
-/// At most a fifth of the slots may be idle, or one slot. The slots of a burst stay free a little longer, for the next burst.
-/// The bound therefore applies to the mean over ten polls, and may not be exceeded for three polls in a row, in which
-/// the average load of a burst falls to a twentieth.
+/// Checks that at most a fifth of the slots, or one slot, is idle on average over ten poll intervals. The
+/// dispatcher keeps slots free briefly after a burst, so only an excess that lasts three poll intervals
+/// counts.
 pub(super) fn violation(
     service: &Service,
     traffic: &[Delivery],

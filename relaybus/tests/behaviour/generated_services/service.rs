@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use crate::kit::{ms, secs};
 
-/// The last stream is only for a bystander.
+/// The number of event types. The last is reserved for the handler that `draw_with_bystander` adds.
 pub(super) const STREAMS: usize = 6;
 pub(super) const RETRY_DELAY: Duration = secs(1);
 /// These limit a seed's CPU time: the deliveries per second of one stream, and the deliveries of the whole service.
@@ -15,7 +15,7 @@ const MAX_DELIVERIES: f64 = 2_500.0;
 
 #[derive(Debug)]
 pub(super) struct Service {
-    /// The handlers share this many slots, and the routes as many again.
+    /// The number of slots for handlers. Routes have a separate pool of the same size.
     pub(super) slots: usize,
     pub(super) poll: Duration,
     /// The duration of each of the worker's store calls.
@@ -125,7 +125,7 @@ impl Service {
             let occupies = one.call + service.overhead(one);
             service.streams[one.stream].per_second * occupies.as_secs_f64() * (1.0 + one.failing)
         };
-        // The other streams make up for one that has reached a limit.
+        // Scale repeatedly, so that other streams add the load that a capped stream cannot.
         for _ in 0..STREAMS {
             let mut pools = [0.0_f64; 2];
             for one in &self.consumers {
@@ -238,7 +238,7 @@ impl Consumer {
         }
     }
 
-    /// The slots that it shares: 0 for those of the handlers, and 1 for those of the routes.
+    /// The index of this consumer's slot pool: 0 for handlers, 1 for routes.
     pub(super) fn pool(&self) -> usize {
         usize::from(self.kind == Kind::Route)
     }

@@ -306,7 +306,7 @@ impl EventStore for Probe {
         self.call("watch", work).await
     }
 
-    /// Any fault makes the admin operations unavailable.
+    /// Returns `None` if a fault of any kind is injected for `operate`.
     fn operate(&self) -> Option<&dyn AdminStore> {
         self.shared.admin_uses.push(());
         self.inner

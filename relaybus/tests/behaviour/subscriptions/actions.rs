@@ -129,7 +129,7 @@ async fn a_hand_over_unsubscribes_the_old_id_even_without_deliveries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_attribute_backfills_its_period_once_however_many_workers_start() {
+async fn a_handlers_backfill_option_runs_once_however_many_workers_start() {
     let service = Service::new();
     let api = service.api();
     api.publish_detached(placed("too old", 0)).await.unwrap();
@@ -195,7 +195,7 @@ async fn a_backfill_keeps_an_operators_pause_and_rejects_what_it_cannot_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
+async fn a_backfill_waits_for_workers_and_keeps_its_handler_paused_until_it_finishes() {
     let service = Service::new();
     let (api, admin) = (service.api(), service.api().admin());
     api.publish_detached(placed("o", 1)).await.unwrap();
@@ -247,7 +247,7 @@ async fn an_unfinished_backfill_waits_for_workers_and_holds_its_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_from_before_a_backfill_can_be_repeated_and_lasts() {
+async fn a_paused_handler_can_be_paused_again_during_a_backfill_and_stays_paused() {
     let service = Service::new();
     let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
@@ -261,7 +261,7 @@ async fn a_pause_from_before_a_backfill_can_be_repeated_and_lasts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_that_a_backfill_overtakes_is_rejected() {
+async fn a_pause_is_rejected_if_a_backfill_starts_concurrently() {
     let service = Service::new();
     let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
@@ -269,7 +269,8 @@ async fn a_pause_that_a_backfill_overtakes_is_rejected() {
     let operator = RelayBus::builder(store.clone()).clock(service.clock);
     let (admin, actor) = (operator.build().unwrap().admin(), Actor::new("maria"));
     let plan = admin.plan(Action::Pause(whole("h"))).await.unwrap();
-    // The second reading of the clock lies between the check for a backfill and the step.
+    // Delay the second `server_time` call, so that the backfill starts after the pause is validated but
+    // before it is stored.
     store.once("server_time", Fault::Delay(secs(0)));
     store.once("server_time", Fault::Delay(secs(2)));
     let (paused, done) = tokio::join!(admin.act(plan.clone(), &actor, ""), async {
@@ -279,7 +280,7 @@ async fn a_pause_that_a_backfill_overtakes_is_rejected() {
     done.unwrap();
     let error = paused.unwrap_err().to_string();
     assert!(error.contains("during its backfill"), "{error}");
-    // The same step, checked after the backfill has finished.
+    // Resubmitting the pause plan after the backfill has finished fails too.
     let error = admin.act(plan, &actor, "").await.unwrap_err().to_string();
     assert!(error.contains("pause it again"), "{error}");
 }
@@ -411,7 +412,7 @@ async fn plans_say_what_happens_to_a_parked_key() {
 }
 
 #[test]
-fn options_may_be_omitted_in_json() {
+fn unsubscribe_and_backfill_actions_deserialize_without_their_optional_fields() {
     let read = |json: &str| serde_json::from_str::<Action>(json).unwrap();
     assert_eq!(
         read(r#"{"do":"unsubscribe","handler":"h"}"#),

@@ -81,7 +81,7 @@ async fn start_names_a_transaction_that_stays_open_and_resumes_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn start_does_not_wait_for_a_transaction_that_publishes_under_the_new_version() {
+async fn start_does_not_wait_for_a_transaction_that_already_sees_the_new_subscription() {
     let service = Service::new();
     let api = service.api();
     let mut earlier = api.begin().await.unwrap();
@@ -103,7 +103,7 @@ async fn start_does_not_wait_for_a_transaction_that_publishes_under_the_new_vers
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outdated_cache_neither_rejects_nor_warns_nor_ignores() {
+async fn a_stale_subscription_cache_does_not_make_an_event_look_unhandled() {
     let (service, log) = (Service::new(), Logged::capture());
     let strict = started(service.builder().unrouted_events(UnroutedEvents::Reject)).await;
     let (lenient, receiver) = (
@@ -158,7 +158,7 @@ async fn a_subscribed_route_gets_published_events_but_not_received_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_worker_postpones_a_type_only_while_its_successor_is_seen() {
+async fn an_old_worker_postpones_an_unknown_event_type_only_while_a_newer_worker_seems_alive() {
     let service = Service::new();
     let old = service
         .durable()
@@ -179,7 +179,7 @@ async fn an_old_worker_postpones_a_type_only_while_its_successor_is_seen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_registers_again_after_a_restore() {
+async fn a_worker_resubscribes_after_the_store_loses_its_subscriptions() {
     let service = Service::new();
     let (handler, handled) = recording("h", &[PLACED]);
     let _worker = started(service.durable().handler(handler)).await;
@@ -238,7 +238,8 @@ fn a_raw_handler_needs_valid_types() {
     );
 }
 
-/// A store on which a whole registration happens between the two reads of the first reload.
+/// A store that adds a subscription between the two reads with which a bus first loads its subscription
+/// cache.
 struct Interrupted {
     inner: MemoryStore,
     has_read: AtomicBool,
@@ -327,7 +328,7 @@ impl SubscriptionStore for Interrupted {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reload_never_pairs_the_new_version_with_the_old_list() {
+async fn a_subscription_added_during_a_cache_reload_is_not_missed() {
     let service = Service::new();
     let (handler, _) = recording("own", &[PLACED]);
     let api =
@@ -366,7 +367,7 @@ async fn a_wrapper_that_hides_subscriptions_publishes_but_cannot_subscribe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manual_run_subscribes_from_when_its_bus_was_built() {
+async fn run_once_subscribes_to_events_published_since_the_bus_was_built() {
     let service = Service::new();
     let api = service.api();
     api.publish_detached(placed("older", 0)).await.unwrap();

@@ -19,7 +19,7 @@ struct Renamed {
     order_id: String,
 }
 
-/// A payload that [`Placed`] cannot decode, and one that it can.
+/// A version of [`Placed`] with a signed `number`. `Placed` cannot decode it if the number is negative.
 #[derive(Event, Serialize, Deserialize)]
 #[event("order.placed.v1", key = order_id)]
 struct Widened {
@@ -69,7 +69,7 @@ async fn the_subscriber_of_a_former_name_gets_published_and_received_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receiver_keeps_only_other_versions_of_its_types() {
+async fn the_inbox_stores_an_unhandled_event_only_if_another_version_of_its_type_is_handled() {
     let (service, log) = (Service::new(), Logged::capture());
     let bus = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
     for name in ["order.placed.v2", "order.placed", "order.placed-V10"] {
@@ -89,7 +89,7 @@ async fn a_receiver_keeps_only_other_versions_of_its_types() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renamed_route_names_its_former_id_and_reports_relabelling_once() {
+async fn renaming_a_routed_event_type_warns_once_about_the_old_route_id_and_unchanged_payloads() {
     let (service, log, broker) = (Service::new(), Logged::capture(), Broker::new("kafka"));
     let relay = || service.durable().transport(broker.shared());
     let old = started(relay().route(Route::catalog(produce::<Before>(), "kafka"))).await;
@@ -115,7 +115,7 @@ async fn a_renamed_route_names_its_former_id_and_reports_relabelling_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_route_is_backfilled_with_published_events_only() {
+async fn the_backfill_of_a_new_route_skips_received_events() {
     let (service, broker) = (Service::new(), Broker::new("kafka"));
     let relay = |route: Route| service.durable().transport(broker.shared()).route(route);
     let old = started(relay(Route::to("kafka", "orders").event::<Placed>())).await;

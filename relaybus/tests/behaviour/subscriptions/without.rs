@@ -14,7 +14,7 @@ async fn problems(bus: &RelayBus<MemoryStore>) -> Vec<NeedKind> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn missed_events_are_a_warning_and_a_problem_until_a_backfill() {
+async fn missed_events_are_logged_and_reported_to_operators_until_a_backfill() {
     let (service, log) = (Service::new(), Logged::capture());
     let api = service.api();
     let earlier = service.builder().handler(recording("other", &[PLACED]).0);
@@ -70,7 +70,7 @@ async fn missed_events_are_a_warning_and_a_problem_until_a_backfill() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_from_before_the_first_start_are_reported_although_many_follow() {
+async fn events_missed_before_subscribing_are_reported_despite_many_newer_events() {
     let (service, log) = (Service::new(), Logged::capture());
     let api = service.api();
     let publish = async |count: u32| {

@@ -16,7 +16,7 @@ struct Sourced(#[from] Error);
 #[error(transparent)]
 struct Transparent(#[from] Error);
 
-/// A standard error whose own implementation contradicts its causes.
+/// An error whose `IsSerializationFailure` implementation returns the opposite of its source's.
 #[derive(Debug, thiserror::Error)]
 #[error("the order failed")]
 struct Contrary(#[from] Error);
@@ -75,7 +75,7 @@ async fn only_a_serialization_failure_is_retried_in_every_wrapper() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_implementation_of_the_trait_overrides_the_causes() {
+async fn a_custom_is_serialization_failure_overrides_the_errors_source_chain() {
     assert_eq!(runs_with!(Contrary, Contrary), (1, 3, 1));
 }
 

@@ -124,7 +124,7 @@ impl EventStore for Levels {
     }
 
     async fn watch(&self, _: WakeUp) -> Result<Option<WatchGuard>> {
-        // Without reports of commits only the bus itself wakes the dispatcher.
+        // Disable commit notifications, so that only the bus itself wakes the dispatcher.
         Ok(None)
     }
 

@@ -468,7 +468,7 @@ async fn publishes_at_an_isolation_level_are_reported_only_after_the_final_commi
     let inside: Result<usize> = bus
         .transaction_at(IsolationLevel::Serializable, 1, async |tx| {
             bus.publish(tx, note("held")).await?;
-            // relaybus-lint: allow(publish_detached): that it is not held back is what is tested
+            // relaybus-lint: allow(publish_detached): the test checks that this publish is reported before the commit
             bus.publish_detached(note("alone")).await?;
             Ok(count())
         })

@@ -271,7 +271,7 @@ impl Rig {
         admin.act(plan, &Actor::new("test"), "").await.unwrap();
     }
 
-    /// Purges as a worker with the default retention does at `elapsed` after the start of the test.
+    /// Purges the jobs whose default retention has expired at `elapsed` after the start of the test.
     pub(crate) async fn purge_at(&self, elapsed: Duration) {
         let defaults: WorkOptions = work_options("smtp://127.0.0.1", "");
         if self.mongodb.is_none() {
