@@ -215,7 +215,8 @@ async fn main_job(budgets: &mut Budgets) {
         let (bus, _) = totals::bus(store.build().unwrap(), form).await;
         let mut count = |name: &str, before: proxy::Counts, events: i32| {
             let sent = proxy.counts().since(&before);
-            // A slower machine makes more checks per event, so they have their own budget.
+            // The checks for a read-only database are periodic, so a slower machine makes more per event. They have
+            // their own budget.
             if name == "transactional" {
                 let checks = sent.freeze_checks as f64 / f64::from(events);
                 budgets.check("transactional: freeze checks an event", checks);
@@ -237,7 +238,8 @@ async fn main_job(budgets: &mut Budgets) {
             bus.drain().await.unwrap();
             count(name, before, EVENTS);
         }
-        // The cheapest call counts, because a pause lets the kept connection return to the pool.
+        // Use the cheapest call, because after any delay the store returns its connection to the pool instead of
+        // reusing it.
         for row in 0..20 {
             let (before, key) = (proxy.counts(), Some(row.to_string()));
             let event = totals::Added { key, row };
@@ -261,7 +263,8 @@ async fn busy_pool(budgets: &mut Budgets) {
     for _ in 0..14 {
         open.push(store.begin(&defaults).await.unwrap());
     }
-    // The cheapest handover counts, because on a busy machine a transaction can stop waiting for one.
+    // Use the cheapest round, because on a busy machine a transaction can stop waiting for the committing transaction's
+    // connection.
     let mut least = u64::MAX;
     for _ in 0..40 {
         let before = proxy.counts();
@@ -296,7 +299,7 @@ fn supplied(options: PgConnectOptions) -> PostgresStoreBuilder {
     )
 }
 
-/// A clock on which handlers take no time, so that the depth of claims does not depend on the machine.
+/// A clock on which handlers take no time, so that the size of claims does not depend on the machine's speed.
 struct Instantaneous;
 
 impl Clock for Instantaneous {

@@ -179,7 +179,7 @@ async fn counts(store: &MongoStore, each: u64) {
 }
 
 #[tokio::test]
-async fn a_first_attempt_is_in_no_admin_index_and_pauses_cost_no_command() {
+async fn a_delivery_that_never_failed_is_in_no_admin_index_and_pauses_cost_no_command() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     append(

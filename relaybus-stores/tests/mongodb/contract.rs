@@ -41,7 +41,8 @@ impl Factory {
             }
             // Worker reports are not fenced: the next report overwrites one that arrived late.
             _ if command.get_str(name).ok() == Some("relaybus_reports") => None,
-            // A late rate limit restores one that a resume has ended, until it expires.
+            // A rate limit write that arrives late would restore a limit that an operator has lifted, until the limit
+            // expires.
             _ if command.get_str(name).ok() == Some("relaybus_rate_limits") => None,
             "update" | "delete" if !is_in_transaction(command) => Some(Fault::Twice),
             _ => None,

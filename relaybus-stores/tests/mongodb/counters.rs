@@ -187,7 +187,7 @@ async fn the_backlog_of_a_blocked_key_costs_each_worker_one_scan_window() {
 }
 
 #[tokio::test]
-async fn thousands_of_blocked_keys_hide_nothing_and_the_search_ends() {
+async fn a_key_scan_finds_free_keys_among_thousands_of_blocked_keys_and_then_stops() {
     let place = Place::new();
     let store = place.store().await;
     append(
@@ -214,7 +214,7 @@ async fn thousands_of_blocked_keys_hide_nothing_and_the_search_ends() {
 }
 
 #[tokio::test]
-async fn a_key_that_a_long_key_scan_has_passed_is_claimed_before_the_scan_ends() {
+async fn a_new_key_behind_the_cursor_of_a_long_key_scan_is_claimed_before_the_scan_ends() {
     let place = Place::new();
     let store = place.store().await;
     let blocked = with_own_keys(3_100).map(|one| one.due(at(900)));

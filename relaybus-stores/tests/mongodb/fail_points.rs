@@ -152,7 +152,7 @@ struct Scene {
     seen: Arc<AtomicUsize>,
 }
 
-/// The worker that continues after a scenario, and the deliveries that it must find.
+/// A scenario's result: the surviving worker, and the deliveries that should remain, in the format of `ALL`.
 type Played = (Worker<MongoStore>, &'static str);
 
 impl Scene {

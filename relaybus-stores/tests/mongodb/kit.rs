@@ -112,7 +112,7 @@ pub async fn proxied_client(url: &str) -> (Client, Proxy) {
     options.hosts = vec![ServerAddress::parse(&proxy.address).unwrap()];
     options.app_name = Some(proxy.address.clone());
     options.direct_connection = Some(true);
-    // After a "not primary" that the proxy has made up, the driver waits for its next heartbeat.
+    // After the proxy injects a "not primary" error, the driver stalls until its next server check, so check often.
     options.heartbeat_freq = Some(Duration::from_millis(500));
     (Client::with_options(options).unwrap(), proxy)
 }

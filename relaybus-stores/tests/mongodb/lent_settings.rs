@@ -21,7 +21,7 @@ use crate::kit::{Place, url};
 type Intended = &'static [(&'static str, &'static str)];
 type Settings = BTreeMap<String, String>;
 
-/// The value of a setting that only the other side of a comparison has.
+/// The placeholder for a setting that is missing on one side of a comparison.
 const UNSET: &str = "unset";
 
 /// The change stream and each command that waits for a majority occupy a connection, and the driver's default is only 10.
@@ -165,7 +165,8 @@ fn url_with(parameters: &str) -> String {
     format!("{}{separator}{parameters}", url())
 }
 
-/// Checks `bus.transaction`, whose differences are `intended`, and a handler on a new and on a reused session.
+/// Checks the settings in `bus.transaction`, and in a handler on a new and on a reused driver session. `intended` lists
+/// how `bus.transaction` may differ from the driver's defaults.
 async fn check_transactions(url: &str, options: MongoOptions, intended: [Intended; 2]) {
     let place = Place::new();
     let monitor = Arc::new(Monitor::connect(url, &place).await);
@@ -203,7 +204,7 @@ async fn check_transactions(url: &str, options: MongoOptions, intended: [Intende
 }
 
 #[tokio::test]
-async fn transactions_differ_only_as_listed() {
+async fn transaction_settings_differ_from_the_drivers_defaults_only_as_documented() {
     for url in [url(), &url_with(PARAMETERS)] {
         check_transactions(url, MongoOptions::new(), [SNAPSHOT, MAJORITY]).await;
     }
@@ -225,7 +226,7 @@ async fn transaction_options_apply_except_for_a_handlers_write_concern() {
 }
 
 #[tokio::test]
-async fn the_stores_client_differs_only_as_listed() {
+async fn client_options_differ_from_the_drivers_defaults_only_as_documented() {
     let cases: [(String, Intended); 3] = [
         (url().to_owned(), POOL),
         (url_with(PARAMETERS), POOL),
@@ -253,7 +254,7 @@ async fn the_stores_client_differs_only_as_listed() {
 }
 
 #[test]
-fn the_manual_lists_every_difference() {
+fn the_manual_lists_every_setting_that_the_store_overrides() {
     let page: &str = include_str!("../../../docs/stores/mongodb.md");
     let (_, section) = page.split_once("### Session settings").unwrap();
     let section: &str = section.split("\n#").next().unwrap();

@@ -41,7 +41,7 @@ impl Work {
         Self::EndSession,
     ];
 
-    /// Calls `doom` before the transaction under test.
+    /// Prepares the store, calls `doom` to arm the crash, and then runs this kind of transaction.
     async fn run(self, store: &Arc<MongoStore>, doom: impl Fn()) {
         let bus = RelayBus::builder(MongoStore::clone(store)).build().unwrap();
         let publish = || bus.publish_detached(TrialEnded {}).key("k");
@@ -135,7 +135,7 @@ async fn a_takeover_aborts_each_transaction_that_the_store_opens() {
 }
 
 #[tokio::test]
-async fn a_burst_of_publishes_lists_its_driver_sessions_with_few_commands() {
+async fn a_burst_of_publishes_registers_its_driver_sessions_in_at_most_two_updates() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let _worker = Sweeper::open_plain(&store).await;
@@ -158,7 +158,7 @@ async fn a_burst_of_publishes_lists_its_driver_sessions_with_few_commands() {
 }
 
 #[tokio::test]
-async fn writers_on_reused_sessions_wait_for_another_process_and_warn() {
+async fn detached_publishes_on_reused_driver_sessions_wait_for_a_locked_key_or_timer_and_warn() {
     let (place, warnings) = (Place::new(), Warnings::collect());
     let (store, other) = (open(&place).await.0, bus(open(&place).await.0));
     let _worker = Sweeper::open_plain(&Arc::new(store.clone())).await;

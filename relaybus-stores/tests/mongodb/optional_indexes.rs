@@ -1,4 +1,4 @@
-//! Workers use none of the indexes that `start` does not wait for.
+//! Claims stay cheap without the optional indexes, which `bus.start` does not wait for.
 
 use std::sync::Arc;
 

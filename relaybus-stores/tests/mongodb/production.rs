@@ -102,7 +102,7 @@ async fn the_store_handles_a_low_transaction_lifetime_and_pipeline_length_limit(
 }
 
 #[tokio::test]
-async fn an_index_is_built_while_a_member_is_down() {
+async fn an_index_is_built_while_a_replica_set_member_is_down() {
     let mut set = Mongodb::replica_set(3).unwrap();
     let place = Place::at(&set.url());
     append(&*place.store().await, fresh(1), at(0)).await;
@@ -189,7 +189,7 @@ async fn a_pool_of_one_connection_polls_instead_of_stalling() {
         .build()
         .unwrap();
     bus.start().await.unwrap();
-    // With a stream, each command would wait for ten seconds.
+    // If a change stream occupied the only connection, each command would wait for ten seconds.
     for count in 1..=10 {
         tokio::time::timeout(PATIENCE, bus.publish_detached(Asked))
             .await

@@ -1,4 +1,5 @@
-//! A worker that is taken over early, and returns within its lease.
+//! A worker is taken over after missed heartbeats, but resumes before its lease expires. Until that expiry, the
+//! deliveries of its non-transactional handlers stay *reserved* for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +68,8 @@ impl Beating {
     }
 }
 
-/// A worker with the run `a`, `b`, `c`, and the peer that has taken it over at second 4.
+/// Returns a worker that has claimed the events `a`, `b` and `c`, their leases, and a second worker that took over the
+/// first at second 4.
 async fn taken_over(place: &Place, start: Timestamp) -> (Beating, [Lease; 3], Beating) {
     let store: Arc<MongoStore> = place.store().await;
     append(
@@ -88,7 +90,8 @@ async fn taken_over(place: &Place, start: Timestamp) -> (Beating, [Lease; 3], Be
 }
 
 #[tokio::test]
-async fn a_reserved_run_continues_past_the_old_lease_and_counts_each_attempt_as_it_starts() {
+async fn a_worker_that_resumes_after_a_takeover_can_renew_its_run_and_a_later_crash_counts_one_attempt()
+ {
     let place = Place::new();
     let (mut paused, [a, ..], mut peer) = taken_over(&place, SystemClock::default().now()).await;
     assert_eq!(
@@ -102,7 +105,7 @@ async fn a_reserved_run_continues_past_the_old_lease_and_counts_each_attempt_as_
 }
 
 #[tokio::test]
-async fn the_outcome_of_a_reserved_delivery_replaces_the_attempt_that_the_takeover_counted() {
+async fn a_result_reported_after_a_takeover_replaces_the_attempt_that_the_takeover_counted() {
     for attempts in [0, 1] {
         let place = Place::new();
         let (mut paused, [a, b, c], mut peer) =
@@ -126,7 +129,7 @@ async fn the_outcome_of_a_reserved_delivery_replaces_the_attempt_that_the_takeov
 }
 
 #[tokio::test]
-async fn a_write_that_arrives_when_the_reservation_is_due_changes_nothing() {
+async fn a_completion_after_a_takeover_is_rejected_once_the_lease_has_expired() {
     let place = Place::new();
     let long_ago: Timestamp = SystemClock::default().now().before(LEASE * 2);
     let (mut paused, [a, ..], mut peer) = taken_over(&place, long_ago).await;
@@ -142,7 +145,7 @@ async fn a_write_that_arrives_when_the_reservation_is_due_changes_nothing() {
 struct Letter;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_that_returns_within_its_lease_finishes_its_plain_handlers() {
+async fn a_worker_that_resumes_within_its_lease_finishes_its_non_transactional_handlers() {
     let place = Place::new();
     let (client, proxy) = proxied_client(&place.url).await;
     let (started, mut starts) = watch::channel(0_usize);
@@ -209,7 +212,7 @@ struct Parcel {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_owner_of_a_global_limit_does_not_continue_its_run_after_a_takeover() {
+async fn a_handler_with_global_concurrency_does_not_continue_its_run_after_a_takeover() {
     let place = Place::new();
     let (client, proxy) = proxied_client(&place.url).await;
     let (started, mut starts) = watch::channel(Vec::new());

@@ -22,7 +22,7 @@ async fn set(store: &MongoStore, fields: Document) {
 }
 
 #[tokio::test]
-async fn collections_without_a_marker_are_usable_and_get_one_from_setup() {
+async fn collections_without_a_schema_revision_are_usable_and_get_one_from_setup() {
     let place = Place::new();
     let store = place.store().await;
     collection(&store, "relaybus_meta").drop().await.unwrap();
@@ -32,7 +32,7 @@ async fn collections_without_a_marker_are_usable_and_get_one_from_setup() {
 }
 
 #[tokio::test]
-async fn a_user_without_privileges_on_the_marker_still_starts() {
+async fn setup_succeeds_without_privileges_on_the_schema_revision_document() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     proxy.harm(|name, command| {
@@ -71,7 +71,7 @@ async fn a_newer_revision_is_left_untouched_until_it_is_finalized() {
 }
 
 #[tokio::test]
-async fn only_older_sessions_prevent_a_finalization() {
+async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
     let place = Place::new();
     let store = place.store().await;
     let sessions = collection(&store, "relaybus_sessions");

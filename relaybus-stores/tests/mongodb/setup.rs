@@ -171,7 +171,7 @@ async fn a_start_does_not_wait_for_the_indexes_of_purges_and_admin_queries() {
             .unwrap();
     };
     hold_builds("alwaysOn").await;
-    // The second replica finds a build that is running.
+    // The second iteration is another service instance, which finds the index build already running.
     for _ in 0..2 {
         let replica = place
             .options()

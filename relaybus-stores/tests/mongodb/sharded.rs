@@ -126,7 +126,8 @@ async fn a_batch_reaches_a_shard_in_few_commands() {
     }
 }
 
-/// The shards write the counters of a batch at the same time, so two batches can each win one shard and both conflict.
+/// Shards update a batch's per-key sequence counters in parallel. Two batches can therefore each lock the counters on
+/// one shard, and both get a write conflict.
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_that_compete_for_the_same_keys_are_all_stored_in_one_order() {
     let cluster = Sharded::start().unwrap();
@@ -144,7 +145,8 @@ async fn batches_that_compete_for_the_same_keys_are_all_stored_in_one_order() {
                     .key(&format!("k{key}"))
                     .to(&["handler"])
             };
-            // Each publisher has its own order of keys, so only the counters can make the keys agree.
+            // Each publisher lists the keys in a different order, so only the sequence counters can give all keys the
+            // same batch order.
             let keys = (0..20).map(|index| index * step % 20);
             append(store, keys.map(draft), at(1)).await;
         }

@@ -99,7 +99,7 @@ fn said(seen: &[(i64, &str)]) -> Vec<(i64, String)> {
 }
 
 #[tokio::test]
-async fn a_silent_session_ends_early_but_its_plain_deliveries_wait_for_its_lease() {
+async fn missed_heartbeats_end_a_session_but_its_non_transactional_deliveries_wait_for_its_lease() {
     let place = Place::new();
     let store = place.store().await;
     append(
@@ -183,7 +183,7 @@ async fn a_sweep_writes_a_heartbeat_only_while_other_sessions_exist() {
 }
 
 #[tokio::test]
-async fn a_session_without_heartbeats_is_judged_by_its_lease() {
+async fn a_session_with_heartbeats_disabled_is_taken_over_only_after_its_lease() {
     for (interval, limit) in [(None, 3), (Some(9), 3), (Some(1), 30)] {
         let place = Place::new();
         let store = place
@@ -199,7 +199,8 @@ async fn a_session_without_heartbeats_is_judged_by_its_lease() {
 }
 
 #[tokio::test]
-async fn a_worker_that_blocks_its_threads_is_taken_over_once_until_it_is_punctual_again() {
+async fn a_worker_taken_over_for_missed_heartbeats_relies_on_its_lease_until_it_polls_on_time_again()
+ {
     let (place, warnings) = (Place::new(), crate::log::Warnings::collect());
     let (store, other) = (place.store().await, place.store().await);
     let mut blocking = Sweeper::open(&store, Some(1)).await;
@@ -297,7 +298,7 @@ async fn a_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_kill_the_open_transaction_is_aborted_for_a_user_with_read_write_only() {
+async fn the_read_write_role_suffices_to_abort_a_killed_workers_transaction() {
     let (folder, files) = (
         tempfile::tempdir().unwrap(),
         relaybus_servers::Certificates::new().unwrap(),
@@ -372,7 +373,7 @@ async fn after_a_kill_the_open_transaction_is_aborted_for_a_user_with_read_write
     survivor.stop().await.unwrap();
 }
 
-/// Starts two buses whose handlers wait for `release`, and gives each something to do. The result counts the starts.
+/// Starts two buses, each with a handler call that blocks until `release`. Also returns the number of started calls.
 async fn busy_pair(
     place: &Place,
     release: &tokio::sync::watch::Sender<bool>,

@@ -1,4 +1,5 @@
-//! The change stream leaves out other workers' buckets, and loses no wake-up when they move. No worker here polls.
+//! A worker's change stream filters out the buckets (groups of lanes) of other workers, and loses no wake-up when a
+//! bucket changes its owner. No worker here polls.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -124,7 +125,7 @@ mod fleet {
     use super::*;
 
     #[tokio::test]
-    async fn joins_and_stops_lose_no_wake_up_and_leave_no_cursor_or_connection() {
+    async fn starting_and_stopping_workers_loses_no_wake_up_and_leaks_no_cursor_or_connection() {
         let place = Place::new();
         let publisher = place.store().await;
         let mut fleet = Fleet::start(vec![store(&place).await], 2).await;
@@ -134,7 +135,8 @@ mod fleet {
             tokio::join!(rebalance(&fleet), fleet.trickle(&publisher, 4));
             match round {
                 0..3 => expect_streams(&publisher, 2, 0).await,
-                // The first worker's buckets keep moving, so it no longer replaces its stream.
+                // The first worker's lanes have changed so often that it stops reopening its change stream with a new
+                // filter.
                 11.. => expect_streams(&publisher, 1, 1).await,
                 _ => {}
             }
@@ -153,7 +155,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_new_stream_reports_an_earlier_write_that_had_no_majority() {
+    async fn a_new_change_stream_reports_an_earlier_write_once_a_majority_confirms_it() {
         let server = Mongodb::replica_set(1).unwrap();
         let place = Place::at(&server.url());
         let (publisher, first) = (place.store().await, store(&place).await);

@@ -1,4 +1,5 @@
-//! The cached version of the subscriptions: what it costs a publish, and a write that stalls until it has expired.
+//! Publishers cache the version number of the durable subscriptions. These tests cover the cache's cost, and a publish
+//! that stalls until the cache has expired.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +27,7 @@ fn publisher(store: &MongoStore) -> RelayBus<MongoStore> {
 }
 
 #[tokio::test]
-async fn a_publish_sends_one_insert_while_the_version_is_renewed_in_the_background() {
+async fn a_publish_sends_one_insert_while_the_subscription_cache_refreshes_in_the_background() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let bus = publisher(&store);
@@ -49,7 +50,7 @@ async fn a_publish_sends_one_insert_while_the_version_is_renewed_in_the_backgrou
 }
 
 #[tokio::test]
-async fn a_write_that_stalls_across_a_registration_gains_the_new_handler() {
+async fn a_stalled_publish_creates_a_delivery_for_a_handler_that_subscribed_meanwhile() {
     for in_transaction in [false, true] {
         let place = Place::new();
         let (store, proxy) = place.proxied().await;

@@ -83,7 +83,7 @@ async fn the_applications_session_needs_an_open_transaction_and_the_stores_clien
 }
 
 #[tokio::test]
-async fn a_transaction_cannot_commit_after_a_dropped_write() {
+async fn a_transaction_cannot_commit_after_a_put_timer_future_was_dropped() {
     let place = Place::new();
     let (store, _) = open(&place).await;
     let mut transaction = begin(&store).await;
@@ -98,7 +98,7 @@ async fn a_transaction_cannot_commit_after_a_dropped_write() {
 }
 
 #[tokio::test]
-async fn a_write_uses_the_servers_clock_and_keeps_its_delay() {
+async fn setting_a_timer_applies_its_delay_to_the_servers_clock() {
     let place = Place::new();
     let (store, _) = open(&place).await;
     let due = async || {
@@ -117,7 +117,7 @@ async fn a_write_uses_the_servers_clock_and_keeps_its_delay() {
     assert!((earliest..=due().await.after(Duration::from_secs(1))).contains(&due_at));
 }
 
-/// The cancel would leave the same due time and body as it finds in its snapshot.
+/// In the transaction's snapshot, cancelling the timer changes neither its due time nor its body.
 #[tokio::test]
 async fn a_timer_write_that_changes_nothing_and_a_commit_both_report_conflicts() {
     let place = Place::new();
@@ -165,15 +165,15 @@ async fn firing_a_timer_fails_quickly_while_another_transaction_holds_its_key() 
 }
 
 #[tokio::test]
-async fn a_detached_set_fails_inside_a_transaction_that_holds_the_same_timer() {
+async fn setting_a_timer_with_publish_detached_fails_inside_a_transaction_that_locks_the_timer() {
     let place = Place::new();
     timer_rules::a_detached_set_fails_inside_the_holder!(bus(open(&place).await.0));
 }
 
 #[tokio::test]
-async fn an_event_with_an_old_id_is_like_any_other() {
+async fn an_event_with_an_old_uuid_v7_is_treated_like_any_other() {
     let place = Place::new();
-    timer_rules::an_event_with_an_old_id_is_like_any_other(&place.store().await).await;
+    timer_rules::an_event_with_an_old_uuid_v7_is_treated_like_any_other(&place.store().await).await;
 }
 
 #[tokio::test]

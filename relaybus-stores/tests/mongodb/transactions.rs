@@ -372,7 +372,7 @@ async fn order(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_attribute_retries_until_every_request_on_a_busy_key_has_committed() {
+async fn the_transactional_macro_retries_until_every_request_on_a_busy_key_has_committed() {
     let place = Place::new();
     let store = place.store().await;
     let bus = bus(&store, Duration::from_secs(60)).await;

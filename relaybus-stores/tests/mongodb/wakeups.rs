@@ -49,7 +49,7 @@ async fn a_late_commit_is_claimed_without_a_sweep() {
 }
 
 #[tokio::test]
-async fn all_watches_share_one_stream_that_waits_ten_seconds() {
+async fn all_watch_calls_share_one_change_stream_with_a_ten_second_long_poll() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let (tell, mut waits) = unbounded_channel();
@@ -74,7 +74,7 @@ async fn local_commits_wake_without_a_stream_and_a_reopened_stream_wakes_for_mis
         append(&*store, fresh(events), at(0)).await;
         woken.try_recv().expect("its own commit");
     }
-    // The next stream opens and breaks, and the one after it stays.
+    // The next change stream fails after it opens. Its replacement stays open.
     proxy.harm_next("getMore", Fault::Held(HISTORY_LOST));
     next(&mut woken).await;
     next(&mut woken).await;
@@ -179,14 +179,14 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_worker_claims_from_the_lanes_that_it_takes() {
+    async fn a_worker_claims_from_newly_acquired_lanes_without_a_poll() {
         let place = Place::new();
         let stores = [
             store(&place).await,
             store(&place).await,
             store(&place).await,
         ];
-        woken_fleet::a_worker_claims_from_the_lanes_that_it_takes(stores).await;
+        woken_fleet::a_worker_claims_from_newly_acquired_lanes_without_a_poll(stores).await;
     }
 
     #[tokio::test]

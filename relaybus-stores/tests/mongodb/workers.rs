@@ -1,4 +1,4 @@
-//! How several workers share the buckets.
+//! How several workers share the lanes, which MongoDB workers own in groups called buckets.
 
 mod fleet {
     use std::sync::Arc;
@@ -36,12 +36,15 @@ mod fleet {
     );
 
     #[tokio::test]
-    async fn lanes_stay_until_a_worker_has_a_spare_slot() {
-        crate::lanes::lanes_stay_until_a_worker_has_a_spare_slot(&Factory(Place::new())).await;
+    async fn a_busy_worker_keeps_its_lanes_until_another_has_a_free_slot() {
+        crate::lanes::a_busy_worker_keeps_its_lanes_until_another_has_a_free_slot(&Factory(
+            Place::new(),
+        ))
+        .await;
     }
 
     #[tokio::test]
-    async fn a_full_worker_yields_lanes_to_a_worker_of_the_previous_release_only_if_it_is_idle() {
+    async fn a_busy_worker_releases_lanes_for_an_older_release_only_if_that_worker_is_idle() {
         let place: Place = Place::new();
         let store: Arc<MongoStore> = place.store().await;
         let sessions = collection(&store, "relaybus_sessions");

@@ -104,7 +104,7 @@ async fn claims_skip_the_backlog_of_a_blocked_key() {
     worker
         .settle(Settlement::new(head[0].lease.clone(), verdict), at(1))
         .await;
-    // The copies keep the head's due time, so all of them are due before these.
+    // The backlog has the due time of its key's first delivery, so all of it is due before these events.
     store
         .append_alone(&named(&["unkeyed"], None, at(2)))
         .await

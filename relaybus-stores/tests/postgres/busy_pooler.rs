@@ -180,8 +180,8 @@ async fn the_subscriptions_are_reloaded_in_the_background_after_a_publish_has_gi
         .unwrap();
 }
 
-/// Panics at any operation that takes a connection of its own, except those with which a detached publish begins.
-/// The flag says that the publisher is detached, and so holds no connection while it reads the clock.
+/// A store wrapper that panics at any operation that would need a second connection during a publish. The flag also
+/// allows `server_time`, which `publish_detached` calls before it holds a connection.
 struct OneConnection(PostgresStore, bool);
 
 impl OneConnection {
@@ -225,7 +225,7 @@ const FORMS: &[Form] = &[
     Form::One(|one| one.at(SystemTime::now() - DAY)),
     Form::One(|one| one.timer("t").delay(DAY)),
     Form::One(|one| one.timer("t").at(SystemTime::now() + DAY)),
-    // The timer is overdue, so the set publishes its event.
+    // The due time has passed, so setting the timer publishes its event immediately.
     Form::One(|one| one.timer("t").key("k").max_wait("1ms")),
     Form::All(|all| all),
     Form::All(|all| all.key("k").delay(DAY)),
@@ -262,7 +262,7 @@ impl Form {
     }
 }
 
-/// Each form runs on a new bus, whose caches are empty, and on one that has missed a subscription.
+/// Each way to publish runs on a new bus with empty caches, and on a bus whose cached subscriptions are outdated.
 #[tokio::test]
 async fn no_form_of_publishing_or_cancelling_needs_a_second_connection() {
     let service = Service::new(1).await;

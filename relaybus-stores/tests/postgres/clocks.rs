@@ -336,8 +336,8 @@ async fn a_session_on_another_clock_is_observed_for_a_whole_lease_before_its_tak
 
 /// Runs itself as a child process, whose output the test harness captures as it does for a user's passing test.
 #[tokio::test]
-async fn a_fake_clock_is_reported_once_and_its_advice_works() {
-    const NAME: &str = "clocks::a_fake_clock_is_reported_once_and_its_advice_works";
+async fn a_fake_clock_causes_one_warning_and_the_suggested_fix_works() {
+    const NAME: &str = "clocks::a_fake_clock_causes_one_warning_and_the_suggested_fix_works";
     const CHILD: &str = "RELAYBUS_TEST_FAKE_CLOCK";
     if std::env::var_os(CHILD).is_some() {
         let schema = Schema::new();

@@ -1,5 +1,5 @@
-//! The message that completes deliveries and commits, chained transactions, kept connections, and deadlocks between
-//! batches.
+//! How handler transactions commit: completing and committing in one round trip, beginning the next transaction in that
+//! round trip (*chaining*), reusing connections, and deadlocks between batches.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use crate::log::Warnings;
 use crate::proxy::Proxy;
 use crate::totals::{FORMS, Form, bus, publish};
 
-/// Loses each request of a short drain in turn, and each response.
+/// The proxy drops each request and each response of a short `bus.drain` in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_message_neither_loses_nor_repeats_an_effect() {
+async fn a_lost_request_or_response_neither_loses_nor_repeats_a_handlers_write() {
     const EVENTS: i32 = 4;
     for form in FORMS {
         let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
@@ -34,16 +34,16 @@ async fn a_lost_message_neither_loses_nor_repeats_an_effect() {
             for place in 0..messages {
                 publish(&bus, EVENTS, 1, |_| 0).await;
                 published += i64::from(EVENTS);
-                // The count starts inside the handler's first call, so that no claim is lost.
+                // Arm the fault in the handler's first call, so that it cannot hit the claim.
                 *totals.on_call.lock().unwrap() = Some(Box::new({
                     let proxy = proxy.clone();
                     move || loses(&proxy, place + 1)
                 }));
-                // A manual run returns the error of a lost transaction.
+                // `bus.drain` returns an error if the fault hit a transaction.
                 drop(bus.drain().await);
                 assert!(proxy.has_lost());
                 while totals.sum().await < published {
-                    // sleep: a delivery whose handler met the loss is retried after a delay.
+                    // sleep: a delivery that failed because of the fault is retried after a delay.
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     bus.drain().await.unwrap();
                 }
@@ -74,7 +74,7 @@ async fn a_deadlock_between_batches_costs_no_attempt() {
 }
 
 #[tokio::test]
-async fn tables_without_the_function_complete_in_two_steps() {
+async fn without_the_sql_completion_function_deliveries_are_completed_and_committed_separately() {
     for form in FORMS {
         let schema = Schema::new();
         let store = schema.builder().build().unwrap();
@@ -93,7 +93,7 @@ async fn tables_without_the_function_complete_in_two_steps() {
 }
 
 #[tokio::test]
-async fn a_function_that_is_withdrawn_during_an_attempt_costs_no_attempt() {
+async fn losing_the_sql_completion_function_during_a_handler_call_costs_no_attempt() {
     for (form, function, withdraw) in [
         (Form::Single, "complete_by_id", "DROP FUNCTION @"),
         (Form::Shared, "complete_by_ids", "DROP FUNCTION @"),
@@ -108,7 +108,7 @@ async fn a_function_that_is_withdrawn_during_an_attempt_costs_no_attempt() {
             "CREATE ROLE {role} LOGIN; CREATE SCHEMA IF NOT EXISTS {name}; GRANT ALL ON SCHEMA {name} TO {role}"
         ))
         .await;
-        // A store with a history calls only the general function.
+        // With a completion history, the store calls only the general-purpose SQL completion function.
         let store = PostgresStore::with_options(options().username(&role))
             .schema(name)
             .completion_history(function == "complete");
@@ -123,7 +123,7 @@ async fn a_function_that_is_withdrawn_during_an_attempt_costs_no_attempt() {
             let thread = std::thread::spawn(move || runtime().block_on(run(withdraw)));
             thread.join().unwrap();
         }));
-        // A manual run may return the error of the rejected completion.
+        // `bus.drain` may return the error of the rejected completion.
         drop(bus.drain().await);
         bus.drain().await.unwrap();
         assert_eq!(totals.sum().await, 6, "{function}");
@@ -168,7 +168,8 @@ async fn run(sql: String) {
         .unwrap();
 }
 
-/// The commit omits its check after a publish, so every way to the connection must bring the check back.
+/// Directly after a publish, `commit` skips its check for an aborted transaction. Every accessor of the connection must
+/// enable that check again.
 #[tokio::test]
 async fn a_statement_that_fails_after_the_last_publish_fails_the_commit() {
     let schema = Schema::new();
@@ -205,7 +206,7 @@ async fn setting(tx: &mut sqlx::PgConnection, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_chained_or_kept_connection_has_exactly_the_settings_of_its_transaction() {
+async fn a_reused_connection_has_only_the_settings_of_its_current_transaction() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -249,6 +250,6 @@ async fn a_chained_or_kept_connection_has_exactly_the_settings_of_its_transactio
     );
     next.commit().await.unwrap();
     drop(other);
-    // This waits for every connection, including the kept one.
+    // `close` waits for every connection, including the one that the store holds for its next transaction.
     store.close().await.unwrap();
 }

@@ -41,7 +41,7 @@ struct Changed {
 #[derive(Default)]
 struct Calls {
     began: Mutex<Vec<u32>>,
-    /// Only the calls of lower numbers return.
+    /// A handler call blocks until this value exceeds its event's number.
     gate: watch::Sender<u32>,
 }
 
@@ -67,7 +67,7 @@ impl Calls {
         self.began.lock().unwrap().clone()
     }
 
-    /// Lets the earlier calls return, and waits for that of `number`.
+    /// Unblocks the handler calls for earlier events, and waits until the call for event `number` starts.
     async fn run_to(&self, number: u32) {
         self.gate.send_replace(number);
         until("the call begins", async || self.all().contains(&number)).await;
@@ -151,7 +151,7 @@ enum Form {
     TransactionalBatch,
 }
 
-/// A primary behind an address that can move, and perhaps behind PgBouncer.
+/// A primary server behind an address that the test can redirect, optionally through PgBouncer.
 struct Site {
     pooler: Option<Pooler>,
     proxy: Proxy,
@@ -195,13 +195,13 @@ impl Site {
         PostgresStore::with_options(self.options()).build().unwrap()
     }
 
-    /// A pool that keeps no connection, and so follows the address before the session does.
+    /// A pool that reconnects for every use, so it reaches the new primary before the dispatcher's connection does.
     fn pool(&self) -> PgPool {
         let pool = PgPoolOptions::new().after_release(|_, _| Box::pin(async { Ok(false) }));
         pool.connect_lazy_with(self.options())
     }
 
-    /// The lease outlasts every wait of a test, so only a release lets the work continue.
+    /// Builds a bus whose lease outlasts the test, so that lease expiry cannot hide a claim that was never released.
     fn bus<S: EventStore>(&self, store: S, form: Form) -> RelayBus<S> {
         println!("{form:?}, pooled: {}", self.pooler.is_some());
         let bus = RelayBus::builder(store)
@@ -286,7 +286,8 @@ async fn lose_completions(site: &Site, form: Form) {
     assert!(calls.ends_with(&[0, 1, 2, 3]), "{calls:?}");
 }
 
-/// A running event is lost, and the new primary gives its id and its place in the table to another.
+/// The failover loses an event while its handler runs. The new primary reuses its row's id and position for a new
+/// event.
 async fn lose_running_event(site: &Site, form: Form) {
     let bus = site.bus(site.store(), form);
     bus.start().await.unwrap();
@@ -325,7 +326,7 @@ async fn move_only_the_pool<S: EventStore>(site: &Site, store: S, form: Form) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_claim_does_not_complete_a_new_event() {
+async fn a_claim_lost_in_a_failover_does_not_complete_a_new_event() {
     lose_running_event(&Site::new(false).await, Form::Plain).await;
 }
 
@@ -333,7 +334,7 @@ mod matrix {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_key_starts_again_at_its_first_lost_completion() {
+    async fn a_key_resumes_at_the_first_event_whose_completion_the_failover_lost() {
         for form in [
             Form::Plain,
             Form::Batch,
@@ -348,7 +349,7 @@ mod matrix {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn no_result_of_a_lost_event_is_written_to_a_new_one() {
+    async fn a_handlers_result_for_a_lost_event_is_not_applied_to_a_new_event() {
         for form in [
             Form::DeadLetter,
             Form::Retry,
@@ -406,7 +407,7 @@ mod matrix {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_standby_that_gets_the_address_before_its_promotion_keeps_the_order() {
+    async fn keys_stay_ordered_when_workers_reach_a_replica_before_its_promotion() {
         let site = Site::new(false).await;
         let bus = site.start(site.store(), Form::Plain).await;
         let new = Server::replica_of(&site.primary);
@@ -427,7 +428,7 @@ mod matrix {
         let owner = "SELECT owner FROM relaybus_sessions";
         let before = site.primary.value(owner).await;
         site.primary.cluster.stop("fast").unwrap();
-        // The call returns now, so that a slow start cannot cancel it.
+        // Let the handler return now, so that it is not cancelled if the server restarts slowly.
         site.calls.gate.send_replace(1);
         site.primary.cluster.start().unwrap();
         site.calls.run_to(3).await;
@@ -437,7 +438,7 @@ mod matrix {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_server_that_denies_the_timeline_costs_no_attempt() {
+    async fn an_unavailable_pg_walfile_name_function_costs_no_attempt() {
         let revoke = "REVOKE EXECUTE ON FUNCTION pg_walfile_name FROM PUBLIC";
         let remove = "ALTER FUNCTION pg_walfile_name RENAME TO unavailable";
         for (is_pooled, before, during) in [

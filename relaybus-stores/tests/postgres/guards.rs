@@ -119,11 +119,12 @@ async fn the_hook_of_a_supplied_pool_resets_the_session_between_events() {
 }
 
 #[tokio::test]
-async fn a_write_after_an_early_end_fails_and_names_the_cause() {
+async fn a_handlers_write_after_it_ended_its_transaction_fails_and_says_why() {
     for end in [CANCELLED, "ROLLBACK", "COMMIT"] {
         let (schema, warnings) = (Schema::new(), Warnings::collect());
         let store = open(PostgresStore::with_options(options(&schema)), &schema).await;
-        // The first runs in a new transaction, and the third in a chained one.
+        // The first event runs in a new transaction. The third runs in a transaction that the second event's commit
+        // began.
         let scripts: [&[&str]; 4] = [&[end, WRITE], &[WRITE], &[end, WRITE], &[WRITE]];
         let (rows, errors) = handle(store, false, &scripts).await;
         assert_eq!(
@@ -141,7 +142,7 @@ async fn a_write_after_an_early_end_fails_and_names_the_cause() {
 }
 
 #[tokio::test]
-async fn a_publish_after_an_early_end_names_the_cause() {
+async fn a_publish_after_a_manual_rollback_fails_and_says_why() {
     let schema = Schema::new();
     let store = open(PostgresStore::with_options(options(&schema)), &schema).await;
     let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
@@ -182,7 +183,7 @@ async fn a_failure_after_a_commit_on_a_supplied_pool_is_logged() {
 }
 
 #[tokio::test]
-async fn a_check_that_the_server_rejects_costs_no_attempt_and_ends_sharing() {
+async fn if_protect_writes_fails_events_stop_sharing_transactions_and_lose_no_attempt() {
     let (schema, warnings) = (Schema::new(), Warnings::collect());
     let proxy = Proxy::start(options(&schema)).await;
     let store = open(PostgresStore::with_options(proxy.options()), &schema).await;
@@ -223,7 +224,7 @@ async fn assert_clean(store: &PostgresStore, case: &str) {
     }
 }
 
-/// Drops `future` at its await point number `point`. Returns whether it had that many.
+/// Drops `future` at its await point number `point`. Returns `false` if the future finished earlier.
 async fn drop_at(point: u64, future: impl Future) -> bool {
     let (mut future, mut passed) = (pin!(future), 0);
     std::future::poll_fn(|context| {
@@ -238,7 +239,7 @@ async fn drop_at(point: u64, future: impl Future) -> bool {
 
 /// The proxy runs on this thread, so every message is an await point.
 #[tokio::test]
-async fn no_connection_returns_read_only_wherever_a_future_is_dropped() {
+async fn a_dropped_future_leaves_no_read_only_connection_in_the_pool() {
     let schema = Schema::new();
     let proxy = Proxy::start(options(&schema)).await;
     let store = open(PostgresStore::with_options(proxy.options()), &schema).await;
@@ -262,7 +263,8 @@ async fn no_connection_returns_read_only_wherever_a_future_is_dropped() {
             tx.protect_writes().await.unwrap();
             let chained = store.complete_and_commit(tx, &request).await.unwrap();
             chained.unwrap().commit().await.unwrap();
-            // On the kept connection. The delivery is gone, so this commit fails.
+            // This transaction reuses the previous connection. Its commit fails, because the delivery is already
+            // completed.
             store
                 .complete_and_commit(begin().await, &request)
                 .await
@@ -284,7 +286,7 @@ async fn no_connection_returns_read_only_wherever_a_future_is_dropped() {
 }
 
 #[tokio::test]
-async fn no_connection_returns_read_only_when_a_message_fails_halfway() {
+async fn a_query_that_fails_halfway_leaves_no_read_only_connection_in_the_pool() {
     let schema = Schema::new();
     let proxy = Proxy::start(options(&schema)).await;
     let store = open(PostgresStore::with_options(proxy.options()), &schema).await;

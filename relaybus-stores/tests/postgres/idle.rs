@@ -19,7 +19,7 @@ mod fleet {
         "SELECT sum(shared_blks_hit + shared_blks_read)::bigint FROM pg_stat_statements";
     const CONNECTIONS: &str =
         "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type = 'client backend'";
-    /// The number of lanes that the session with the fewest has of any handler.
+    /// Queries the smallest number of lanes that any session owns for any handler.
     const FEWEST_LANES: &str = "SELECT min(256 - length(replace(regexp_replace(encode(h.owners, 'hex'), '(..)', ',\\1', 'g'),
         ',' || lpad(to_hex(s.no::int), 2, '0'), '')) / 3)::bigint FROM relaybus_sessions s, relaybus_handlers h";
 
@@ -135,7 +135,7 @@ mod fleet {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn an_idle_worker_holds_four_connections_and_reads_few_buffers() {
         let workers: i64 = size(6, 30);
-        // Twenty workers must fit into the default of 100.
+        // Twenty workers must fit into the default `max_connections` of 100.
         let mut fleet: Fleet = Fleet::start(workers, 30, size(100, workers * 5)).await;
         let connections: i64 = fleet.until(CONNECTIONS, |open| open <= workers * 4).await;
         // The planner repeats subqueries only once it knows how small the tables are.

@@ -1,4 +1,5 @@
-//! A service for the tests of silent connections: a transactional handler books entries, with default timings.
+//! A sample service for tests in which connections stop responding. Its transactional handler records ledger entries,
+//! with default timings.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};

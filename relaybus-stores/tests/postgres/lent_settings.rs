@@ -28,7 +28,7 @@ const LIVENESS: Intended = &[
     ("tcp_keepalives_count", "3"),
     ("client_connection_check_interval", "250"),
 ];
-/// After an early end of the transaction, later writes must fail instead of committing one by one.
+/// If application code commits or rolls back by itself, its later writes must fail instead of autocommitting.
 const GUARD: Intended = &[("default_transaction_read_only", "on")];
 /// The server enforces the bus's `transaction_timeout`, so that a stalled process cannot keep its locks.
 const BUS_TIMEOUT: Intended = &[
@@ -164,14 +164,14 @@ async fn check_transactions(
 }
 
 #[tokio::test]
-async fn transactions_on_the_stores_pool_differ_only_as_listed() {
+async fn transactions_on_the_stores_pool_override_only_the_documented_settings() {
     for url in urls() {
         check_transactions(PostgresStore::builder(&url), &url.parse().unwrap(), GUARD).await;
     }
 }
 
 #[tokio::test]
-async fn transactions_on_a_supplied_pool_differ_only_as_listed() {
+async fn transactions_on_a_supplied_pool_override_only_the_documented_settings() {
     for url in urls() {
         for chains in [false, true] {
             let pool = PgPool::connect_lazy(&url).unwrap();
@@ -184,14 +184,14 @@ async fn transactions_on_a_supplied_pool_differ_only_as_listed() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn transactions_through_a_pooler_differ_only_as_listed() {
+async fn transactions_through_a_pooler_override_only_the_documented_settings() {
     let pooler = crate::pooled::start(crate::pooled::IGNORING);
     let options: PgConnectOptions = kit::options().host("127.0.0.1").port(pooler.port());
     check_transactions(PostgresStore::with_options(options.clone()), &options, &[]).await;
 }
 
 #[tokio::test]
-async fn a_connection_returns_to_the_pool_with_only_the_listed_differences() {
+async fn a_connection_returns_to_the_pool_with_only_the_documented_settings_changed() {
     let [url, _] = urls();
     let defaults: Settings = defaults(&url.parse().unwrap()).await;
     // With one connection, the pool lends the same one as the transaction before.
@@ -217,7 +217,7 @@ async fn a_connection_returns_to_the_pool_with_only_the_listed_differences() {
 }
 
 #[tokio::test]
-async fn the_options_of_the_stores_pool_differ_only_as_listed() {
+async fn the_stores_pool_overrides_only_the_documented_sqlx_options() {
     let [url, _] = urls();
     for prepared in [true, false] {
         let store = PostgresStore::builder(&url).prepared_statements(prepared);
@@ -249,7 +249,7 @@ async fn the_options_of_the_stores_pool_differ_only_as_listed() {
 }
 
 #[test]
-fn the_manual_lists_every_difference() {
+fn the_manual_lists_every_setting_that_the_store_overrides() {
     let page: &str = include_str!("../../../docs/stores/postgres.md");
     let (_, section) = page.split_once("### Connection settings").unwrap();
     let section: &str = section.split("\n#").next().unwrap();

@@ -194,7 +194,7 @@ async fn a_takeover_that_stops_midway_blocks_no_other_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_response_to_a_settlement_counts_one_attempt() {
+async fn a_lost_response_while_recording_a_failure_counts_one_attempt() {
     let schema = Schema::new();
     let (store, proxy) = proxied(&schema).await;
     store

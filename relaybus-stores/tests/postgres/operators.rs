@@ -79,7 +79,7 @@ async fn when_a_hand_over_races_with_a_new_worker_exactly_one_gets_the_delivery(
 }
 
 #[tokio::test]
-async fn a_key_that_is_in_flight_at_every_sweep_still_gets_an_earlier_reassigned_delivery() {
+async fn a_reassigned_delivery_is_claimed_even_if_its_key_is_busy_at_every_sweep() {
     let desk = Desk::new().await;
     for (id, to) in [("1", "old"), ("2", "h"), ("3", "h")] {
         desk.publish(id, Some("k"), to).await;

@@ -210,7 +210,7 @@ async fn an_invalid_scheduling_index_suspends_fairness_but_no_rate_limit() {
 }
 
 #[tokio::test]
-async fn the_first_warning_names_the_scheduling_index() {
+async fn the_first_warning_about_missing_indexes_names_the_scheduling_index() {
     let (desk, warnings) = (Desk::new().await, Warnings::collect());
     let report = desk
         .run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")

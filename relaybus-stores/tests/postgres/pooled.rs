@@ -100,9 +100,10 @@ async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
     tx.commit().await.unwrap();
 }
 
-/// After the early end, each message of the publish reaches another server connection.
+/// Once application code has ended the transaction, the pooler sends each message of the publish to a different server
+/// connection.
 #[tokio::test]
-async fn a_publish_after_an_early_end_runs_no_statement_of_another_client() {
+async fn a_publish_in_an_already_ended_transaction_runs_no_statement_of_another_client() {
     let (schema, pooler) = (Schema::new(), start(""));
     let store = new_process(&schema, &pooler).await;
     let sql =

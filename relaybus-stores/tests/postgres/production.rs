@@ -180,7 +180,7 @@ async fn a_store_moves_to_another_server_by_logical_replication() {
 }
 
 #[tokio::test]
-async fn a_worker_whose_statements_are_rejected_says_so_until_an_upgrade_adds_the_key() {
+async fn a_worker_reports_a_missing_replica_identity_until_setup_adds_the_primary_key() {
     let server = Server::start();
     let (worker, seen) = started(server.store("postgres"), DispatcherOptions::default()).await;
     server.run("ALTER TABLE shop.relaybus_deliveries DROP CONSTRAINT relaybus_deliveries_pkey; UPDATE shop.relaybus_meta SET value = 3 WHERE name = 'revision'; CREATE PUBLICATION everything FOR ALL TABLES").await;

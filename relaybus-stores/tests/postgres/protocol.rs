@@ -49,7 +49,7 @@ fn again(seconds: i64) -> Verdict {
 
 /// A worker that was taken over and wakes up takes no lane, and leaves none without an owner.
 #[tokio::test]
-async fn a_dead_worker_that_wakes_up_orphans_no_lane() {
+async fn a_worker_that_resumes_after_its_takeover_leaves_no_lane_without_an_owner() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut stalled = Worker::new(&store, &["h"], at(0)).await;
@@ -72,7 +72,7 @@ async fn a_dead_worker_that_wakes_up_orphans_no_lane() {
 
 /// A statement that runs after a newer statement of its session changes nothing and claims nothing.
 #[tokio::test]
-async fn a_late_statement_is_fenced_by_its_number() {
+async fn a_statement_that_runs_after_a_newer_one_of_its_session_changes_nothing() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -136,7 +136,7 @@ async fn a_late_statement_is_fenced_by_its_number() {
 
 /// A session that outlived its lease can still renew it, unless another worker has taken the session over.
 #[tokio::test]
-async fn an_expired_session_renews() {
+async fn an_expired_session_can_renew_its_lease_until_it_is_taken_over() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut worker = Worker::new(&store, &["h"], at(0)).await;

@@ -20,7 +20,8 @@ pub struct Counts {
     pub parsed: u64,
     /// Round trips to the server.
     pub answered: u64,
-    /// Commits after which a chain checked for a write freeze. Each has three more statements.
+    /// Commits after which the store checked whether the database has become read-only. Each check adds three
+    /// statements.
     pub freeze_checks: u64,
 }
 
@@ -39,7 +40,7 @@ impl Counts {
 #[derive(Debug, Default)]
 struct Shared {
     executed: AtomicU64,
-    /// The statements of simple queries beyond the first of each.
+    /// The extra statements in multi-statement queries: a query with three statements adds two.
     further: AtomicU64,
     parsed: AtomicU64,
     answered: AtomicU64,

@@ -73,7 +73,7 @@ async fn totals(desk: &mut Desk) -> (i64, i64) {
     read.fetch_one(&mut connect().await).await.unwrap()
 }
 
-/// Purges the events below the number `end`, of which `expected` must go.
+/// Purges the events numbered below `end`, and asserts that `expected` of them are deleted.
 async fn purge(desk: &Desk, end: i64, expected: u64) {
     let mut request: PurgeRequest = PurgeRequest::new(100);
     request.completed_before = Some(at(end * 60 + 3_600));

@@ -304,7 +304,7 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
             .get::<i64, _>(0),
         1
     );
-    // The previous release keeps running and can restart, and its `setup` lowers no number.
+    // The previous release keeps running and can restart, and its `setup` does not lower the schema revision.
     let mut worker = Worker::new(&old, &["h"], at(1)).await;
     assert_eq!(ids(&worker.claim(10, at(1)).await), ["before"]);
     worker.close(at(1)).await;
@@ -549,7 +549,7 @@ async fn debug_output_has_no_password() {
 
 /// `pg_dump --schema-only` copies the tables without the rows of `meta`.
 #[tokio::test]
-async fn tables_without_their_marker_are_not_reported_as_missing() {
+async fn tables_with_an_empty_meta_table_are_not_reported_as_missing() {
     let desk = crate::admin_kit::Desk::new().await;
     desk.run("DELETE FROM @meta").await;
     let message: String = desk.store.verify().await.unwrap_err().to_string();

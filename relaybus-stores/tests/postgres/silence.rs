@@ -1,4 +1,5 @@
-//! A proxy goes silent at each round trip of a publish and of a transactional attempt. `network` drops real packets.
+//! A proxy stops forwarding at each round trip of a publish and of a transactional attempt. The tests in `network` drop
+//! real packets instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -24,7 +25,7 @@ enum Call {
 
 /// The cases mostly sleep, so they share one test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_resumes_after_silence_at_any_round_trip_and_slow_work_is_left_alone() {
+async fn work_resumes_after_a_connection_hangs_at_any_round_trip_and_slow_work_is_not_cancelled() {
     let server = Server::start().await;
     server.set(&[("max_connections", Some("300"))]).await;
     server.cluster.stop("fast").unwrap();
@@ -155,7 +156,7 @@ async fn slow_handlers_share_their_questions(options: PgConnectOptions, query: &
     }
     books.check().await;
     assert_eq!(ledger.calls(), 10);
-    // Alone, each handler would ask twice.
+    // The handlers share the queries that check whether their connections are alive. Otherwise each would need two.
     assert!((1..10).contains(&questions.load(SeqCst)), "{questions:?}");
     ledger.bus.stop().await.unwrap();
 }

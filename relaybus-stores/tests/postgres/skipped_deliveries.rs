@@ -211,7 +211,7 @@ struct Counted;
 /// The worker has more slots than a session can hold deliveries. Each completion must make room for a new claim without
 /// a poll.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_session_does_not_wait_for_the_next_poll() {
+async fn a_session_at_its_claim_limit_claims_again_without_waiting_for_a_poll() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let (ended, all) = (Arc::new(AtomicU64::new(0)), Arc::new(Notify::new()));

@@ -17,7 +17,7 @@ const WITHOUT_ADDITIONS: &str = "DROP TABLE @subscriptions; DROP SEQUENCE @subsc
     ALTER TABLE @events DROP due_at; ALTER TABLE @deliveries DROP parked; DELETE FROM @meta WHERE name IN ('revision', 'subscriptions')";
 
 #[tokio::test]
-async fn a_publisher_checks_the_version_after_waiting_for_its_key() {
+async fn a_publisher_checks_for_new_subscriptions_after_waiting_for_its_key() {
     let desk = Desk::new().await;
     let subscriptions = desk.store.subscription_store().unwrap();
     let many: Vec<String> = (0..130).map(|number| format!("k{number}")).collect();
@@ -106,9 +106,9 @@ async fn a_publisher_that_runs_on_older_tables_follows_their_upgrade() {
         .await;
 }
 
-/// The metrics forget their backlog when the stage `backlog` fails.
+/// The failure must not be reported with `stage="backlog"`, which would clear the backlog metrics.
 #[tokio::test]
-async fn a_failed_backfill_is_reported_under_its_own_stage() {
+async fn a_failed_backfill_is_logged_with_stage_backfill() {
     let (desk, warnings) = (Desk::new().await, crate::log::Warnings::collect());
     let bus = RelayBus::builder(desk.store.clone())
         .durable_subscriptions(true)

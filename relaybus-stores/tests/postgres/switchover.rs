@@ -68,7 +68,7 @@ async fn set_read_only(server: &Server, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chained_transactions_obey_a_write_freeze_within_half_a_second() {
+async fn back_to_back_handler_transactions_notice_read_only_mode_within_half_a_second() {
     let server = Server::start().await;
     let (bus, calls) = with_backlog(&server).await;
     bus.start().await.unwrap();
@@ -76,7 +76,7 @@ async fn chained_transactions_obey_a_write_freeze_within_half_a_second() {
     for (call, value) in ["off", "on"].into_iter().enumerate() {
         until("the call begins", async || modes().len() > call).await;
         set_read_only(&server, value).await;
-        // sleep: the time for which a chain may ignore the setting.
+        // sleep: back-to-back handler transactions may ignore the read-only setting for this long.
         tokio::time::sleep(Duration::from_millis(500)).await;
         calls.gate.add_permits(1);
     }
@@ -127,7 +127,7 @@ async fn the_overview_blames_a_read_only_database_only_if_it_stops_the_workers()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_complete_setup_advances_a_sequence_that_lags_only_behind_handled_events() {
+async fn complete_setup_advances_a_lagging_sequence_even_if_no_delivery_remains() {
     let server = Server::start().await;
     let (bus, _) = with_backlog(&server).await;
     server

@@ -164,7 +164,7 @@ async fn a_role_that_cannot_read_events_cannot_read_timers_and_still_sees_the_pr
 }
 
 #[tokio::test]
-async fn the_timers_of_other_keys_fire_in_the_first_pass_beside_a_busy_key() {
+async fn a_locked_key_does_not_delay_the_timers_of_other_keys() {
     let desk = desk().await;
     let bus = bus(desk.store.clone());
     let mut tx = begin(bus.store()).await;
@@ -293,7 +293,7 @@ async fn a_timer_poll_reads_few_pages_among_100_000_timers_whatever_the_statisti
     let named: String = format!("SET application_name = '{}'", desk.schema.name);
     desk.run("ALTER TABLE @timers SET UNLOGGED, SET (autovacuum_enabled = off)")
         .await;
-    // The statistics of a few timers that are all due later than those that follow.
+    // Table statistics from a few timers, all due later than the timers that the test inserts afterwards.
     let few: &str = "INSERT INTO @timers SELECT g, timestamptz '2200-01-01Z' + g * interval '1 s', now(), 'x', false FROM generate_series(1, 50) g";
     let later = Timestamp::from_micros(5_000_000_000_000_000);
     for change in [
@@ -317,7 +317,7 @@ async fn a_timer_poll_reads_few_pages_among_100_000_timers_whatever_the_statisti
 }
 
 #[tokio::test]
-async fn a_write_that_would_wait_for_its_own_caller_fails_at_once() {
+async fn setting_a_timer_with_publish_detached_fails_inside_a_transaction_that_locks_the_timer() {
     let desk = desk().await;
     let bus: RelayBus<PostgresStore> = bus(desk.store.clone());
     let done = bus.transaction(async |tx| -> Result {
@@ -335,7 +335,7 @@ async fn a_write_that_would_wait_for_its_own_caller_fails_at_once() {
 }
 
 #[tokio::test]
-async fn a_rejected_write_leaves_the_transaction_usable_and_a_dropped_one_does_not() {
+async fn a_transaction_survives_a_rejected_put_timer_but_not_a_dropped_put_timer_future() {
     let desk = desk().await;
     let store: &PostgresStore = &desk.store;
     let write = TimerWrite::new("t", Some("a"), at(0));
@@ -404,7 +404,7 @@ async fn a_timer_uses_the_servers_clock_and_not_the_callers() {
     );
 }
 
-/// A timer's event gets its UUIDv7 at the set, and its `created_at` at the firing.
+/// A timer's event gets its UUIDv7 when the timer is set, and its `created_at` when the timer fires.
 #[tokio::test]
 async fn an_event_whose_id_is_a_month_older_than_its_row_is_treated_like_any_other() {
     const MONTH: i64 = 30 * 86_400;

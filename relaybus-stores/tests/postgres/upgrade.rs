@@ -21,7 +21,7 @@ const NO_REVISION: &str = "DELETE FROM @meta WHERE name = 'revision'";
 const LONG_READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM @deliveries";
 const DUMP: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name = 'the dump'; SELECT FROM @events, @deliveries";
 const REVISION_4: &str = "DROP INDEX @events_age, @sessions_expiry, @deliveries_returned; UPDATE @meta SET value = 4 WHERE name = 'revision'";
-/// Ends a test whose start waits for a transaction that never ends.
+/// The timeout that fails a test if startup is blocked by an open transaction.
 const HUNG: Duration = Duration::from_secs(60);
 const BUILDING: &str = "wait_event = 'virtualxid' AND query LIKE 'CREATE INDEX CONCURRENTLY%'";
 
@@ -121,7 +121,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
 }
 
 #[tokio::test]
-async fn others_start_during_an_index_build_and_an_interrupted_build_is_repeated() {
+async fn other_stores_start_during_an_index_build_and_an_interrupted_build_is_repeated() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     desk.run(&format!("{DROP_INDEXES}; {NO_REVISION}")).await;
@@ -154,7 +154,7 @@ async fn others_start_during_an_index_build_and_an_interrupted_build_is_repeated
 }
 
 #[tokio::test]
-async fn a_start_behind_a_dump_returns_and_logs_what_the_index_waits_for() {
+async fn startup_during_a_dump_returns_and_logs_what_blocks_the_index_build() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let (desk, warnings) = (Desk::new().await, Warnings::collect());
     desk.run(REVISION_4).await;
@@ -268,7 +268,7 @@ async fn an_index_that_a_migration_tool_is_committing_is_kept() {
 }
 
 #[tokio::test]
-async fn every_lost_index_is_named_blocks_a_finalization_and_is_rebuilt() {
+async fn a_missing_index_is_reported_prevents_finalizing_the_upgrade_and_is_rebuilt() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     let builder = desk.schema.builder().completion_history(true);
@@ -326,7 +326,7 @@ async fn a_worker_settles_deliveries_that_the_backfill_has_moved() {
 }
 
 #[tokio::test]
-async fn the_listed_steps_replace_setup_and_can_be_repeated() {
+async fn the_sql_of_upgrade_steps_replaces_setup_and_is_idempotent() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     downgrade_to_revision_1(&desk).await;
@@ -348,7 +348,7 @@ async fn the_listed_steps_replace_setup_and_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn the_single_script_also_replaces_an_invalid_index() {
+async fn the_schema_script_also_replaces_an_invalid_index() {
     let desk = Desk::new().await;
     desk.run(
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid = '@deliveries_moved'::regclass",
@@ -391,7 +391,7 @@ async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() 
 }
 
 #[tokio::test]
-async fn only_older_sessions_prevent_a_finalization() {
+async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
     let desk = Desk::new().await;
     crate::finalize::only_older_sessions_prevent_it(
         &desk.store,

@@ -1,5 +1,5 @@
-//! The cheaper statements for the usual publish and the usual completion: their plans, their checks, and what happens
-//! without the objects that they need.
+//! The fast-path statements for publishing (`append_usual`) and for completing deliveries: their plans, their checks,
+//! and what happens without the database objects that they need.
 
 use relaybus::Error;
 use relaybus::event::RawPayload;
@@ -91,7 +91,7 @@ async fn completes_by_id(store: &PostgresStore, completed: &[Completed]) -> bool
 }
 
 #[tokio::test]
-async fn the_usual_publish_gets_a_generic_plan() {
+async fn a_fast_path_publish_gets_a_generic_plan() {
     let (desk, plans) = (Desk::new().await, Warnings::collect());
     let mut tx = begin_with_plans(&desk.store).await;
     for number in 0..20 {
@@ -107,7 +107,7 @@ async fn the_usual_publish_gets_a_generic_plan() {
 }
 
 #[tokio::test]
-async fn the_usual_publish_stores_the_same_rows_as_the_general_statement() {
+async fn a_fast_path_publish_stores_the_same_rows_as_the_general_statement() {
     let (desk, plans) = (Desk::new().await, Warnings::collect());
     let mut tx = begin_with_plans(&desk.store).await;
     for (number, is_new) in [(1, true), (2, false)] {
@@ -130,9 +130,9 @@ async fn the_usual_publish_stores_the_same_rows_as_the_general_statement() {
     assert_eq!(ask(&desk, rows).await, "(4,2,1,2,t)");
 }
 
-/// The holder locks the key with an advisory lock, or with a row if it has many keys.
+/// The blocking transaction locks the key with an advisory lock, or with a row if it publishes many keys.
 #[tokio::test]
-async fn the_usual_publish_gets_its_sequence_number_after_the_holder_of_its_key_has_committed() {
+async fn a_fast_path_publish_gets_its_sequence_number_after_acquiring_its_keys_lock() {
     for keys in [1, 200] {
         let desk = Desk::new().await;
         let (mut holder, mut waiter) = (begin(&desk.store).await, begin(&desk.store).await);
@@ -155,7 +155,8 @@ async fn the_usual_publish_gets_its_sequence_number_after_the_holder_of_its_key_
 }
 
 #[tokio::test]
-async fn the_usual_publish_stores_nothing_with_old_subscriptions_or_in_another_transaction() {
+async fn a_fast_path_publish_stores_nothing_with_outdated_subscriptions_or_in_another_transaction()
+{
     let desk = Desk::new().await;
     let (mut tx, mut outdated) = (begin(&desk.store).await, one(1, "k"));
     outdated.subscriptions_version = Some(-1);
@@ -253,7 +254,8 @@ async fn a_completion_by_id_fails_whole_if_one_delivery_is_not_the_claimed_one()
 }
 
 #[tokio::test]
-async fn only_the_owner_adds_the_functions_and_a_worker_calls_them_once_it_may() {
+async fn only_the_table_owner_creates_the_completion_functions_and_workers_use_them_once_permitted()
+{
     let (desk, warnings) = (Desk::new().await, Warnings::collect());
     let (schema, role) = (&desk.schema.name, format!("run_{}", desk.schema.name));
     desk.run(&format!(

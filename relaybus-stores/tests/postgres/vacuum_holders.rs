@@ -110,7 +110,7 @@ async fn run(url: &str, sql: &str) -> PgConnection {
 }
 
 #[tokio::test]
-async fn an_old_transaction_is_reported_once_it_matters() {
+async fn a_transaction_that_blocks_vacuum_is_reported_once_it_is_old_and_dead_rows_accumulate() {
     let server: Server = Server::start().await;
     // The oldest snapshot is in another database, where it does no harm.
     let _elsewhere: PgConnection = run(
@@ -165,7 +165,7 @@ async fn the_holder_of_a_lock_is_named_if_it_concerns_the_bus() {
         .fetch_one(&mut holder)
         .await
         .unwrap();
-    // One of them waits for the other, and only through it for the holder.
+    // The second waiter queues behind the first, so the lock's holder blocks it only indirectly.
     for _ in 0..2 {
         let url: String = server.cluster.url();
         tokio::spawn(async move { run(&url, "UPDATE invoices SET id = 3").await });
@@ -225,7 +225,7 @@ async fn the_holder_of_a_lock_is_named_if_it_concerns_the_bus() {
 }
 
 #[tokio::test]
-async fn a_standby_and_its_abandoned_slot_are_named() {
+async fn a_replica_or_abandoned_replication_slot_that_blocks_vacuum_is_reported() {
     let server: Server = Server::start().await;
     let folder: Folder = Folder::new("postgres").unwrap();
     let standby: Cluster = server.cluster.replica(folder.path()).unwrap();

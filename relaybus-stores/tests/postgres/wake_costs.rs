@@ -1,4 +1,5 @@
-//! What events, standbys and publishers cost as the fleet grows. Each test that counts has a server of its own.
+//! The database load from events, idle workers and publishers as the number of processes grows. Each test that counts
+//! statements has its own server.
 
 mod fleet {
     use std::time::{Duration, Instant};
@@ -127,7 +128,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn payloads_of_older_releases_wake_every_worker_for_every_handler() {
+    async fn notifications_of_older_releases_wake_every_worker_for_every_handler() {
         let schema = Schema::new();
         let store = || schema.builder().build().unwrap();
         let fleet = Fleet::start(vec![store(), store()], 2).await;
@@ -152,14 +153,14 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_worker_claims_from_the_lanes_that_it_takes() {
+    async fn a_worker_claims_from_newly_acquired_lanes_without_a_poll() {
         let schema = Schema::new();
         let stores = [(); 3].map(|()| schema.builder().build().unwrap());
-        woken_fleet::a_worker_claims_from_the_lanes_that_it_takes(stores).await;
+        woken_fleet::a_worker_claims_from_newly_acquired_lanes_without_a_poll(stores).await;
     }
 
     #[tokio::test]
-    async fn a_transaction_that_notifies_names_all_its_events() {
+    async fn the_notifications_of_a_transaction_cover_all_its_events() {
         let schema = Schema::new();
         let store = schema.builder().build().unwrap();
         store.setup().await.unwrap();
@@ -213,7 +214,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_standby_for_ten_global_limits_is_nearly_idle() {
+    async fn a_worker_is_nearly_idle_while_another_owns_all_ten_global_concurrency_handlers() {
         let mut server = Server::start("fsync = off\n").await;
         let mut buses = Vec::new();
         for role in ["postgres", "counted"] {
@@ -238,7 +239,7 @@ mod fleet {
             })
             .await;
         }
-        // A short measurement includes the end of the start.
+        // A short measurement still includes some startup statements, so its limit is higher.
         let (seconds, most) = if is_full() { (30, 5.0) } else { (5, 9.0) };
         let (began, before) = (Instant::now(), server.counts().await);
         // sleep: this is the idle time that is measured.
@@ -257,8 +258,9 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn publishers_in_their_own_transactions_share_flushes() {
-        // The last flush time is checked, because the publishers' own work limits what a short flush can collect.
+    async fn publishers_in_their_own_transactions_share_wal_flushes() {
+        // Only the longest `commit_delay` is asserted, because publishers are too slow to group many commits within a
+        // short one.
         let (delays, each): (&[u32], u32) = if is_full() {
             (&[5_000, 25_000], 100)
         } else {
@@ -308,7 +310,7 @@ mod fleet {
         }
     }
 
-    /// The server's flushes, once the publishers' connections have ended and so have reported theirs.
+    /// Returns the number of WAL flushes, after the publishers' connections have closed and reported their statistics.
     async fn flushes(connection: &mut PgConnection) -> f64 {
         let others = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'postgres' AND backend_type = 'client backend'";
         until("the other connections end", async || {

@@ -69,7 +69,7 @@ async fn an_applications_commit_wakes_other_processes() {
 
 /// A transaction that writes without publishing wakes no worker.
 #[tokio::test]
-async fn a_transaction_of_the_application_wakes_once_if_it_published() {
+async fn an_application_transaction_wakes_workers_once_if_it_published() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -105,7 +105,7 @@ async fn a_transaction_of_the_application_wakes_once_if_it_published() {
 }
 
 #[tokio::test]
-async fn a_lost_listening_connection_is_replaced_and_wakes() {
+async fn a_lost_listening_connection_is_replaced_and_the_worker_is_woken() {
     let schema = Schema::new();
     let (publisher, worker) = (
         schema.builder().build().unwrap(),

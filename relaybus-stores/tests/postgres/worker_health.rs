@@ -145,7 +145,7 @@ async fn a_worker_with_an_old_password_is_reported_yields_its_work_and_recovers_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_that_renews_its_lease_but_cannot_report_is_named() {
+async fn the_overview_names_a_worker_that_renews_its_lease_but_cannot_write_its_status() {
     let server = Server::start().await;
     let bus = worker(&PgPool::connect_lazy_with(server.login("old")));
     bus.start().await.unwrap();

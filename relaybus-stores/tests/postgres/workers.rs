@@ -20,9 +20,11 @@ mod fleet {
     );
 
     #[tokio::test]
-    async fn lanes_stay_until_a_worker_has_a_spare_slot() {
-        crate::lanes::lanes_stay_until_a_worker_has_a_spare_slot(&SchemaFactory::new(builder))
-            .await;
+    async fn a_busy_worker_keeps_its_lanes_until_another_has_a_free_slot() {
+        crate::lanes::a_busy_worker_keeps_its_lanes_until_another_has_a_free_slot(
+            &SchemaFactory::new(builder),
+        )
+        .await;
     }
 
     /// The number of lanes of each session, by its number.
@@ -39,7 +41,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_full_worker_yields_lanes_to_a_worker_of_the_previous_release_only_if_it_is_idle() {
+    async fn a_busy_worker_releases_lanes_for_an_older_release_only_if_that_worker_is_idle() {
         let schema: Schema = Schema::new();
         let store = Arc::new(schema.builder().build().unwrap());
         store.setup().await.unwrap();

@@ -159,7 +159,7 @@ impl<S: EventStore> Fleet<S> {
         self.started.lock().unwrap().get(id).copied()
     }
 
-    /// Starts a long call. Every later event outside its lanes must be handled before the call ends.
+    /// Blocks one handler call, and checks that all later events in other lanes are handled meanwhile.
     async fn pass_a_long_call(self, case: &str, together: u8, stops: bool) {
         let long: String = self.publish(0, true).await;
         until("the long call starts", async || {
@@ -217,7 +217,7 @@ async fn stores<F: StoreFactory>(factory: &F, count: usize) -> Vec<F::Store> {
 }
 
 pub(crate) async fn every_worker_gets_work(factory: &impl StoreFactory, together: u8) {
-    // Nine is the smallest fleet in which shares that are rounded up leave a MongoDB worker without a bucket.
+    // With nine workers or more, rounding each share of the lanes up can leave a MongoDB worker with none.
     let workers: usize = match (together, is_full_size()) {
         (0, _) | (1, false) => 3,
         (_, false) => 9,
@@ -290,7 +290,9 @@ pub(crate) async fn a_canary_gets_the_events_of_a_new_type(
 }
 
 /// Drives three sessions by hand, so it needs no time to pass.
-pub(crate) async fn lanes_stay_until_a_worker_has_a_spare_slot(factory: &impl StoreFactory) {
+pub(crate) async fn a_busy_worker_keeps_its_lanes_until_another_has_a_free_slot(
+    factory: &impl StoreFactory,
+) {
     let store = Arc::new(factory.create().await);
     let mut workers: Vec<Worker<_>> = Vec::new();
     for _ in 0..3 {
@@ -317,7 +319,7 @@ pub(crate) async fn lanes_stay_until_a_worker_has_a_spare_slot(factory: &impl St
     assert!(shares.iter().all(|share| !share.is_empty()), "{shares:?}");
 }
 
-/// Lets each worker sweep five times, and report for how long it has been full.
+/// Lets each worker sweep five times, and report for how long all its slots have been busy.
 async fn sweep<S: EventStore>(workers: &mut [Worker<S>], full_for: [Option<Duration>; 3]) {
     for _ in 0..5 {
         for (worker, full_for) in workers.iter_mut().zip(full_for) {

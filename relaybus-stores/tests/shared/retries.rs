@@ -55,7 +55,7 @@ impl Observer for Record {
     }
 }
 
-/// Runs two workers until every event has ended. Returns the number of dead letters too.
+/// Runs two workers until every delivery is completed or dead. Also returns the number of dead letters.
 async fn run(factory: &impl StoreFactory, fails: [bool; 2]) -> (Arc<Record>, u64) {
     let (record, mut buses) = (Arc::<Record>::default(), Vec::new());
     for (number, store) in stores(factory, 2).await.into_iter().enumerate() {

@@ -47,7 +47,9 @@ pub(crate) async fn all(store: &impl EventStore) -> Vec<StoredTimer> {
 }
 
 /// A fired timer's event has the UUIDv7 of the day on which the timer was set.
-pub(crate) async fn an_event_with_an_old_id_is_like_any_other<S: EventStore>(store: &Arc<S>) {
+pub(crate) async fn an_event_with_an_old_uuid_v7_is_treated_like_any_other<S: EventStore>(
+    store: &Arc<S>,
+) {
     let id = |days: i64| {
         let millis: i64 = at(days * 86_400).as_millis();
         format!(
@@ -90,7 +92,8 @@ pub(crate) async fn an_event_with_an_old_id_is_like_any_other<S: EventStore>(sto
     assert_eq!(purge(86_400).await, 3);
 }
 
-/// A detached set must fail at once inside a transaction that holds its name, and succeed after it.
+/// Setting a timer with `publish_detached` must fail at once inside a transaction that has locked the timer, and
+/// succeed afterwards.
 macro_rules! a_detached_set_fails_inside_the_holder {
     ($bus:expr) => {{
         use $crate::timer_rules::TrialEnded;

@@ -31,11 +31,11 @@ pub fn next_event() -> Draft {
 pub struct Steered<S> {
     inner: S,
     sweeps: AtomicBool,
-    /// The requested sweep claims nothing.
+    /// If set, the next requested sweep claims no deliveries.
     is_blind: AtomicBool,
     is_resting: AtomicBool,
     pub claims: AtomicUsize,
-    /// The most handlers of one claim.
+    /// The largest number of handlers that one claim has covered.
     widest: AtomicUsize,
     completed: AtomicUsize,
 }
@@ -68,7 +68,7 @@ impl<S: EventStore> EventStore for Steered<S> {
         Ok(turn)
     }
 
-    /// A bus that never polls would ask for the time every few seconds. That is no cost of an event.
+    /// Avoids the bus's periodic queries for the server's time, which would distort the cost per event.
     async fn server_time(&self) -> Result<Option<Timestamp>> {
         Ok(None)
     }
@@ -159,7 +159,7 @@ impl<S: EventStore> Fleet<S> {
     /// Checks that events of one key make one worker claim, for one handler. `way` names `publish` in a failure.
     pub async fn wakes_only_the_owner(&self, way: &str, publish: impl AsyncFn(AppendBatch)) {
         let next = || publish(due_now([next_event().key("k")]));
-        // The claims that follow the last sweep end meanwhile.
+        // Warm up, so that claims caused by the last sweep finish before the measurement.
         for _ in 0..3 {
             self.handles(1, next()).await;
         }
@@ -182,8 +182,11 @@ impl<S: EventStore> Fleet<S> {
     }
 }
 
-/// The wake-up for events in free lanes reaches no worker, and the sweep that takes those lanes claims nothing.
-pub async fn a_worker_claims_from_the_lanes_that_it_takes<S: EventStore>(stores: [S; 3]) {
+/// Events are published to lanes without an owner, so no worker is woken. The sweep that acquires those lanes claims
+/// nothing, so the worker must claim again by itself.
+pub async fn a_worker_claims_from_newly_acquired_lanes_without_a_poll<S: EventStore>(
+    stores: [S; 3],
+) {
     let [publisher, first, second] = stores;
     let mut fleet = Fleet::start(vec![first], 2).await;
     fleet.join(second).await;

@@ -1,4 +1,4 @@
-//! An event commits only with its data, however its transaction ends early.
+//! An event commits only with its data, even if application code or SQLite ends the transaction prematurely.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ async fn rows_and_events(store: &SqliteStore) -> (i64, i64) {
         .unwrap()
 }
 
-/// Runs a nested transaction, and drops it at its await point number `point`, if it has that many.
+/// Runs a nested transaction, and drops it at its await point number `point` unless it finishes earlier.
 async fn cancel_nested(connection: &mut SqliteConnection, point: usize) {
     let mut nested = Box::pin(async {
         let mut nested = connection.begin().await?;
@@ -119,7 +119,7 @@ async fn a_nested_transaction_that_is_cancelled_anywhere_leaves_as_many_events_a
 }
 
 #[tokio::test]
-async fn the_applications_own_transaction_is_checked_with_sqlite() {
+async fn a_publish_is_rejected_after_raw_sql_ended_the_applications_transaction() {
     let fixture: Fixture = fixture().await;
     let bus: RelayBus<SqliteStore> = RelayBus::builder(fixture.store.clone()).build().unwrap();
     for sql in [
@@ -157,7 +157,7 @@ async fn bulk(events: &[Placed], tx: &mut SqliteConnection) -> Fallible {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_event_that_ends_a_batch_fails_alone_and_the_others_are_applied_once() {
+async fn an_event_whose_handler_ends_a_batchs_transaction_fails_alone_and_the_others_apply_once() {
     let fixture: Fixture = fixture().await;
     let builder = RelayBus::builder(fixture.store.clone()).handlers(handlers![shared, bulk]);
     let bus: RelayBus<SqliteStore> = builder.build().unwrap();

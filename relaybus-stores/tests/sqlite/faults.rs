@@ -366,7 +366,7 @@ async fn a_full_file_system_is_survived() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settlements_that_were_dropped_can_be_repeated() {
+async fn a_cancelled_settle_call_can_be_repeated() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 40, |_| None, at(0))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;

@@ -1,4 +1,5 @@
-//! Parked keys: their cost for other keys, unreadable events, and markers that release 0.2.0 left behind.
+//! Parked keys: their cost for other keys, unreadable events, and keys that stay parked after release 0.2.0 deleted
+//! their dead letter.
 
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ async fn an_unreadable_event_is_parked() {
 }
 
 #[tokio::test]
-async fn a_marker_whose_dead_letter_an_older_release_deleted_can_be_run() {
+async fn run_now_unparks_a_key_whose_dead_letter_an_older_release_deleted() {
     let fixture = Fixture::new().await;
     let store = Arc::new(fixture.store.clone());
     append(&*store, ["k1", "k2"].map(|id| event(id).key("k")), at(0)).await;

@@ -244,7 +244,7 @@ async fn a_delivery_added_to_an_earlier_event_runs_after_the_current_run_of_its_
 
 /// A transaction that writes without publishing wakes no worker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_of_the_application_wakes_once_if_it_published() {
+async fn an_application_transaction_wakes_workers_once_if_it_published() {
     let fixture = Fixture::new().await;
     let count = Arc::new(AtomicUsize::new(0));
     let counts = Arc::clone(&count);

@@ -48,7 +48,8 @@ const WALKS: [(&str, &str); 14] = [
     ("list_processing_of_handler", "as `list_of_handler`"),
 ];
 
-/// The statements that scan from a handler's first row up to a limit. `admin_query_costs.rs` checks their cost.
+/// The statements that scan one handler's deliveries from the start, but stop at a limit. `admin_query_costs.rs` checks
+/// their cost.
 const CUT_SHORT: [&str; 4] = [
     "queues",
     "count_heads",

@@ -60,7 +60,7 @@ async fn checking_the_store_changes_nothing_and_start_switches_to_wal_mode() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_held_write_lock_is_reported_and_a_busy_one_is_not() {
+async fn a_write_lock_is_reported_only_if_its_holder_does_not_commit() {
     let fixture = Fixture::new().await;
     let problems = async || {
         fixture.store.verify().await.unwrap();
@@ -134,7 +134,7 @@ async fn an_endless_backlog_never_makes_a_request_on_the_applications_pool_fail(
 }
 
 #[tokio::test]
-async fn calls_that_finish_during_a_migration_are_not_repeated() {
+async fn handler_calls_that_finish_during_a_migration_are_not_repeated() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(0, 20, |_| None, at(0))).await;
     let mut workers = Vec::new();
@@ -208,7 +208,7 @@ async fn constant_changes_of_the_schema_delay_a_takeover_by_one_lease() {
 }
 
 #[tokio::test]
-async fn a_call_from_before_a_restore_does_not_free_the_event_that_reuses_its_position() {
+async fn a_handler_call_from_before_a_restore_does_not_release_a_new_event_at_the_same_position() {
     let fixture = Fixture::new().await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
     let restore = back_up(&fixture).await;

@@ -103,7 +103,7 @@ async fn the_applications_connection_needs_an_open_transaction() {
 }
 
 #[tokio::test]
-async fn a_transaction_on_another_file_cancels_nothing() {
+async fn a_transaction_on_another_file_cancels_no_timer() {
     let (ours, theirs) = (with_timers().await, with_timers().await);
     let mut transaction = begin(&theirs.store).await;
     let cancelled = bus(ours.store.clone())
@@ -115,15 +115,18 @@ async fn a_transaction_on_another_file_cancels_nothing() {
 }
 
 #[tokio::test]
-async fn a_detached_set_fails_inside_a_transaction() {
+async fn setting_a_timer_with_publish_detached_fails_inside_a_transaction() {
     let fixture = with_timers().await;
     timer_rules::a_detached_set_fails_inside_the_holder!(bus(fixture.store.clone()));
 }
 
 #[tokio::test]
-async fn an_event_with_an_old_id_is_like_any_other() {
+async fn an_event_with_an_old_uuid_v7_is_treated_like_any_other() {
     let fixture = with_timers().await;
-    timer_rules::an_event_with_an_old_id_is_like_any_other(&Arc::new(fixture.store.clone())).await;
+    timer_rules::an_event_with_an_old_uuid_v7_is_treated_like_any_other(&Arc::new(
+        fixture.store.clone(),
+    ))
+    .await;
 }
 
 #[tokio::test]
@@ -197,7 +200,7 @@ async fn polling_and_taking_timers_cost_the_same_among_many_timers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endless_backlog_of_firings_leaves_the_write_lock_to_the_application() {
+async fn an_endless_backlog_of_due_timers_does_not_starve_the_applications_writes() {
     let Fixture {
         folder: _folder,
         store,
@@ -213,7 +216,7 @@ async fn an_endless_backlog_of_firings_leaves_the_write_lock_to_the_application(
         loop {
             let transaction = store.begin(&firing()).await.unwrap();
             begun.fetch_add(1, Ordering::SeqCst);
-            // sleep: a slow page, because SQLite polls for the lock in real time.
+            // sleep: simulates a slow batch of timers, because SQLite polls for the lock in real time.
             tokio::time::sleep(Duration::from_millis(200)).await;
             transaction.commit().await.unwrap();
         }

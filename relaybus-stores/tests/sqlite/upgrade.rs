@@ -139,7 +139,7 @@ async fn an_interrupted_backfill_keeps_its_batches_and_resumes() {
 }
 
 #[tokio::test]
-async fn additions_are_accepted_only_under_a_newer_revision_and_left_untouched() {
+async fn unknown_columns_and_indexes_are_accepted_only_with_a_newer_schema_revision() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
     let store = open(&path).await;
@@ -168,7 +168,7 @@ async fn additions_are_accepted_only_under_a_newer_revision_and_left_untouched()
 }
 
 #[tokio::test]
-async fn only_older_sessions_prevent_a_finalization() {
+async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
     let store = open(&path).await;

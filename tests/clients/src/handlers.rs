@@ -111,7 +111,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Creates the script of the database at `url`.
+    /// Creates the shared state for handlers that use the database at `url`.
     pub fn new(url: &str) -> Fallible<Self> {
         Ok(Self {
             runs: AtomicUsize::new(0),
@@ -137,7 +137,7 @@ pub fn raise(sqlstate: &str) -> String {
     format!("DO $$ BEGIN RAISE '{message}' USING ERRCODE = '{sqlstate}'; END $$")
 }
 
-/// Runs a nested transaction, and drops it at its await point number `point`. Returns whether it had that many.
+/// Runs a nested transaction, and drops it at its await point number `point`. Returns `false` if it finished earlier.
 pub async fn cancel_nested<C: Client>(tx: &mut C::Handle, point: usize) -> bool {
     let mut nested = C::nest(tx, Box::new(|tx| C::execute(tx, "SELECT 1")));
     let mut passed: usize = 0;

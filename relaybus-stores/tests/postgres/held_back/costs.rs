@@ -15,9 +15,10 @@ use sqlx::PgConnection;
 use super::{Database, READER, WRITER, Worker, size};
 
 const BUFFERS: &str = "SELECT sum(shared_blks_hit + shared_blks_read)::bigint FROM pg_stat_statements WHERE query LIKE '%\"relaybus%'";
-/// A worker renews its lease and counts the queues once in this many seconds. A measurement lasts as long.
+/// The seconds between a worker's lease renewals, at which it also counts each handler's deliveries. Each measurement
+/// lasts one such period.
 const PERIOD: u32 = 10;
-/// The lowest cost per event that awa 0.6 has shown behind an old transaction.
+/// The fewest buffers per event that the job queue awa 0.6 read while an old transaction blocked vacuum.
 const AWA: f64 = 211.0;
 
 #[tokio::test]
@@ -69,14 +70,15 @@ async fn stays_flat(load: Load, pin: &str) {
     println!("{all}");
     assert!(late.event <= (3.0 * free.event).min(AWA), "{all}");
     assert!(started <= 3.0 * free.event, "{all}");
-    // A count of the queues starts at the blocked key's deliveries, and a page holds about 50 dead rows.
+    // Counting a handler's deliveries scans all dead rows after the blocked key's deliveries, at about 50 rows per
+    // page.
     let counted: f64 = match load {
         Load::Keys(_) => pinned_events() as f64 / 50.0 / f64::from(PERIOD),
         Load::Unkeyed | Load::Scheduled => 0.0,
     };
     assert!(late.idle <= (12.0 * free.idle).max(counted), "{all}");
     assert!(after.idle <= 1.5 * free.idle, "{all}");
-    // These two fail at a size at which the targets above would still hold without marks.
+    // Check the growth too: in a test this small, the limits above would hold even if scans read every dead row.
     assert!(late.event <= 1.5 * early.event, "{all}");
     assert!(late.idle - counted <= 2.0 * early.idle, "{all}");
 }
@@ -139,8 +141,8 @@ impl Service {
         }
     }
 
-    /// Replaces the worker. Returns the buffers per event of the new one: first until it has claimed each recurring key once,
-    /// which includes its first survey, and then afterwards.
+    /// Replaces the worker, and returns the buffers that the new one reads per event: during its warm-up (until it has
+    /// claimed each recurring key once), and afterwards.
     async fn cost_of_a_new_worker(&mut self) -> [f64; 2] {
         let now: Timestamp = at(self.second);
         self.claim(false, now).await;
@@ -170,7 +172,7 @@ impl Service {
 
     async fn cost(&mut self) -> Cost {
         let event: f64 = self.buffers(50).await / 50.0;
-        // The versions of the session's row stay ahead of the mark for one lease.
+        // Wait for one lease, because scans cannot skip the dead versions of the session's row before then.
         self.run(u32::try_from(LEASE.as_secs()).unwrap() + PERIOD, 0, 0)
             .await;
         Cost {
@@ -179,7 +181,7 @@ impl Service {
         }
     }
 
-    /// Buffers per second.
+    /// Returns the buffers read per second at `rate` events per second.
     async fn buffers(&mut self, rate: u32) -> f64 {
         let before: i64 = self.database.number(BUFFERS).await;
         self.run(PERIOD, rate, 1).await;

@@ -25,7 +25,7 @@ use super::{Database, READER, Worker, size};
 const HANDLER: &str = "h";
 const IS_FIRST: &str = "SELECT NOT EXISTS (SELECT FROM relaybus_deliveries d JOIN relaybus_deliveries e USING (handler, key)
     WHERE d.id = $1 AND NOT e.dead AND e.sequence < d.sequence)";
-/// The due deliveries, and those of them that a worker could claim.
+/// Counts the due deliveries, and how many of them a worker could claim.
 const DUE: &str = "SELECT count(*), count(*) FILTER (WHERE
       NOT EXISTS (SELECT FROM relaybus_deliveries e WHERE e.handler = d.handler AND e.key = d.key AND NOT e.dead AND e.sequence < d.sequence)
       AND NOT EXISTS (SELECT FROM relaybus_pauses p WHERE p.key = d.key))
@@ -81,7 +81,7 @@ async fn a_prepared_transaction_is_delivered_by_the_first_sweep_after_its_commit
     workers[0].expect_nothing(at(10)).await;
     database.run("COMMIT PREPARED 'late'").await;
     let mut claimed: usize = 0;
-    // The first turn may only find out that a keyed delivery is due.
+    // The first dispatch cycle may only detect that a keyed delivery is due, without claiming it.
     for _ in 0..3 {
         claimed += workers[0]
             .turn(&[], 10, 1, at(11))

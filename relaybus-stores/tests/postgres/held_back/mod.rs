@@ -20,7 +20,7 @@ const READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
 const WRITER: &str = "BEGIN; SELECT txid_current()";
 const SURVEYS: &str = "SELECT coalesce(sum(calls), 0)::bigint FROM pg_stat_statements WHERE query LIKE 'WITH actions AS%'";
 
-/// Workers use no low-water marks while the table has few dead rows.
+/// Creates enough dead rows that workers start to skip them, by beginning their scans at low-water marks.
 const DEAD_ROWS: &str = "INSERT INTO relaybus_deliveries (id, available_at, lane, handler, event_id)
     SELECT -n, now(), 0, 0, '' FROM generate_series(1, 2000) n; DELETE FROM relaybus_deliveries WHERE handler = 0";
 
@@ -68,7 +68,8 @@ impl Database {
             .unwrap()
     }
 
-    /// Lets the workers sweep until all of them, or none, survey their marks.
+    /// Runs dispatch cycles until all workers use low-water marks to skip dead rows, or until none does if `are_used`
+    /// is false.
     async fn await_marks(&mut self, workers: &mut [Worker], are_used: bool, now: Timestamp) {
         self.run(DEAD_ROWS).await;
         let wanted: usize = if are_used { workers.len() } else { 0 };

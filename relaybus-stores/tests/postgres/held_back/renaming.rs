@@ -23,7 +23,8 @@ async fn a_rename_whose_response_is_lost_changes_nothing_for_workers_and_operato
     let [mut worker] = workers;
     let before: Vec<Session> = database.admin().sessions(at(0), at(0)).await.unwrap();
 
-    // The rename waits for the handler's row. The worker gives it up, and it commits afterwards.
+    // This lock on the handler's row blocks the session's rename, which then commits after the worker has stopped
+    // waiting.
     let mut lock: PgConnection = database
         .run("BEGIN; SELECT FROM relaybus_handlers FOR UPDATE")
         .await;

@@ -16,7 +16,7 @@ use sqlx::postgres::PgConnectOptions;
 use crate::ledger::{Books, sleep};
 use crate::outage::Server;
 
-/// Has the network namespace of the process that started this one.
+/// The environment variable that holds the parent process's network namespace.
 const OUTER: &str = "RELAYBUS_TEST_OUTER_NAMESPACE";
 /// A query that waits while the test holds [`Network::close_gate`].
 const GATE: &str = "SELECT pg_advisory_xact_lock_shared(1)";
@@ -74,7 +74,7 @@ fn run(command: &mut Command) -> String {
 
 struct Network {
     books: Books,
-    /// Leads to the server, or to its pooler.
+    /// The options for connecting to the server, or to its pooler.
     options: PgConnectOptions,
     pooler: Option<Pooler>,
     server: Server,
@@ -122,7 +122,7 @@ impl Network {
         self.drop_packets(&self.options.get_port().to_string(), condition);
     }
 
-    /// Silences the present connections for good, and lets new ones through.
+    /// Permanently drops the packets of all existing connections. New connections work.
     fn silence_present(&self) {
         let server = format!(":{:04X}", self.options.get_port());
         let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
@@ -157,8 +157,8 @@ impl Network {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Failure {
-    /// The old connections' backends end with their host.
+    /// The database host is replaced, which ends the backends of the old connections.
     Host,
-    /// They keep running behind a NAT gateway that has forgotten them.
+    /// A NAT gateway forgets the old connections, whose backends keep running.
     Gateway,
 }

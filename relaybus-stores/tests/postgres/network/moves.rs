@@ -12,7 +12,7 @@ use crate::ledger::{
     Ledger, entry, in_time, sleep, supplied, until, with_timeouts, without_timeouts,
 };
 
-/// Calls `publish` once a second for each of 25 keys, through a move. Every key must continue.
+/// Calls `publish` once a second for each of 25 keys, and injects `failure` meanwhile. Every key must resume.
 async fn keys_resume(network: &Network, failure: Failure, publish: impl AsyncFn(u32, u32) -> bool) {
     let (is_done, latest, confirmed) =
         (AtomicBool::new(false), AtomicU32::new(0), AtomicU32::new(0));
@@ -30,7 +30,7 @@ async fn keys_resume(network: &Network, failure: Failure, publish: impl AsyncFn(
         let keys = format!("(SELECT DISTINCT key FROM booked WHERE number >= {latest:?}) k");
         network.books.until(25, &keys).await;
         println!("all keys resumed after {:.0?}", began.elapsed());
-        // A crippled service could get that far too, but could not keep up the pace.
+        // Check that throughput has recovered too: a partly stuck service could still handle one event per key.
         let booked = network.books.count("booked").await;
         network.books.until(booked + 150, "booked").await;
         is_done.store(true, SeqCst);

@@ -8,7 +8,8 @@ use sqlx::{ConnectOptions, Connection};
 use super::{Network, isolated};
 use crate::ledger::{Entry, Ledger, entry, sleep, without_timeouts};
 
-/// Waits until the next work cannot be mistaken for the previous work, which would keep it alive.
+/// Separates two slow operations in time, so that the store cannot mistake the server's activity for one as progress of
+/// the other.
 async fn stagger() {
     sleep(14).await;
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::{AT_GATE, GATE, Network, isolated};
 use crate::ledger::{Entry, Ledger, entry, with_timeouts};
 
-/// Lets a worker vanish while its statement waits at the gate, so that the response is never acknowledged.
+/// Cuts a worker off the network while a lock blocks its statement, so that it never acknowledges the response.
 async fn is_taken_over(network: Network, setup: &str, entries: Vec<Entry>) {
     let host = tokio::runtime::Runtime::new().unwrap();
     let first = host
@@ -41,7 +41,8 @@ async fn is_taken_over(network: Network, setup: &str, entries: Vec<Entry>) {
     network.books.check().await;
 }
 
-/// Stops a claim at the gate. A stable function sees the same deliveries as the statement that calls it.
+/// Blocks a claim on a lock that the test holds. A `STABLE` function sees the same deliveries as the statement that
+/// calls it.
 const STOP_CLAIM: &str = "CREATE FUNCTION gate() RETURNS trigger STABLE LANGUAGE plpgsql AS \
     'BEGIN PERFORM pg_advisory_xact_lock_shared(1) FROM relaybus_deliveries LIMIT 1; RETURN NEW; END'; \
     CREATE TRIGGER gate BEFORE UPDATE ON relaybus_sessions FOR EACH ROW EXECUTE FUNCTION gate()";

@@ -39,7 +39,7 @@ impl Client for DieselAsync {
     type Handle = AsyncPgConnection;
     const POOLER_SETTINGS: &str = "server_round_robin = 0";
     const ERRORS_HAVE_SOURCES: bool = false;
-    /// Diesel panics in a debug build.
+    /// In a debug build, Diesel panics at a nested transaction that follows a cancelled one.
     const NESTS_AFTER_CANCELLING: bool = false;
     const UNDOES_ABANDONED: bool = false;
 
@@ -47,7 +47,7 @@ impl Client for DieselAsync {
         let mut config: ManagerConfig<AsyncPgConnection> = ManagerConfig::default();
         if is_pooled {
             config.custom_setup = Box::new(|url| Box::pin(connect_through_pooler(url)));
-            // The default check prepares a statement outside a transaction.
+            // The pool's default health check prepares a statement outside a transaction, which fails behind PgBouncer.
             config.recycling_method = RecyclingMethod::CustomFunction(Box::new(|connection| {
                 Box::pin(connection.batch_execute("SELECT 1"))
             }));

@@ -37,7 +37,7 @@ impl Client for Diesel {
     const UNDOES_ABANDONED: bool = false;
 
     async fn connect(url: &str, is_pooled: bool, hook: HookCalls) -> Fallible<Self> {
-        // The check prepares a statement outside a transaction.
+        // The pool's health check prepares a statement outside a transaction, which fails behind PgBouncer.
         let pool = Pool::builder()
             .test_on_check_out(!is_pooled)
             .event_handler(Box::new(hook));

@@ -125,7 +125,8 @@ pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
             _ => task((5 * point + number) as i64, Act::Succeed),
         })
     };
-    // A cancellation at point 0 ends the transaction, and with it the sharing.
+    // A cancellation at await point 0 ends the transaction, after which the handler's events no longer share
+    // transactions.
     let shared = (0..6).rev().flat_map(tasks).map(|task| Shared {
         key: "k".to_owned(),
         task,

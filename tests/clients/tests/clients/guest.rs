@@ -108,7 +108,7 @@ async fn successful_work<C: Client>(lab: Lab<C>, pool: Pool) {
         lab.bus.publish_all_detached(events).await.unwrap();
         lab.hook_calls.take();
         lab.bus.drain().await.unwrap();
-        // Each connection's last call may be outstanding.
+        // The pool's hook may not have run yet after each connection's last use.
         let calls = lab.hook_calls.take() + POOL_SIZE as usize;
         assert_eq!(
             calls >= EVENTS,

@@ -131,7 +131,8 @@ pub(crate) async fn backlogs<C: Client>(lab: &Lab<C>) {
     }
 }
 
-/// The handler has one attempt, which the rejected completion does not use.
+/// Drops the SQL completion functions during a handler call. The failed completion must not use up the handler's only
+/// attempt.
 pub(crate) async fn losing_the_functions<C: Client>(lab: Lab<C>) {
     lab.bus.start().await.unwrap();
     assert_eq!(
@@ -141,7 +142,7 @@ pub(crate) async fn losing_the_functions<C: Client>(lab: Lab<C>) {
     lab.close().await;
 }
 
-/// Tables of an older release have no function, so the completion and the commit are separate statements.
+/// An older release's schema has no SQL completion function, so the completion and the commit are separate statements.
 pub(crate) async fn without_the_function<C: Client>(lab: Lab<C>) {
     lab.bus.start().await.unwrap();
     lab.execute("DROP FUNCTION relaybus_complete").await;

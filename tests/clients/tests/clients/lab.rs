@@ -140,7 +140,7 @@ impl<C: Client> Lab<C> {
         lab
     }
 
-    /// Another bus, whose handlers share transactions whatever has happened to those of earlier buses.
+    /// Builds a new bus, because an earlier bus may have stopped sharing transactions between events after a failure.
     pub(crate) fn new_bus(&self) -> RelayBus<C::Store> {
         self.bus_on(self.store.clone())
     }

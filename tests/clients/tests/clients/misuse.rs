@@ -63,7 +63,7 @@ fn store() -> PostgresStore {
 }
 
 #[tokio::test]
-async fn a_handler_of_another_client_is_told_about_transactions_on() {
+async fn the_error_for_a_handler_of_another_client_suggests_the_transactions_on_method() {
     let builder = RelayBus::builder(store()).handlers(handlers![takes_sea_orm]);
     let message: String = builder.build().unwrap_err().to_string();
     assert!(

@@ -1,4 +1,4 @@
-//! A handler of every client resumes after its connection has gone silent.
+//! With every client, a handler resumes after its connection has stopped responding.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::lab::{Lab, Pool, Route, server_url, task};
 
 /// The cases mostly sleep, so they share one test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_resumes_after_a_silent_begin_query_or_commit() {
+async fn a_handler_resumes_after_its_begin_query_or_commit_gets_no_response() {
     tokio::join!(
         Box::pin(resumes::<Deadpool>()),
         Box::pin(resumes::<Diesel>()),

@@ -1,4 +1,5 @@
-//! The store never goes without TLS silently. sqlx has TLS in the full suite, and lacks it in `previous`.
+//! The store warns if it connects without TLS to a server that offers it. sqlx is built with TLS in the full suite, and
+//! without it in the package `tests/clients/previous`.
 
 use relaybus::store::EventStore;
 use relaybus_servers::{Certificates, Started, cluster, postgres};

@@ -27,7 +27,7 @@ use crate::{read, recurring, routes};
 /// The ids of the events that each handler has handled, in order.
 type Calls = Arc<Mutex<BTreeMap<&'static str, Vec<String>>>>;
 
-/// Whether the dumps of `release` have the second store.
+/// Whether the dumps of `release` include a second store with the data of opt-in features.
 pub(crate) fn are_in(release: &str) -> bool {
     !["0.1.0", "0.2.0"].contains(&release)
 }

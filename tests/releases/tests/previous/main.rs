@@ -158,7 +158,8 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
     let mut old = Process::start(&["work", url, "restarted"]);
     traffic.until_handled_by(&mut old).await;
 
-    // The rollback leaves events of the new publisher to old processes that start afterwards.
+    // Roll back the deployment: restarted processes of the old release must handle the events that the new release
+    // published.
     new.stop().await.unwrap();
     old.stop().await;
     traffic.publish_round().await;

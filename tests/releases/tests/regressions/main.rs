@@ -46,7 +46,7 @@ const IDLE_TIMERS: Margin = Margin(1.0, 3.0 * 1.75 / service::POLL.as_secs_f64()
 
 const INTENDED: [Intended; 0] = [];
 
-/// The working tree, or the release that takes its place.
+/// The build under test: the working tree, unless a release is selected instead.
 static CANDIDATE: LazyLock<String> = LazyLock::new(|| {
     variable("RELAYBUS_TEST_CANDIDATE").unwrap_or_else(|| compile::TREE.to_owned())
 });
@@ -69,7 +69,8 @@ static BUILDS: LazyLock<Vec<(String, PathBuf)>> = LazyLock::new(|| {
     })
 });
 
-/// The candidate may reach a release's value times the first number, plus the second.
+/// A tolerance `(factor, offset)`: the build under test may reach `factor * value + offset`, where `value` is an
+/// earlier release's.
 #[derive(Clone, Copy)]
 struct Margin(f64, f64);
 

@@ -165,7 +165,8 @@ impl Scenario {
         }
     }
 
-    /// An index cannot be built concurrently while an older snapshot exists. The report outlasts a setup job that does not wait for it.
+    /// Enables scheduling while a long reporting transaction blocks the concurrent index build. A setup job that does
+    /// not wait for the build exits before that transaction ends.
     async fn enable_scheduling_beside_a_report(&mut self) {
         let mut report = PgConnection::connect(&self.database.url()).await.unwrap();
         let begin: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class";

@@ -28,7 +28,8 @@ pub(crate) const POLL: Duration = Duration::from_secs(8);
 pub(crate) const END_OF_CALL: &str = "end-of-call";
 /// How often a payment is retried or postponed.
 const REPEATS: u64 = 3;
-/// After a shorter delay, a slow worker would find the event due in the claim that follows the call.
+/// The delay of a retry or postponement. If it were shorter, a slow worker would find the event due again in its very
+/// next claim.
 const REPEAT_DELAY: Duration = Duration::from_millis(600);
 const BACKLOG: usize = 10_000;
 const TENANTS: usize = 100;

@@ -10,7 +10,8 @@ use crate::database::Database;
 use crate::deployment::{Deployment, pause_until, until};
 use crate::{CANDIDATE, show};
 
-/// The first event is alone for longer than a call of `mail`, so that only the broken worker has run `webhook`.
+/// The poll intervals between the first event and the others. This outlasts a call of `mail`, so that only the broken
+/// worker has run `webhook`.
 const ALONE_POLLS: u32 = 20;
 /// The other events are spread over this time.
 const PUBLISHING_POLLS: u32 = 10;

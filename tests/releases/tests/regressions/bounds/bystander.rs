@@ -92,7 +92,7 @@ async fn run(mut service: Deployment, trouble: &str) -> Outcome {
         }
         service.publish("order", &number.to_string()).await;
     }
-    // Slots count only while `mail` has competition.
+    // Count the slots that `mail` uses only while invoices compete for them.
     let measured = service.times(&format!("published {FIRST_MEASURED}"))[0]..Instant::now();
     let has_held = |slots: &usize| {
         let times = service.times(&format!("mail holds {slots}"));

@@ -40,7 +40,8 @@ async fn healthy_events_are_prompt_on_postgres() {
     );
 }
 
-/// Spins until the result is dropped. On an idle machine, even workers that pass every retry on are prompt.
+/// Keeps every core busy until the result is dropped. An idle machine would hide the delay from workers that pass every
+/// retry to each other.
 fn load_every_core() -> Arc<()> {
     let load = Arc::new(());
     for _ in 0..2 * thread::available_parallelism().unwrap().get() {

@@ -1,4 +1,4 @@
-//! Waits that have an absolute bound, because a comparison cannot find a fault that the releases share. Only the candidate runs.
+//! Absolute limits on latency, which catch faults that all compared releases share. Only the build under test runs.
 
 mod broken_worker;
 #[expect(
@@ -70,7 +70,7 @@ async fn sorted_waits(
     waits
 }
 
-/// The poll intervals between two lines, or infinity if one has not been printed.
+/// Returns the time between two lines of the service's output, in poll intervals, or infinity if either is missing.
 fn polls_between(service: &Deployment, from: &str, to: &str) -> f64 {
     match (service.times(from).first(), service.times(to).first()) {
         (Some(from), Some(to)) => (*to - *from).div_duration_f64(busy_service::POLL),
