@@ -219,9 +219,11 @@ impl Inner {
         if self.link.features().settings {
             let unlimited = "SELECT set_config(name, '0', false) FROM pg_settings \
                 WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
+            // The server must end an index build whose process has stopped.
+            let settings = format!("{unlimited}{}", self.liveness_settings("SESSION"));
             self.link
                 .watchdog
-                .run(connection.execute(unlimited))
+                .run(connection.execute(AssertSqlSafe(settings)))
                 .await
                 .map_err(failed)?;
         }
