@@ -9,8 +9,11 @@ use riverqueue::{
 use serde::{Deserialize, Serialize};
 
 use crate::order::Order;
+use crate::publishers::Traffic;
 use crate::request::{Failure, Mode, POOL_SIZE, Request, wait_for_start};
-use crate::tuning::{RIVERQUEUE_COOLDOWN, RIVERQUEUE_POLL, RIVERQUEUE_WORKERS};
+use crate::tuning::{
+    RIVERQUEUE_COMBINED_COOLDOWN, RIVERQUEUE_COOLDOWN, RIVERQUEUE_POLL, RIVERQUEUE_WORKERS,
+};
 use crate::{publishers, statements};
 
 #[derive(Clone, Debug, Deserialize, JobArgs, Serialize)]
@@ -31,7 +34,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
     if request.mode != Mode::Handle {
         PostgresMigrator::new(pool.clone()).migrate_up().await?;
     }
-    let client: Client = client(&pool)?;
+    let client: Client = client(&pool, &request)?;
     match request.mode {
         Mode::Publish | Mode::Combined => {
             let mut running = None;
@@ -62,17 +65,23 @@ pub(crate) async fn run() -> Result<(), Failure> {
     }
 }
 
-fn client(pool: &PgPool) -> Result<Client, Failure> {
+fn client(pool: &PgPool, request: &Request) -> Result<Client, Failure> {
+    let cooldown = if request.mode == Mode::Combined && !matches!(request.traffic, Traffic::Steady)
+    {
+        RIVERQUEUE_COMBINED_COOLDOWN.duration()?
+    } else {
+        RIVERQUEUE_COOLDOWN.duration()?
+    };
     let mut workers: Workers = Workers::new();
     let handler_pool: PgPool = pool.clone();
     workers.add_fn(move |context: WorkContext, job: Job<OrderPlaced>| {
         handle(handler_pool.clone(), context, job)
     })?;
     let queue: QueueConfig = QueueConfig::new(RIVERQUEUE_WORKERS.value()?)
-        .with_fetch_poll_interval(RIVERQUEUE_POLL.duration()?);
+        .with_fetch_poll_interval(RIVERQUEUE_POLL.duration()?.max(cooldown));
     Ok(Client::builder(pool.clone())
         .workers(workers)
-        .fetch_cooldown(RIVERQUEUE_COOLDOWN.duration()?)
+        .fetch_cooldown(cooldown)
         .queue("default", queue)
         .build()?)
 }
