@@ -71,13 +71,13 @@ async fn book(entry: &Entry, tx: &mut PgConnection, calls: &AtomicU32) -> sqlx::
     if let Some(query) = entry.query.clone() {
         let mut rows = tx.fetch(AssertSqlSafe(query));
         rows.try_next().await?;
-        sleep(entry.pause).await;
+        pause_seconds(entry.pause).await;
         while rows.try_next().await?.is_some() {}
     }
     Ok(())
 }
 
-pub async fn sleep(seconds: u64) {
+pub async fn pause_seconds(seconds: u64) {
     // sleep: the length of an outage or of a slow call is the input of these tests.
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }

@@ -11,7 +11,7 @@ use relaybus_stores::PostgresStore;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{AssertSqlSafe, Executor};
 
-use crate::ledger::{Books, Ledger, entry, in_time, sleep, until, without_timeouts};
+use crate::ledger::{Books, Ledger, entry, in_time, pause_seconds, until, without_timeouts};
 use crate::outage::Server;
 
 const BEGIN: &str = "SET LOCAL relaybus.transaction";
@@ -125,7 +125,7 @@ async fn a_publish_waits_for_its_key(options: PgConnectOptions) {
         .await
         .unwrap();
     let release = async {
-        sleep(25).await;
+        pause_seconds(25).await;
         holder.commit().await.unwrap();
     };
     tokio::join!(ledger.publish(entry("key", 2)), release)

@@ -114,10 +114,12 @@ impl Admission {
                 true
             }
             failed => {
-                let error = failed.and_then(Result::err).map(|error| error.to_string());
+                let error = failed
+                    .and_then(Result::err)
+                    .map_or("timed out".to_owned(), |error| error.to_string());
                 tracing::warn!(
                     queue = self.semaphore.as_str(),
-                    error,
+                    error = %Escaped(&error),
                     "cannot count the group's members, so this member subscribes only if messages wait without a consumer: delete the queue if this persists"
                 );
                 false

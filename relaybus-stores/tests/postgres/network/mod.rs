@@ -13,7 +13,7 @@ use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::PostgresStoreBuilder;
 use sqlx::postgres::PgConnectOptions;
 
-use crate::ledger::{Books, sleep};
+use crate::ledger::{Books, pause_seconds};
 use crate::outage::Server;
 
 /// The environment variable that holds the parent process's network namespace.
@@ -142,7 +142,7 @@ impl Network {
         if failure == Failure::Host {
             self.books.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE client_addr IS NOT NULL").await;
         }
-        sleep(seconds).await;
+        pause_seconds(seconds).await;
         self.silence_present();
     }
 

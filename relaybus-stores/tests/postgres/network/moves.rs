@@ -9,7 +9,7 @@ use sqlx::Executor;
 
 use super::{AT_GATE, Failure, GATE, Network, isolated};
 use crate::ledger::{
-    Ledger, entry, in_time, sleep, supplied, until, with_timeouts, without_timeouts,
+    Ledger, entry, in_time, pause_seconds, supplied, until, with_timeouts, without_timeouts,
 };
 
 /// Calls `publish` once a second for each of 25 keys, and injects `failure` meanwhile. Every key must resume.
@@ -20,7 +20,7 @@ async fn keys_resume(network: &Network, failure: Failure, publish: impl AsyncFn(
         while !is_done.load(SeqCst) {
             let is_stored = publish(key, latest.fetch_add(1, SeqCst)).await;
             confirmed.fetch_add(is_stored.into(), SeqCst);
-            sleep(1).await;
+            pause_seconds(1).await;
         }
     };
     let outage = async {
@@ -164,7 +164,7 @@ fn a_handler_without_a_timeout_runs_again_if_the_host_is_replaced_during_its_que
         // An older, aborted transaction must not be mistaken for the handler's.
         let mut aborted = network.books.0.begin().await.unwrap();
         aborted.execute("SELECT 1/0").await.unwrap_err();
-        sleep(15).await;
+        pause_seconds(15).await;
         let ledger = Ledger::start(network.store(), without_timeouts).await;
         let gate = network.close_gate().await;
         ledger
@@ -204,7 +204,7 @@ fn calls_return_while_the_partition_lasts() {
 /// Silences a full pool of idle connections, and returns how many of 16 successive requests fail.
 async fn failures_on_an_idle_pool(network: &Network, ledger: Ledger) -> usize {
     drop(join_all((0..16).map(|_| ledger.pool.acquire())).await);
-    sleep(3).await;
+    pause_seconds(3).await;
     network.silence_present();
     let requests = async {
         let mut failures = 0;

@@ -6,12 +6,12 @@ use relaybus_stores::PostgresStore;
 use sqlx::{ConnectOptions, Connection};
 
 use super::{Network, isolated};
-use crate::ledger::{Entry, Ledger, entry, sleep, without_timeouts};
+use crate::ledger::{Entry, Ledger, entry, pause_seconds, without_timeouts};
 
 /// Separates two slow operations in time, so that the store cannot mistake the server's activity for one as progress of
 /// the other.
 async fn stagger() {
-    sleep(14).await;
+    pause_seconds(14).await;
 }
 
 async fn slow_handlers_run_once(network: Network) {
@@ -72,7 +72,7 @@ fn publishes_wait_for_a_keys_lock_even_if_the_store_cannot_see_their_role() {
             ledger.publish(entry("key", 3)).await.unwrap();
         };
         let release = async {
-            sleep(70).await;
+            pause_seconds(70).await;
             holder.commit().await.unwrap();
         };
         tokio::join!(of_another_role, of_the_bus, release);
@@ -103,7 +103,7 @@ fn a_commit_waits_a_minute_for_a_synchronous_standby() {
                 .books
                 .until(2, "pg_stat_activity WHERE wait_event = 'SyncRep'")
                 .await;
-            sleep(60).await;
+            pause_seconds(60).await;
             assert_eq!(
                 network.books.count("pg_locks WHERE NOT granted").await,
                 0,
@@ -178,17 +178,17 @@ fn a_transaction_waits_in_pgbouncers_queue() {
         .await;
         let last = connection.begin().await.unwrap();
         let release = async {
-            sleep(90).await;
+            pause_seconds(90).await;
             last.commit().await.unwrap();
         };
         tokio::join!(ledger.publish(entry("key", 2)), release)
             .0
             .unwrap();
         // A ping waits in the queue too, which must not close its connection.
-        sleep(2).await;
+        pause_seconds(2).await;
         let (last, logins) = (connection.begin().await.unwrap(), network.pooler_logins());
         let release = async {
-            sleep(6).await;
+            pause_seconds(6).await;
             last.commit().await.unwrap();
         };
         tokio::join!(ledger.publish(entry("key", 3)), release)
@@ -211,7 +211,7 @@ fn five_percent_packet_loss_fails_no_request() {
                     .publish_detached(entry(key, 2 * number + 1))
                     .await
                     .unwrap();
-                sleep(1).await;
+                pause_seconds(1).await;
             }
         };
         join_all((0..4).map(publisher)).await;
