@@ -52,8 +52,17 @@ impl Inner {
 
     /// Returns a connection for internal statements. `what` names the operation in error messages.
     pub(crate) async fn internal(&self, what: &str) -> Result<Pooled> {
-        let acquired = Pooled::acquire(self.internal_pool().await?, &self.link.watchdog).await;
-        acquired.map_err(|error| store_error(what, error))
+        self.internal_pool().await?;
+        let acquired = self.acquire_internal().await;
+        acquired.map_err(|error| self.failed(what, error))
+    }
+
+    /// Acquires in a task of its own. A caller with a short timeout would otherwise close one connection after another
+    /// while their pings wait in a pooler's queue.
+    async fn acquire_internal(&self) -> std::result::Result<Pooled, Option<sqlx::Error>> {
+        let (pool, watchdog) = (self.internal_pool.clone(), Arc::clone(&self.link.watchdog));
+        let acquired = run_to_completion(async move { Pooled::acquire(&pool, &watchdog).await });
+        acquired.await.ok_or(None)?.map_err(Some)
     }
 
     /// Returns the pool for internal statements, after giving it the transaction pool's current connect options. It
@@ -137,12 +146,13 @@ impl Inner {
         binds: Binds,
     ) -> std::result::Result<Vec<PgRow>, Option<sqlx::Error>> {
         let features = self.link.features();
-        let mut connection = Pooled::acquire(&self.internal_pool, &self.link.watchdog).await?;
         if features.settings {
+            let mut connection = Pooled::acquire(&self.internal_pool, &self.link.watchdog).await?;
             let rows = connection.run(|on| fetch_from(on, statement, binds, features.prepared));
             return rows.await.map_err(Some);
         }
         let query = query(statement, binds).persistent(features.prepared);
+        let mut connection = self.acquire_internal().await?;
         let ended = run_to_completion(async move {
             connection.begin("").await?;
             let rows = connection.run(|on| query.fetch_all(on)).await?;

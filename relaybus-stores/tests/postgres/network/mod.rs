@@ -92,11 +92,10 @@ impl Network {
         self
     }
 
-    fn pooler_logins(&self) -> usize {
+    /// How many connections to the pooler were dropped instead of being closed.
+    fn dropped_connections(&self) -> usize {
         let log = std::fs::read_to_string(self.server.folder().join("pooler/pgbouncer.log"));
-        let logins = log.unwrap().matches("login attempt").count();
-        assert!(logins > 0);
-        logins
+        log.unwrap().matches("client unexpected eof").count()
     }
 
     fn store(&self) -> PostgresStoreBuilder {

@@ -186,7 +186,10 @@ fn a_transaction_waits_in_pgbouncers_queue() {
             .unwrap();
         // A ping waits in the queue too, which must not close its connection.
         pause_seconds(2).await;
-        let (last, logins) = (connection.begin().await.unwrap(), network.pooler_logins());
+        let (last, dropped) = (
+            connection.begin().await.unwrap(),
+            network.dropped_connections(),
+        );
         let release = async {
             pause_seconds(6).await;
             last.commit().await.unwrap();
@@ -194,7 +197,7 @@ fn a_transaction_waits_in_pgbouncers_queue() {
         tokio::join!(ledger.publish(entry("key", 3)), release)
             .0
             .unwrap();
-        assert_eq!(network.pooler_logins(), logins);
+        assert_eq!(network.dropped_connections(), dropped);
     });
 }
 
