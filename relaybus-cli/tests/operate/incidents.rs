@@ -423,7 +423,7 @@ fn store_url_variants_are_accepted_and_invalid_urls_get_specific_errors() {
         &evening,
         2,
         "relaybus status --store 'sqlite://orders.db?vfs=x'",
-        &["`vfs=x`"],
+        &["`vfs`"],
     );
     for options in ["--store other.db", "--table-prefix outbox_"] {
         says(
