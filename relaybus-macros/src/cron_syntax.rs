@@ -6,7 +6,8 @@
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-/// The first value and the size of each field. The weekday comes first, because the seconds are optional.
+/// The lowest value and the number of values of each cron field. The order is right to left, because the leading
+/// seconds field is optional.
 const FIELDS: [(u16, u16); 6] = [(0, 7), (1, 12), (1, 31), (0, 24), (0, 60), (0, 60)];
 
 pub(crate) fn pattern(expression: &str) -> Result<croner::Cron, String> {

@@ -108,14 +108,14 @@ fn report(event: &Event, service: &Service, diag: &mut Diagnostics) {
     diag.over(&event.tokens, message);
 }
 
-/// A cache of each file's index, with the modification time of the file when it was read.
+/// Caches each source file's imports, types and fields, with the file's modification time.
 type Files = HashMap<PathBuf, (Option<SystemTime>, Rc<Index>)>;
 
 thread_local! {
     static FILES: RefCell<Files> = RefCell::default();
 }
 
-/// Returns the index of the source file that contains the macro invocation.
+/// Returns the imports, types and fields of the source file that contains the macro invocation.
 fn index_of_file() -> Rc<Index> {
     let Some(path) = proc_macro::is_available()
         .then(|| Span::call_site().unwrap().local_file())

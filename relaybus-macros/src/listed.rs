@@ -43,7 +43,7 @@ impl<T> Listed<T> {
         quote!(#(#[cfg(#predicates)])*)
     }
 
-    /// A text that is equal for two entries with the same `name` and the same conditions.
+    /// A key for finding duplicate entries, made of `name` and the entry's `cfg` predicates.
     pub(crate) fn identity(&self, name: &impl ToTokens) -> String {
         let cfgs = self.cfgs();
         quote!(#cfgs #name).to_string()

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_declared_lifetimes_change() {
+    fn rewriting_a_type_renames_only_the_selected_lifetimes() {
         let replace = |name: &str| (name == "a").then_some("_");
         let ty = quote!(&'a mut Pair<'a, Box<dyn for<'b> Fn(&'b str) -> &'static str>>);
         let expected = quote!(&'_ mut Pair<'_, Box<dyn for<'b> Fn(&'b str) -> &'static str>>);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_impl_and_references() {
+    fn impl_trait_and_references_are_detected_in_a_type() {
         assert!(find_impl(quote!(Vec<(impl Copy, u8)>)).is_some());
         assert!(find_impl(quote!(Simple)).is_none());
         assert!(has_reference(quote!(Vec<&u8>)) && !has_reference(quote!(Vec<u8>)));

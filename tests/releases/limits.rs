@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 #[event("export.due.v1")]
 struct ExportDue {}
 
-/// Starts a worker with a schedule, and with the handler `erp.export`. That handler has missed an erased event, and
-/// its delivery of `x-9` waits for its global limits.
+/// Starts a worker with a recurring event and the handler `erp.export`, whose global limits delay the event `x-9`. The
+/// store also has an event from before that handler subscribed, whose payload is erased.
 pub(crate) async fn start_worker(store: impl EventStore + Clone) -> Result<RelayBus> {
     let handler = |id: &str| Handler::new(id, async |_: Envelope<ExportDue>, _| {});
     let eraser = RelayBus::builder(store.clone())
@@ -47,7 +47,7 @@ pub(crate) async fn start_worker(store: impl EventStore + Clone) -> Result<Relay
         if handlers.iter().any(|view| view.owner.is_some()) {
             break;
         }
-        // sleep: the election and the worker's first report run in the background.
+        // sleep: the worker takes ownership of the global limit, and reports that, in the background.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(worker.any())

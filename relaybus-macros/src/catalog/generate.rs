@@ -226,7 +226,7 @@ fn described(model: &Model) -> TokenStream {
     }
 }
 
-/// Registers a catalog that has wire names, so that a bus which receives its events knows them.
+/// Registers a catalog that uses `#[wire("..")]`, so that a bus recognizes those names in events from a broker.
 fn wire_names(model: &Model) -> TokenStream {
     if model.events.iter().all(|event| event.wire.is_none()) {
         return TokenStream::new();
@@ -235,7 +235,7 @@ fn wire_names(model: &Model) -> TokenStream {
     quote!(__relaybus::inventory::submit! { __relaybus::NamedCatalog::of::<#catalog>() })
 }
 
-/// Generates the compile-time checks that event types and wire names are distinct. Errors point at the variant.
+/// Generates the compile-time checks that event types and `#[wire]` names are distinct. Errors point at the variant.
 fn checks(model: &Model) -> TokenStream {
     let catalog = &model.item.ident;
     let checks: TokenStream = model

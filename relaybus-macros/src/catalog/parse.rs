@@ -124,7 +124,7 @@ fn event_type(fields: &Fields) -> Option<Type> {
     }
 }
 
-/// Whether `cfg_attr(.., wire(..))` gives a wire name.
+/// Whether a `cfg_attr` contains a `wire(..)` attribute.
 fn names_wire(meta: &Meta) -> bool {
     let arguments = if let Meta::List(list) = meta {
         list.tokens.clone()

@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn methods_are_named_for_their_variants() {
+    fn handler_methods_are_named_after_their_catalog_variants() {
         for (variant, method) in [
             ("OrderPlaced", "on_order_placed"),
             ("HTTPFailed", "on_http_failed"),

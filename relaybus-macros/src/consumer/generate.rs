@@ -53,7 +53,7 @@ pub(crate) fn consumer(model: &Model, event: &Type) -> TokenStream {
     quote!(#declaration #items)
 }
 
-/// Generates a stub companion type after an error, to avoid follow-up errors.
+/// Generates a stub type for `handlers![..]` after an error, to avoid follow-up errors.
 pub(crate) fn inert(model: &Model) -> TokenStream {
     let companion = companion(model);
     let declaration = declaration(model, &companion);
@@ -70,7 +70,8 @@ pub(crate) fn allowance() -> Attribute {
     parse_quote!(#[allow(clippy::unused_async, reason = "a consumer must be async")])
 }
 
-/// Returns the companion type's name. Its span points at the user's code, but lints treat it as generated code.
+/// Names the type that represents the function in `handlers![..]`. The span points at the user's code, but lints treat
+/// it as generated code.
 fn companion(model: &Model) -> Ident {
     let mut companion = model
         .companion
@@ -175,7 +176,7 @@ fn needs(handler: &HandlerType<'_>) -> TokenStream {
     quote!(#this #arguments)
 }
 
-/// Generates a comma-separated list of each parameter's `FromDelivery` constant called `name`.
+/// Generates `<T as FromDelivery>::#name` for each parameter type `T`, separated by commas.
 fn constants(handler: &HandlerType<'_>, name: &TokenStream) -> TokenStream {
     let arguments = handler.function.arguments().map(|(cfgs, ty)| {
         let extractor = extractor(handler, ty);
@@ -281,7 +282,7 @@ pub(crate) fn list(
     entries: &[TokenStream],
     handles: &[TokenStream],
 ) -> TokenStream {
-    // Remove duplicates, because each handle nests the type one level closer to the compiler's recursion limit.
+    // Remove duplicate transaction types. They form a nested tuple, whose depth counts toward the recursion limit.
     let mut seen = BTreeSet::new();
     let distinct: Vec<_> = handles
         .iter()

@@ -42,8 +42,8 @@ pub(crate) fn consumers(model: &Model) -> TokenStream {
     quote!(#declared #items)
 }
 
-/// Returns the companion type's declaration, if any, and the type that implements `Consumers`: the companion, or else
-/// the block's own type.
+/// Returns the declaration and the name of the type that implements `Consumers`. Without `companion = ..`, that is the
+/// impl block's own type, which needs no declaration.
 pub(crate) fn owner(block: &ItemImpl, companion: Option<&Ident>) -> (TokenStream, TokenStream) {
     let Some(companion) = companion else {
         return (TokenStream::new(), block.self_ty.to_token_stream());

@@ -168,7 +168,7 @@ fn priority(expr: &Expr, diag: &mut Diagnostics) -> Option<Priority> {
     variant.map(|name| Priority::Fixed(Ident::new(name, text.span())))
 }
 
-/// Whether `expr` is an attempt at a fixed priority, such as `Priority::High` or `-1`. `100` could be a tuple field.
+/// Whether the user meant `expr` as a constant, such as `Priority::High` or `-1`. `100` could name a tuple field.
 fn is_constant_priority(expr: &Expr) -> bool {
     match ungrouped(expr) {
         Expr::Path(path) => {

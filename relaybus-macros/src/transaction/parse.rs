@@ -15,7 +15,7 @@ use crate::value::{At, text_of, wrong_kind};
 pub(crate) struct Model {
     pub(crate) function: Written,
     pub(crate) isolation: Option<Isolation>,
-    /// The maximum number of runs, or `None` to retry until the transaction timeout.
+    /// How many times to try the transaction, or `None` to retry until the transaction timeout.
     pub(crate) attempts: Option<u32>,
     /// The path from `crate = ..`, if any.
     krate: Option<syn::Path>,

@@ -1,4 +1,4 @@
-//! The events of the contract, and what their handlers do with any client.
+//! The test events and their handlers, which are the same for every PostgreSQL client.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
@@ -14,14 +14,14 @@ use crate::{Body, Client, Fallible};
 pub const EFFECTS: &str = "CREATE TABLE effects (position bigserial, number bigint, tx bigint DEFAULT txid_current(), \
     isolation text DEFAULT current_setting('transaction_isolation'))";
 
-/// What a handler does after its write.
+/// What a test handler does besides inserting its row into `effects`.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub enum Act {
     /// The handler returns `Ok`.
     Succeed,
     /// The handler publishes a [`Note`].
     Publish,
-    /// The handler returns an error in every run. The following variants apply only to the first run, unless they say
+    /// The handler returns an error in every call. The following variants apply only to the first call, unless they say
     /// otherwise.
     Fail,
     /// The handler panics.
@@ -42,7 +42,7 @@ pub enum Act {
     LoseCommitResponse,
     /// Another connection deletes the handler's delivery.
     LoseDelivery,
-    /// Another connection drops the functions that complete a delivery.
+    /// Another connection drops the SQL functions that complete a delivery.
     LoseFunctions,
     /// The handler writes in a nested transaction that it abandons.
     AbandonNested,
@@ -50,25 +50,25 @@ pub enum Act {
     HiddenConflict,
     /// The handler waits for an advisory lock.
     WaitForLock,
-    /// The handler cancels a nested transaction at this await point, in every run.
+    /// In every call, the handler drops a nested transaction's future at the await point with this index.
     CancelNested(usize),
-    /// The handler cancels a nested transaction at this await point inside another nested transaction, which it then
-    /// commits.
+    /// The handler opens two levels of nested transactions, cancels the inner one at the await point with this index,
+    /// and commits the outer one.
     CancelInNested(usize),
-    /// The handler runs `COMMIT` in every run, and ignores an error.
+    /// The handler runs `COMMIT` in every call, and ignores an error.
     AlwaysCommit,
-    /// The handler runs `ROLLBACK` in every run.
+    /// The handler runs `ROLLBACK` in every call.
     AlwaysRollBack,
-    /// The handler raises the isolation level before its write, in every run.
+    /// In every call, the handler raises the isolation level before it inserts its row.
     Isolate,
 }
 
-/// The contents of every event that has a handler.
+/// The instructions that a test event carries for its handler.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Task {
     /// The number that the handler writes.
     pub number: i64,
-    /// What else the handler does.
+    /// What the handler does besides writing `number`.
     pub act: Act,
 }
 

@@ -98,7 +98,7 @@ pub trait Client: Sized + Send + Sync + 'static {
     const ERRORS_HAVE_SOURCES: bool = true;
     /// Whether it is safe to publish in a nested transaction after another one was cancelled.
     const NESTS_AFTER_CANCELLING: bool = true;
-    /// The messages that a publish in the application's transaction sends without waiting for their response.
+    /// How many requests `bus.publish` pipelines in the application's transaction without waiting for a response.
     const SENT_AHEAD: usize = 0;
 
     /// Creates the pool. `is_pooled` means that `url` leads to a PgBouncer without support for prepared statements.
@@ -110,10 +110,10 @@ pub trait Client: Sized + Send + Sync + 'static {
         None
     }
 
-    /// Returns the store that uses the pool, with the handlers of the contract.
+    /// Returns a bus builder that has the test handlers and opens its transactions on this pool.
     fn bus(&self, store: PostgresStore) -> RelayBusBuilder<Self::Store>;
 
-    /// Returns the client's part of a transaction of the bus.
+    /// Returns the database client's own transaction, which the bus's `transaction` wraps.
     fn handle(transaction: &mut <Self::Store as EventStore>::Transaction) -> &mut Self::Handle;
 
     /// Runs SQL statements.

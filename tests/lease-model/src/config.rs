@@ -91,8 +91,8 @@ pub struct Config {
     pub apart: bool,
     /// Whether workers hold liveness locks.
     pub signs: bool,
-    /// Whether a claim skips the deliveries of a key that the worker has already passed. The store does this while
-    /// vacuum cannot remove deleted rows.
+    /// Whether a claim resumes scanning each key where the worker's previous claim of that key began. The store does
+    /// this while vacuum cannot remove deleted rows.
     pub key_marks: bool,
     /// Whether leases can expire.
     pub leases_end: bool,

@@ -252,8 +252,8 @@ fn hand_back(
     Some(Ok(Answer::Ok))
 }
 
-/// Gives a session and its lanes an unused session number. The real store also changes the session's owner id to reject
-/// delayed statements. The model omits that, because their sequence numbers already reject them.
+/// Gives a session an unused number, and moves its lanes to that number. The real store also changes the session's
+/// owner id to reject delayed statements, but the model rejects them by their sequence numbers.
 fn rename(config: &Config, state: &mut State, owner: Owner, turn: u8, old: u8) -> Outcome {
     let free: Option<u8> = free_number(config, state);
     if let Some(row) = me(config, state, owner, 0, turn)? {
@@ -285,7 +285,8 @@ pub(crate) fn picks(config: &Config, state: &State, turn: &Turn) -> u8 {
     picked
 }
 
-/// The deliveries that a claim skips: those in `marked`, up to the first that was claimed before and is unfinished.
+/// The deliveries of one key that a claim does not scan. These are the ones in `marked`, except that the scan restarts
+/// at any unfinished delivery that was claimed before.
 fn skipped(config: &Config, state: &State, marked: u8) -> u8 {
     let has_returned = |place: &usize| {
         let delivery = &state.deliveries[*place];

@@ -234,7 +234,7 @@ pub(crate) fn drain(
     Some(Ok(()))
 }
 
-/// Long calls occupy all slots of a worker, or one of them ends.
+/// Toggles whether long handler calls occupy all slots of a worker.
 pub(crate) fn fill_or_free(state: &mut State, worker: usize) -> Effect {
     let me = &mut state.workers[worker];
     if me.life != Life::Up {

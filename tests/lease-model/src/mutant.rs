@@ -24,7 +24,7 @@ pub enum Mutant {
     TakeoverLeavesBytes,
     /// A takeover frees the dead session's lanes and deliveries, but keeps its row.
     TakeoverKeepsRow,
-    /// The takeover also fences listed deliveries in lanes that another session owns.
+    /// A takeover also changes the fencing tokens of deliveries whose lanes now belong to another session.
     TakeoverBeyondLanes,
     /// Leases expire by the server's wall clock.
     LeaseByServersClock,
@@ -48,8 +48,7 @@ pub enum Mutant {
     TurnWithoutRow,
     /// A worker treats its session as lost when the session's row was only updated concurrently.
     MovedIsLost,
-    /// A worker that resends a statement after a concurrent update of its session's row forgets which deliveries the
-    /// first try completed.
+    /// When a worker has to resend a turn, it forgets which deliveries the first try completed.
     MovedForgetsDone,
     /// A worker keeps claiming from a lane that is marked for release.
     MaskKept,
@@ -73,7 +72,7 @@ pub enum Mutant {
     DoubtIsSuccess,
     /// A worker starts deliveries although its lease has expired by its own clock.
     NoLocalDeadline,
-    /// Runs of a lost session do not block their key.
+    /// Handlers that still run after their worker has lost its session do not block their keys.
     OrphansForgotten,
     /// A delivery that was claimed before shares a run with later deliveries.
     RunsOfReturned,
@@ -89,7 +88,7 @@ pub enum Mutant {
     BusyKeys,
     /// The next delivery of a run starts before the previous completion is durable.
     StrictGoesOn,
-    /// Lanes are shared among all sessions, whatever they can run.
+    /// A handler's lanes are divided among all workers, including those that do not have the handler.
     ShareAmongAll,
     /// A worker without a free slot keeps its share of the lanes.
     FullKeepsLanes,
@@ -113,8 +112,8 @@ pub enum Mutant {
     ConnectionEndsDeadline,
     /// A worker that lost its liveness lock trusts its lease again because of a renewal that it sent before the loss.
     RenewalBeforeLoss,
-    /// A worker that lost its liveness lock trusts its lease again after a server restart, even if its time to report
-    /// the loss has run out.
+    /// A server restart makes a worker trust its lease again, although the worker had already lost its liveness lock
+    /// and missed the deadline to report that it is alive.
     RestartEndsPassedDeadline,
     /// A session whose liveness lock is missing loses its idle lanes, but its statements in transit stay valid.
     HaltWithoutNumber,
@@ -122,9 +121,9 @@ pub enum Mutant {
     HaltFreesBusy,
     /// A session keeps claiming from lanes that it lost while its liveness lock was missing.
     HaltedKeepsMask,
-    /// Free lanes beyond the workers' shares stay free. By itself, this defect only causes a delay.
+    /// No worker takes a free lane once it has its fair share. By itself, this defect only causes a delay.
     FreeLeftAlone,
-    /// A claim skips the deliveries of a key that the worker has already passed, even if one is pending again.
+    /// A claim resumes a key's scan at its saved position, even if an earlier delivery is pending again.
     MarksIgnoreReturned,
     /// A worker keeps using its old session number after the number has changed.
     RenameNotLearned,

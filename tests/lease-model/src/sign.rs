@@ -17,7 +17,7 @@ use crate::work::{lapse, send};
 
 /// The number of lock keys available to each worker.
 const KEYS: u8 = 8;
-/// How often `halt` can be applied to one session before the model runs out of statement sequence numbers.
+/// How often the model may find one session's liveness lock missing before it runs out of statement sequence numbers.
 const MOST_HALTS: u8 = 3;
 /// How many statement sequence numbers a session can use between two calls of `halt`.
 pub(crate) const GROUP: u8 = 32;
@@ -30,7 +30,7 @@ fn keys_of(worker: usize) -> u32 {
     0xff << (worker * usize::from(KEYS))
 }
 
-/// The worker's listening connection locks a fresh key.
+/// The worker takes a liveness lock with an unused lock key.
 pub(crate) fn listen(config: &Config, state: &mut State, worker: usize) {
     if config.signs {
         let me = &mut state.workers[worker];
@@ -201,7 +201,7 @@ pub(crate) fn lock_silent(
 ) -> Effect {
     let row = *state.row(victim)?;
     let mutant = config.lacks(Mutant::SilenceNotTested);
-    // The mutant does not check again, so any lock of this worker that was once missing is enough.
+    // With this deliberate defect, a liveness lock that was missing once justifies a takeover without a second check.
     let wanted = if mutant {
         keys_of(worker_of(victim))
     } else {

@@ -88,16 +88,16 @@ pub(crate) struct Session {
     pub(crate) no: u8,
     pub(crate) turn: u8,
     pub(crate) expired: bool,
-    /// The lease appears expired because the server's clock jumped. Only a mutant reads this.
+    /// The lease appears expired because the server's clock jumped. Only a deliberate defect (`Mutant`) reads this.
     pub(crate) looks_over: bool,
-    /// The lease was expired at some time. Only a mutant relies on this instead of checking again under the lock.
+    /// The lease has expired before, and may have been renewed since. Only a deliberate defect (`Mutant`) reads this.
     pub(crate) was_over: bool,
     pub(crate) lock: Lock,
     pub(crate) handlers: u8,
     pub(crate) wants: bool,
     pub(crate) full: bool,
     pub(crate) in_flight: u8,
-    /// The in-flight list as a takeover read it before locking the row. Only a mutant does that.
+    /// The in-flight deliveries that `Mutant::TakeoverReadsBeforeLock` read before it locked the session's row.
     pub(crate) read: u8,
     /// The bit set of deliveries that were due when the session last wrote its in-flight list.
     pub(crate) reach: u8,
@@ -190,7 +190,7 @@ pub(crate) struct Worker {
     pub(crate) orphans: u8,
     /// The handlers for which this worker saw free lanes, and whose lanes have not changed owners since.
     pub(crate) seen_free: u8,
-    /// The deliveries that the worker has already passed in their keys. See `Config::key_marks`.
+    /// The deliveries before each key's saved scan position, which claims skip. See `Config::key_marks`.
     pub(crate) marked: u8,
     pub(crate) plan: Option<Plan>,
     pub(crate) out: Option<Out>,

@@ -33,7 +33,7 @@ pub(crate) enum Stmt {
         lanes: Lanes,
         no: u8,
     },
-    /// Changes the number of a session, and of its lanes' owner, from `no` to an unused one.
+    /// Replaces the session's number `no` with an unused one, in its row and in the lanes that it owns.
     Rename {
         turn: u8,
         no: u8,
@@ -57,7 +57,7 @@ pub(crate) enum Stmt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Turn {
     pub(crate) turn: u8,
-    /// The session's number. Only a mutant reads it.
+    /// The session's number. Only a deliberate defect (`Mutant`) reads it.
     pub(crate) no: u8,
     pub(crate) running: u8,
     pub(crate) done: u8,
@@ -71,7 +71,7 @@ pub(crate) struct Turn {
     pub(crate) busy: u8,
     /// The completed deliveries whose successors in the same key this statement may claim.
     pub(crate) goes_on: u8,
-    /// The deliveries that the worker has already passed in their keys. See `Config::key_marks`.
+    /// The deliveries before each key's saved scan position, which the claim skips. See `Config::key_marks`.
     pub(crate) marked: u8,
     /// The deliveries that the turn has read, if it reads and writes in separate steps.
     pub(crate) read: Option<u8>,

@@ -209,7 +209,7 @@ pub(crate) fn settled(
     let me = &mut state.workers[worker];
     me.dirty = false;
     for place in bits(rescheduled | buried | released) {
-        // The statement whose response was lost may have settled the delivery. The next turn finds out.
+        // An earlier try, whose response was lost, may have stored this delivery's outcome. The next turn finds out.
         me.doubted |= me.repeated & !applied & (1 << place) != 0;
         forget(me, place);
     }

@@ -5,10 +5,10 @@
 
 use crate::machine::variable;
 
-/// The variable that swaps the halves.
+/// The environment variable that swaps which store tests get the default configuration and which get optional features.
 pub const SWAP: &str = "RELAYBUS_TEST_SWAP";
 
-/// The contract's modules in the second half. All other modules are in the first.
+/// The modules of the store test suite that run with optional features. The others use the default configuration.
 ///
 /// Related modules, such as `claim` and `runs`, are in different halves, so that both configurations claim, complete
 /// and requeue deliveries in every pass. `history` checks little without a completion history.
@@ -25,7 +25,7 @@ const SECOND_HALF: &[&str] = &[
     "starvation",
 ];
 
-/// The cases that check little without scheduling, and therefore get it in both halves.
+/// The store tests that always run with scheduling enabled, because they check little without it.
 const NEED_SCHEDULING: &[&str] = &[
     "queues_are_read_in_the_given_order",
     "any_headers_give_the_queue_that_the_core_expects",
@@ -37,7 +37,7 @@ const NEED_SCHEDULING: &[&str] = &[
     "the_end_of_a_backfill_keeps_rate_limits",
 ];
 
-/// Whether the current thread's test is in the second half.
+/// Whether the current thread's test gets a store with optional features enabled.
 pub fn is_second() -> bool {
     is_listed(SECOND_HALF) != variable(SWAP).is_some()
 }
@@ -59,7 +59,7 @@ mod tests {
     use super::{NEED_SCHEDULING, SECOND_HALF, is_listed};
 
     #[test]
-    fn the_lists_match_the_contract() {
+    fn the_listed_modules_and_cases_match_the_store_test_suite() {
         let modules = include_str!("../../../relaybus-testing/src/store_suite/mod.rs");
         for module in SECOND_HALF {
             assert!(modules.contains(&format!("pub mod {module};")), "{module}");
@@ -72,9 +72,9 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_names_match() {
+    fn is_listed_matches_only_whole_names() {
         assert!(is_listed(&["halves"]));
-        assert!(is_listed(&["only_whole_names_match"]));
+        assert!(is_listed(&["is_listed_matches_only_whole_names"]));
         assert!(!is_listed(&["whole_names"]));
     }
 }

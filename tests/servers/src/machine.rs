@@ -26,7 +26,7 @@ pub fn listens(port: u16) -> bool {
 /// When 100 random ports are all in use.
 pub fn free_port() -> Result<u16> {
     const PORTS: std::ops::Range<u16> = 20_000..32_000;
-    // A server may take seconds to listen. The UDP port of the same number is its reservation.
+    // A server may take seconds to bind its TCP port, so reserve the number by binding the same UDP port.
     static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     let mut last = Error::other("no port was tried");
     for _ in 0..100 {

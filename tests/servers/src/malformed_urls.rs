@@ -3,8 +3,8 @@
 /// The password in every URL, or a part of it.
 pub const SECRET: &str = "hunter2";
 
-/// Returns the URLs for the server at `address`, a host with its port. `login` is a valid `user:password`, so that the
-/// server gets far enough to quote the rest of a URL. Even a misread URL names only that server.
+/// Returns mistyped URLs for `address`, a `host:port`. None names another server, even if it is parsed wrongly. `login`
+/// is a valid `user:password`, so that the server can go on to quote other parts of a URL in an error.
 pub fn all(scheme: &str, login: &str, address: &str) -> Vec<String> {
     let first = format!("{scheme}://{login}@{address}/missing");
     let secret = format!("app:{SECRET}@{address}/missing");

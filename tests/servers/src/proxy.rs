@@ -37,7 +37,7 @@ struct State {
     accepted: usize,
     open: HashMap<usize, Arc<Connection>>,
     silence: Option<Silence>,
-    /// Keeps the silent connections open.
+    /// The connections that [`Proxy::go_silent`] stopped forwarding, kept here so that they stay open.
     silent: Vec<Arc<Connection>>,
 }
 
@@ -187,7 +187,7 @@ impl Proxy {
         self.close_in(Mode::Refusing);
     }
 
-    /// Closes the marked connections, and every one that gets marked until [`Self::resume`].
+    /// Closes every connection that has sent the marker of [`Self::with_marker`], or sends it before [`Self::resume`].
     pub fn refuse_marked(&self) {
         self.set(Mode::RefusingMarked);
         self.shared.close(|open| open.is_marked.load(SeqCst));
@@ -213,8 +213,9 @@ impl Proxy {
         self.set(Mode::Passing);
     }
 
-    /// Silences the next connection that sends `marker`, at that request or `round_trips` later. With `delivers`, the
-    /// server still gets that request. Only the server learns that the connection has ended.
+    /// Stops forwarding on the next connection that sends `marker`, at that request or `round_trips` later. With
+    /// `delivers`, the server still gets that request. The server sees the connection close, but the client keeps
+    /// waiting.
     pub fn go_silent(&self, marker: &'static str, round_trips: usize, delivers: bool) {
         self.shared.state().silence = Some(Silence {
             marker,
@@ -224,7 +225,7 @@ impl Proxy {
         });
     }
 
-    /// How many connections have gone silent.
+    /// How many connections [`Self::go_silent`] has stopped forwarding.
     pub fn silenced(&self) -> usize {
         self.shared.state().silent.len()
     }
@@ -249,7 +250,8 @@ impl Drop for Proxy {
 }
 
 impl State {
-    /// Counts a request, and sets its connection aside if it goes silent now.
+    /// Returns the pending [`Proxy::go_silent`] fault if this request triggers it, and moves the connection to
+    /// `silent`.
     fn silence_at(&mut self, id: usize, request: &[u8]) -> Option<Silence> {
         let silence = self.silence.as_mut()?;
         match silence.connection {

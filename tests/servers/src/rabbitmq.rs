@@ -1,6 +1,6 @@
 //! A RabbitMQ node in a folder, with ports and a port mapper of its own.
 //!
-//! It is conda-forge's where `micromamba` can get that, else the distribution's.
+//! RabbitMQ comes from conda-forge if `micromamba` can install it, and otherwise from the distribution.
 //! `RELAYBUS_TEST_RABBITMQ_PROGRAMS` names the folder of another `rabbitmq-server` and `rabbitmqctl`.
 
 use std::fs;
@@ -13,7 +13,7 @@ use crate::process::{Process, eventually};
 use crate::service::{Service, Started};
 use crate::{programs, tools};
 
-/// A node without further settings.
+/// The RabbitMQ node that tests share.
 pub const SERVICE: Service = Service {
     name: "rabbitmq",
     variable: "RELAYBUS_TEST_AMQP_URL",
@@ -28,7 +28,7 @@ pub const SERVICE: Service = Service {
 const VERSION: &str = "4.2";
 const COOKIE: &str = ".erlang.cookie";
 const MEMORY: &str = "2GB";
-/// Schedulers that spin while they wait would take the cores from the tests.
+/// Disables busy-waiting in Erlang's schedulers, which would take CPU time from the tests.
 const ERLANG_OPTIONS: &str = "+S 2:2 +sbwt none +sbwtdcpu none +sbwtdio none -start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
 
 /// A running node with the user `guest`.
@@ -41,7 +41,7 @@ pub struct RabbitMq {
 }
 
 impl RabbitMq {
-    /// Starts one, and returns when it takes clients. `settings` are more lines of its `rabbitmq.conf`.
+    /// Starts a node, and waits until it accepts clients. `settings` are additional lines of its `rabbitmq.conf`.
     ///
     /// # Errors
     /// When it cannot be installed or does not start.
@@ -87,7 +87,7 @@ impl RabbitMq {
             fs::copy(first.folder.path().join(COOKIE), folder.join(COOKIE))?;
             None
         } else {
-            // The node would start one that outlives it.
+            // Start Erlang's port mapper here. Otherwise the node would start it as a daemon that outlives the test.
             let mut mapper = Process::start(place.command("epmd")?, folder)?;
             mapper.wait_until(|| listens(place.mapper_port))?;
             Some(mapper)
@@ -109,29 +109,29 @@ impl RabbitMq {
         format!("amqp://guest:guest@127.0.0.1:{}/%2f", self.port)
     }
 
-    /// The port of that address.
+    /// The node's AMQP port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its process, to kill or freeze it.
+    /// The node's process, for tests that kill or freeze it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Kills it if it runs, and starts it with the data that it had.
+    /// Kills the node if it is running, and restarts it with its data.
     ///
     /// # Errors
     /// When it does not start.
     pub fn restart(&mut self) -> Result<()> {
         self.process.kill();
-        // Its port may be open for another moment.
+        // The killed node's port may stay open for a moment.
         eventually(|| !listens(self.port));
         self.process.restart()?;
         self.process.wait_until(|| listens(self.port))
     }
 
-    /// Makes it short of memory: it blocks every connection that publishes.
+    /// Raises the node's memory alarm, which blocks every connection that publishes.
     ///
     /// # Errors
     /// As [`Self::control`].
@@ -139,7 +139,7 @@ impl RabbitMq {
         self.control(&["set_vm_memory_high_watermark", "absolute", "1MB"])
     }
 
-    /// Gives it its memory back.
+    /// Clears the node's memory alarm.
     ///
     /// # Errors
     /// As [`Self::control`].
@@ -167,13 +167,13 @@ impl RabbitMq {
     /// Runs `rabbitmqctl`.
     ///
     /// # Errors
-    /// What that said when it failed.
+    /// When `rabbitmqctl` fails. The error contains its output.
     pub fn control(&self, arguments: &[&str]) -> Result<()> {
         run(self.place.command("rabbitmqctl")?.args(arguments))
     }
 }
 
-/// What keeps a node and its tools apart from all others on the machine.
+/// The environment that isolates a node and its command-line tools from other nodes on the machine.
 #[derive(Debug)]
 struct Place {
     node: String,
@@ -191,8 +191,8 @@ impl Place {
             .cloned()
             .chain(std::env::split_paths(&inherited));
         let folder = self.folder.path();
-        // Erlang hands each access to a file to another thread, so on a busy machine its start takes
-        // minutes. Without the right to a higher priority, `nice` says so and runs it all the same.
+        // Raise the priority, because Erlang switches threads for each file access and takes minutes to start on a busy
+        // machine. Without the privilege, `nice` warns and still runs the command.
         let mut command = Command::new("nice");
         command
             .args(["-n", "-10", program])
@@ -213,7 +213,7 @@ impl Place {
     }
 }
 
-/// The folders of its programs and of Erlang's. The wrappers on `PATH` would change user and folder.
+/// Returns the folders of RabbitMQ's and Erlang's binaries. The wrappers on `PATH` would switch user and directory.
 fn install() -> Result<Vec<PathBuf>> {
     if let Some(given) = variable("RELAYBUS_TEST_RABBITMQ_PROGRAMS") {
         return Ok(vec![given.into()]);

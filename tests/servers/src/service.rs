@@ -56,7 +56,7 @@ impl Started {
     }
 }
 
-/// The servers of one run.
+/// The servers that one test run uses.
 pub struct Running(Vec<(Service, Started)>);
 
 impl Running {
@@ -162,10 +162,10 @@ impl Service {
             .ok_or_else(|| Error::other(fs::read_to_string(said).unwrap_or_default()))
     }
 
-    /// Starts a server and returns after [`Self::down`].
+    /// Starts a server, and keeps it running until [`Self::down`] is called.
     ///
     /// # Errors
-    /// When it does not start, or another process holds one.
+    /// When the server does not start, or another process already runs it.
     pub fn hold(&self) -> Result<()> {
         let alive = File::create(self.file("alive")?)?;
         alive.try_lock()?;
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lookup_prefers_the_variable_then_services_up_then_starts_one_server() {
+    fn tests_prefer_the_env_var_then_a_running_server_then_a_new_server() {
         const UNSET: &str = "RELAYBUS_TEST_UNSET";
         assert_eq!(
             Some(look_up(service("given", "PATH"), true)),

@@ -1,4 +1,4 @@
-//! Transactions that end behind the bus's back.
+//! Events and data stay atomic when user code ends a transaction without the bus's knowledge.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub(crate) async fn cancelled_nested_transactions<C: Client>(lab: &Lab<C>) {
             "{point}: {of_bus:?}"
         );
 
-        // The client may report a commit that did not happen, so this only compares the counts.
+        // The client may report a commit that did not happen, so compare only the numbers of stored rows and events.
         let own: Option<Fallible> = lab
             .client
             .in_own_transaction(body::<C>(&lab.bus, point, false))
@@ -77,11 +77,13 @@ pub(crate) async fn cancelled_nested_transactions<C: Client>(lab: &Lab<C>) {
     lab.take_stored().await;
 }
 
-/// Two events of a shared transaction misbehave. The events before, between and after them are applied exactly once.
+/// Five handler calls share a transaction, and up to two of them end it or cancel a nested transaction. The writes of
+/// the other three must commit exactly once.
 pub(crate) async fn misbehaving_in_a_shared_transaction<C: Client>(lab: &Lab<C>) {
     const HEALTHY: &str =
         "SELECT string_agg(number::text, '' ORDER BY position) FROM effects WHERE number >= 0";
-    // With sqlx, point 0 is in the nested `begin`, point 1 leaves a savepoint, and point 2 is in the nested commit.
+    // With sqlx, cancelling at await point 0 interrupts the nested `begin`, at 1 leaves a savepoint open, and at 2
+    // interrupts the nested commit.
     let mut pairs: Vec<[Act; 2]> = (0..4)
         .map(|point| [Act::CancelNested(1), Act::CancelNested(point)])
         .collect();
@@ -125,8 +127,8 @@ pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
             _ => task((5 * point + number) as i64, Act::Succeed),
         })
     };
-    // A cancellation at await point 0 ends the transaction, after which the handler's events no longer share
-    // transactions.
+    // Await point 0 comes last. Cancelling there ends the whole transaction, after which the bus gives each event its
+    // own transaction.
     let shared = (0..6).rev().flat_map(tasks).map(|task| Shared {
         key: "k".to_owned(),
         task,
@@ -141,7 +143,8 @@ pub(crate) async fn cancelled_in_a_batch<C: Client>(lab: &Lab<C>) {
     assert_eq!(lab.ask(healthy).await, "24 of 24");
     lab.take_stored().await;
 
-    // A batch handler's own later statements are beyond the bus's control, but its deliveries are not completed by them.
+    // A batch handler may keep writing after its transaction has ended. Each delivery must either complete in the same
+    // transaction as its row, or stay unfinished.
     for point in 0..6 {
         let bulk: EventBatch = tasks(point)
             .map(|task| Bulk {

@@ -31,7 +31,7 @@ pub(crate) async fn kill_a_worker<C: Client>(lab: Lab<C>, client: &str) {
         .read_line(&mut line)
         .unwrap();
     assert_eq!(line, "published\n");
-    // The sequence shows the uncommitted rows of the application and of the hanging handler.
+    // Wait for the uncommitted inserts of the application and the hanging handler, which advance this SQL sequence.
     lab.wait_for("SELECT last_value FROM effects_position_seq", "2")
         .await;
     let rest: EventBatch = (1..200)

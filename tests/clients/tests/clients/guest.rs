@@ -21,14 +21,14 @@ const SESSIONS: &str = "SELECT string_agg(DISTINCT state, ' | ') FROM sessions";
 const ENTRIES: &str = "SELECT count(*) FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid AND datname = current_database()";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_stores_own_pool_leaves_no_trace_in_the_statistics() {
+async fn the_stores_own_pool_causes_no_rollbacks_and_does_not_flood_pg_stat_statements() {
     let server = start_server();
     let lab = Lab::<Sqlx09>::open_on(server.address().to_owned(), Route::Direct, Pool::Usual);
     successful_work(lab.await, Pool::Usual).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wake_ups_share_one_entry_in_the_statistics() {
+async fn publish_notifications_do_not_flood_pg_stat_statements() {
     let server = start_server();
     let lab = Lab::<Sqlx09>::open_on(server.address().to_owned(), Route::Direct, Pool::Usual).await;
     lab.execute("CREATE EXTENSION pg_stat_statements").await;
@@ -46,7 +46,7 @@ async fn wake_ups_share_one_entry_in_the_statistics() {
             .bus
             .transaction(async |tx| lab.bus.publish(tx, event).await);
         published.await.unwrap();
-        // Each event has a notification of its own, which names its lane.
+        // Each publish sends a `NOTIFY` whose payload names the event's lane.
         let heard = tokio::time::timeout(Duration::from_secs(60), listener.recv());
         heard.await.unwrap().unwrap();
         entries.push(lab.ask(ENTRIES).await.parse().unwrap());
@@ -123,7 +123,7 @@ async fn successful_work<C: Client>(lab: Lab<C>, pool: Pool) {
         lab.bus.drain().await.unwrap();
         entries.push(lab.ask(ENTRIES).await.parse::<usize>().unwrap());
     }
-    // A few statements, such as a lease renewal, first run after some time.
+    // Allow a few new `pg_stat_statements` entries, because statements such as the lease renewal first run late.
     assert!(entries[1] < entries[0] + EVENTS / 4, "{entries:?}");
     let isolated = "SELECT count(*) FROM effects WHERE isolation <> 'read committed'";
     assert_eq!(lab.ask(isolated).await, "6");
@@ -136,7 +136,7 @@ async fn successful_work<C: Client>(lab: Lab<C>, pool: Pool) {
         "0",
     )
     .await;
-    // A session reports its counts when it ends.
+    // End the other connections, so that PostgreSQL flushes their commit and rollback counts.
     lab.execute(&format!("SELECT pg_terminate_backend(pid) {others}"))
         .await;
     lab.wait_for(
@@ -157,7 +157,7 @@ async fn failures_and_a_shutdown<C: Client>(lab: Lab<C>, pool: Pool) {
     let before = lab.ask(SESSIONS).await;
     lab.bus.start().await.unwrap();
 
-    // This call is still running at the shutdown.
+    // This event's handler is still running when the bus stops.
     let hanging = Single {
         key: "hanging".to_owned(),
         task: task(0, Act::Hang),

@@ -16,8 +16,8 @@ pub(crate) const OUT_OF_ORDER: &str = "SELECT count(*) FROM effects a JOIN effec
     ON a.number % 4 = b.number % 4 AND a.number < b.number AND a.position > b.position";
 
 impl<C: Client> Lab<C> {
-    /// Waits for the handlers and returns their number of runs, with a description of the result. `atomic` counts the
-    /// rows that were written in the transaction of a completion.
+    /// Waits for the handlers, and returns their number of calls and a summary of the stored data. In the summary,
+    /// `atomic` counts the rows that committed together with a delivery's completion.
     pub(crate) async fn take_handled(&self) -> (usize, String) {
         self.drain().await;
         let atomic: String = self
@@ -85,7 +85,7 @@ pub(crate) async fn single_events<C: Client>(lab: &Lab<C>) {
     assert_eq!(lab.take_handled().await.1, DEAD, "timeout");
 }
 
-/// Sixty events of four keys, of which one always fails, for each form of handler.
+/// Gives each kind of handler a backlog of sixty events on four keys. One event always fails.
 pub(crate) async fn backlogs<C: Client>(lab: &Lab<C>) {
     let tasks = || {
         (0..60).map(|number: i64| {

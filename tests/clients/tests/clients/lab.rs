@@ -17,7 +17,7 @@ use sqlx_0_9::AssertSqlSafe;
 use sqlx_0_9::postgres::PgConnectOptions;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Records the transaction of each completion.
+/// SQL that records the id of each transaction that completes a delivery.
 const COMPLETIONS: &str = "CREATE TABLE completions (tx bigint);
     CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO completions VALUES (txid_current()); RETURN NULL; END';
     CREATE TRIGGER record AFTER DELETE ON relaybus_deliveries FOR EACH ROW EXECUTE FUNCTION record()";

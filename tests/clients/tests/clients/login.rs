@@ -1,4 +1,5 @@
-//! A rejected login is a permanent error with every pool, which is how readiness tells it from a busy pool.
+//! Every pool reports a rejected login as a permanent error, so the readiness check can distinguish it from a busy
+//! pool.
 
 use std::time::Duration;
 

@@ -48,12 +48,12 @@ macro_rules! contract {
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn leaves_no_trace_on_the_pool_or_in_the_statistics() {
+            async fn the_bus_pollutes_neither_pooled_connections_nor_postgres_statistics() {
                 guest::leaves_no_trace::<Tested>(Route::Direct).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn handles_events_without_the_completion_function() {
+            async fn handlers_work_when_the_sql_function_that_completes_deliveries_is_missing() {
                 handlers::without_the_function(Lab::<Tested>::open(Route::Direct).await).await;
                 handlers::losing_the_functions(Lab::<Tested>::open(Route::Direct).await).await;
             }

@@ -99,7 +99,8 @@ async fn a_sea_orm_connection_to_another_database_is_an_error() {
     assert!(cause.contains("not a PostgreSQL connection"), "{cause}");
 }
 
-/// The classes of the results of `begin`. r2d2 is left out, because it reports every failure as a timeout.
+/// Calls `begin` with each pool, and returns `ok` or the kind of error. r2d2 is left out, because it reports every
+/// failure as a timeout.
 async fn begin_with_async_pools(url: &str) -> [String; 4] {
     async fn begin<C: Client>(url: &str) -> String {
         let client: C = C::connect(url, false, Default::default()).await.unwrap();
@@ -153,7 +154,7 @@ async fn a_blocking_publish_on_the_only_thread_of_a_runtime_is_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pool_on_another_database_fails_the_start() {
+async fn the_bus_does_not_start_if_the_pool_and_the_store_use_different_databases() {
     let lab: Lab<DieselAsync> = Lab::open(Route::Direct).await;
     let elsewhere: DieselAsync = DieselAsync::connect(&server_url(), false, Default::default())
         .await

@@ -24,7 +24,7 @@ fn single(key: &str) -> Single {
     }
 }
 
-/// The class of a result, which must not depend on the client.
+/// Describes a result as `ok` or its kind of error, which must be the same with every client.
 pub(crate) fn class<T>(result: &relaybus::Result<T>) -> String {
     match result {
         Ok(_) => "ok".to_owned(),
@@ -96,7 +96,7 @@ fn publish_awkward_values<C: Client>(lab: &Lab<C>) -> Work<'static> {
     })
 }
 
-/// The stored rows are the same as with the built-in client.
+/// Values that need escaping are stored exactly as with the store's built-in sqlx client.
 pub(crate) async fn awkward_values<C: Client>(lab: &Lab<C>) {
     const ROW: &str = "(occurred_at, type, key, correlation_id, causation_id, headers, payload, sequence IS NULL)::text";
     let digest: String =
@@ -133,7 +133,7 @@ pub(crate) async fn known_ids<C: Client>(lab: &Lab<C>) {
         "false true RELAYBUS_EVENT_ID_CONFLICT ok; rows=1 events=2"
     );
 
-    // A known event gets a delivery for a handler that its first publisher did not have.
+    // Publishing the same event id again adds a delivery for a handler that the first publisher did not have.
     let store: PostgresStore = PostgresStore::builder(&lab.url).build().unwrap();
     let without_handlers: RelayBus<PostgresStore> = RelayBus::builder(store).build().unwrap();
     without_handlers
@@ -293,7 +293,8 @@ pub(crate) async fn round_trips<C: Client>(lab: Lab<C>) {
     lab.close().await;
 }
 
-/// No other connection can see the subscription, so the delivery shows that the publisher has read it in its transaction.
+/// `bus.publish` must reload changed subscriptions through the caller's transaction. The test leaves a new subscription
+/// uncommitted, so that no other connection can see it.
 pub(crate) async fn outdated_subscriptions<C: Client>(lab: &Lab<C>) {
     let subscribe: String = format!(
         "WITH h AS (INSERT INTO relaybus_handlers (id, name, owners) VALUES (32000, 'late', decode(repeat('00', 256), 'hex')) RETURNING id)

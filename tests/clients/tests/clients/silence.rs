@@ -11,7 +11,7 @@ use relaybus_servers::wait::Wait;
 
 use crate::lab::{Lab, Pool, Route, server_url, task};
 
-/// The cases mostly sleep, so they share one test.
+/// One test covers all clients concurrently, because each spends most of its time waiting for timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handler_resumes_after_its_begin_query_or_commit_gets_no_response() {
     tokio::join!(
@@ -43,7 +43,8 @@ async fn resumes<C: Client>() {
         until_handled(&lab, marker).await;
         assert_eq!(lab.proxy.silenced(), count);
     }
-    // The last event has committed, but its key continues only when the worker has found that out.
+    // The last commit got no response. Another event of the same key runs only once the worker learns that it
+    // succeeded.
     let (key, task) = ("key".to_owned(), task(0, Act::Succeed));
     lab.bus
         .publish_detached(Patient { key, task })

@@ -17,7 +17,7 @@ enum Write {
     Cancel(&'static str),
 }
 
-/// Returns whether a timer was pending, or else the class of the error.
+/// Builds a closure that sets or cancels a timer. It returns whether the timer was pending, or the kind of error.
 fn work<C: Client>(bus: &RelayBus<C::Store>, write: Write) -> Work<'static> {
     let bus: RelayBus<C::Store> = bus.clone();
     Box::new(move |mut tx| {
@@ -42,7 +42,7 @@ pub(crate) async fn all_cases<C: Client>(lab: &Lab<C>) {
     let bus: RelayBus<C::Store> = lab.new_bus_with_timers();
     bus.store().setup().await.unwrap();
     commit_and_rollback(lab, &bus).await;
-    no_effect_after_an_early_end(lab, &bus).await;
+    timer_writes_fail_without_an_open_transaction(lab, &bus).await;
     firing(lab, &bus).await;
     bus.stop().await.unwrap();
 }
@@ -65,7 +65,10 @@ async fn commit_and_rollback<C: Client>(lab: &Lab<C>, bus: &RelayBus<C::Store>) 
     }
 }
 
-async fn no_effect_after_an_early_end<C: Client>(lab: &Lab<C>, bus: &RelayBus<C::Store>) {
+async fn timer_writes_fail_without_an_open_transaction<C: Client>(
+    lab: &Lab<C>,
+    bus: &RelayBus<C::Store>,
+) {
     for write in [Write::Set("b"), Write::Cancel("a")] {
         let outside = lab.client.outside_transaction(work::<C>(bus, write)).await;
         if let Some(class) = outside.unwrap() {
@@ -89,11 +92,11 @@ async fn no_effect_after_an_early_end<C: Client>(lab: &Lab<C>, bus: &RelayBus<C:
     assert_eq!(lab.take_stored().await, "rows=4 events=0");
 }
 
-/// The firing runs in a transaction of the client, and also deletes the empty timer `b`.
+/// `bus.drain` fires a due timer through the client's pool, and deletes the row of the cancelled timer `b`.
 async fn firing<C: Client>(lab: &Lab<C>, bus: &RelayBus<C::Store>) {
     let set = bus.publish_detached(Note(AWKWARD.to_owned()));
     set.timer(AWKWARD).await.unwrap();
-    // The bus only estimates the server's time, so a timer that is due now could wait for the next pass.
+    // Backdate the timers. The bus only estimates the server's time, so it could miss a timer that has just become due.
     lab.execute("UPDATE relaybus_timers SET due_at = due_at - interval '1 minute'")
         .await;
     bus.drain().await.unwrap();

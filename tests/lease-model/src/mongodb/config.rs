@@ -31,23 +31,24 @@ pub mod promise {
 pub enum Rule {
     /// After a lost response, the next command rewrites the list of lanes that the session owns.
     PairsAfterDoubt,
-    /// The in-flight list records claim counts, and a takeover changes only deliveries whose count still matches.
+    /// A session records the fencing token of each claimed delivery. A takeover skips deliveries whose token has
+    /// changed.
     ListHasClaims,
     /// If a delivery's claim has already ended, a takeover counts no attempt for the later deliveries of its run.
     WalkStopsAtSettled,
-    /// Every command on the session's document rewrites the in-flight list.
+    /// Every update of a session's document rewrites its list of in-flight deliveries.
     EveryCommandLists,
     /// A takeover changes only deliveries in lanes that the dead session owns.
     TakeoverWithinPairs,
     /// When a completion matches no document, the worker finds out why before it starts the next delivery.
     LookAfterMiss,
-    /// Every write to a delivery compares its claim count.
+    /// Every write to a delivery checks its fencing token.
     ClaimsInWrites,
-    /// A takeover increments the claim counts.
+    /// A takeover increments the fencing tokens of the dead session's deliveries.
     TakeoverCountsUp,
     /// Commands on the session's document are numbered, so a command has no effect after a later one has run.
     Numbers,
-    /// The session is lost if recording a claim finds no session document.
+    /// A worker treats its session as lost if the session's document is missing when it records a claim.
     RecordNeedsDocument,
     /// A unique index allows only one session to own a lane.
     UniqueOwner,
@@ -67,7 +68,7 @@ pub enum Rule {
     NextAfterCompletion,
     /// A run ends before the first delivery that is not due.
     CutAtNotDue,
-    /// A takeover that meets an open transaction changes nothing.
+    /// A takeover changes nothing if it conflicts with a handler's open transaction.
     GiveUpOnConflict,
     /// A takeover counts an attempt only for the first delivery of a run.
     OnlyHeadsCharged,
@@ -84,10 +85,9 @@ pub enum Rule {
     SilentWorkIsDelayed,
     /// A takeover for missed heartbeats also delays the rest of a run, and reserves it for the old worker.
     WholeRunIsReserved,
-    /// A worker whose session was taken over continues with the deliveries that the takeover reserved for it.
+    /// A takeover for missed heartbeats reserves deliveries for the old worker, which continues them if it is alive.
     ReservationsAreUsed,
-    /// A worker whose session was taken over can change a delivery that is reserved for it only until the delivery is
-    /// due.
+    /// A takeover reserves a delivery for its old worker only until the delivery is due. Later writes are rejected.
     ReservationEndsWhenDue,
     /// A worker whose session was taken over counts an attempt before it starts the next delivery that is reserved for
     /// it.
@@ -103,9 +103,9 @@ pub struct Config {
     /// no key and is in the same lane. `o` is in another lane.
     pub(super) work: &'static str,
     /// One letter per fault: `c` a crash, `p` a freeze past the lease, `l` a lost response, `f` a failed attempt, `h`
-    /// the release of a pair, `r` a publish that is rolled back, `s` an early takeover, `k` a killed transaction. With
-    /// `T` handlers are transactional, with `P` the work is yet to be published. With `G` the handlers have a global
-    /// limit.
+    /// the release of a lane, `r` a rolled-back publish, `s` a takeover for missed heartbeats, `k` a killed
+    /// transaction. With `T` handlers are transactional, with `P` the events are yet to be published, and with `G` the
+    /// handlers have a global limit.
     pub(super) troubles: String,
     pub(super) without: Vec<Rule>,
     /// The only guarantee to check, or `None` to check them all.

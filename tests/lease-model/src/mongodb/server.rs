@@ -48,8 +48,8 @@ impl World<'_> {
         }
     }
 
-    /// Whether a write with this claim count matches the delivery. Returns `None` while an open transaction blocks the
-    /// write.
+    /// Whether `claims` is the delivery's current fencing token. Returns `None` while an open transaction blocks writes
+    /// to the delivery.
     pub(super) fn finds(&mut self, delivery: usize, claims: u8) -> Option<bool> {
         let document = self.state.deliveries[delivery];
         only_if(document.open.is_none())?;
@@ -75,8 +75,8 @@ impl World<'_> {
         )?;
         session.list = change.list.unwrap_or(session.list);
         self.state.sessions[change.session] = Some(session);
-        // Command numbers would make the state space infinite, so model only their effect: an earlier command is
-        // dropped.
+        // The real store numbers its commands to reject delayed ones. Numbers would make the state space infinite, so
+        // the model drops the delayed command instead.
         if self.config.has(Rule::Numbers) {
             self.state.late.take_if(
                 |late| matches!(late, Command::Session(late) if late.session == change.session),
@@ -182,7 +182,7 @@ impl World<'_> {
         Some(())
     }
 
-    /// A publish reaches a majority, or is rolled back.
+    /// Replicates a published event to a majority of the replica set, or rolls it back.
     pub(super) fn decide_publish(&mut self, delivery: usize, life: Life) -> Option<()> {
         only_if(
             std::mem::replace(&mut self.state.deliveries[delivery].life, life) == Life::OnPrimary,

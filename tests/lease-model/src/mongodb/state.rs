@@ -10,7 +10,7 @@ const DELIVERIES: usize = 3;
 pub(super) const SESSIONS: usize = 4 * WORKERS;
 const TROUBLES: [char; 8] = ['c', 'p', 'l', 'f', 'h', 'r', 's', 'k'];
 
-/// A set of deliveries, each with its claim count. The deliveries of one key form a run.
+/// A set of deliveries, each with its fencing token. The deliveries of one key form a run.
 pub(super) type List = [Option<u8>; DELIVERIES];
 
 /// The complete state of the model.
@@ -34,7 +34,7 @@ pub(super) struct Delivery {
     pub(super) waits_for: Option<u8>,
     /// Whether a takeover for missed heartbeats has reserved the delivery for the worker that had claimed it.
     pub(super) is_reserved: bool,
-    /// Whether an attempt has been counted for the reserved delivery.
+    /// Whether an attempt has been counted for the delivery while `is_reserved` is set.
     pub(super) is_charged: bool,
     /// The open transaction that has completed this delivery. Other writes to the delivery wait or conflict.
     pub(super) open: Option<Open>,

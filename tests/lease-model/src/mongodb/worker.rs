@@ -82,7 +82,7 @@ impl Acting<'_, '_> {
         Some(())
     }
 
-    /// Records the deliveries that the claim has read. If there are none, this only renews the lease.
+    /// Writes newly claimed deliveries to the session's document. If there are none, this only renews the lease.
     pub(super) fn record(&mut self) -> Option<()> {
         let read = std::mem::take(&mut self.me().read);
         if self.change(read, 0, 0)? || !self.has(Rule::RecordBeforeHandOut) {
@@ -95,8 +95,8 @@ impl Acting<'_, '_> {
 
     pub(super) fn take(&mut self, delivery: usize) -> Option<()> {
         let (pair, me) = (self.world.config.pair(delivery), *self.me());
-        // Do not retake a lane that the session owns without the worker's knowledge. A real worker may already have
-        // enough lanes, so progress must not depend on that.
+        // After a lost response, a session may own a lane that its worker does not know of. Taking the lane again would
+        // hide that bug, and a real worker with enough lanes would not do so.
         let own = self.world.state.sessions[me.session]
             .unwrap_or_default()
             .pairs;
@@ -202,7 +202,7 @@ impl Acting<'_, '_> {
         }
     }
 
-    /// Moves an in-flight delivery to its next phase, and returns its claim count.
+    /// Moves an in-flight delivery to its next phase, and returns its fencing token.
     fn advance(&mut self, delivery: usize, from: Phase, to: Phase) -> Option<u8> {
         let (claims, phase) = self.me().hand[delivery].as_mut()?;
         (std::mem::replace(phase, to) == from).then_some(*claims)
@@ -344,7 +344,7 @@ impl Acting<'_, '_> {
         Some(())
     }
 
-    /// Time passes without a renewal.
+    /// Moves the worker's lease toward expiry, as time passes without a renewal.
     pub(super) fn age(&mut self, from: Lease, to: Lease) -> Option<()> {
         self.me().past_deadline = to == Lease::Over;
         let session = self.me().session;

@@ -32,7 +32,7 @@ pub(crate) fn are_in(release: &str) -> bool {
     !["0.1.0", "0.2.0"].contains(&release)
 }
 
-/// Checks the second store of a dump of `release`, after its setup.
+/// Checks the data of opt-in features that `release` wrote. `store` must be loaded from the dump and set up.
 pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_name: &str) {
     let calls: Calls = Calls::default();
     let bus: RelayBus = worker(store.clone(), &calls);
@@ -115,8 +115,8 @@ fn recording<E: Event>(id: &'static str, calls: &Calls, check: fn(&Envelope<E>))
     })
 }
 
-/// Repeats the publishes of an aliased and an erased event, and publishes one that only a stored
-/// subscription delivers. Returns the alias.
+/// Publishes a new event for a durable subscription, and checks that two old events are still deduplicated. One has an
+/// erased payload. The other shares its id with another source's event, and its stored id is returned.
 async fn publish_without_handlers(store: impl EventStore + Clone) -> String {
     let [writer, other] = ["writer", "other"].map(|source| {
         let builder = RelayBus::builder(store.clone()).source(source);
@@ -142,7 +142,7 @@ async fn drain(bus: &RelayBus, calls: &Calls) -> BTreeMap<&'static str, Vec<Stri
     std::mem::take(&mut calls.lock().unwrap())
 }
 
-/// The mails have waited so long that some claims prefer a lower priority, so their order is not exact.
+/// Checks the priority order only roughly, because starvation protection lets old low-priority events run early.
 fn check_scheduling(mails: &[String]) {
     assert_eq!(mails.len(), 10, "{mails:?}");
     let last = |name: &str| -> usize { mails.iter().rposition(|id| id.starts_with(name)).unwrap() };
@@ -150,7 +150,7 @@ fn check_scheduling(mails: &[String]) {
     assert!(last("high") <= 1 && places.is_sorted(), "{mails:?}");
 }
 
-/// Does what an operator would do about each delivery that waits.
+/// Requeues the dead letters, runs the postponed delivery, resumes the handlers and finishes the backfill.
 async fn release_the_rest(bus: &RelayBus) {
     let dead: [DeliveryId; 3] = [
         delivery("accounts", "dead-parked"),
@@ -171,7 +171,7 @@ async fn release_the_rest(bus: &RelayBus) {
     assert_eq!((backfill.count, backfill.is_finished), (3, true));
 }
 
-/// The erased event cannot run again, and the backfilled delayed event has kept its due time.
+/// Checks that two deliveries stay unfinished: one whose payload was erased, and a delayed one that is not due yet.
 async fn check_remainder(bus: &RelayBus) {
     let all = bus.list_deliveries(&DeliveryQuery::all()).await.unwrap();
     let mut left: Vec<DeliveryRecord> = all.deliveries;

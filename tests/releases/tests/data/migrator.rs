@@ -17,7 +17,7 @@ const RELEASE: &str = "0.3.0";
 
 /// The manual recommends this order: run the migrator, and then the store's setup.
 #[tokio::test]
-async fn a_setup_after_the_migrator_builds_every_index() {
+async fn store_setup_after_sqlx_migrations_builds_every_index() {
     let server = relaybus_servers::postgres::SERVICE.shared().unwrap();
     let database = restore(&server, RELEASE).await;
     let folder = tempfile::tempdir().unwrap();
@@ -56,7 +56,7 @@ async fn an_index_that_a_migration_left_invalid_is_reported_and_repaired() {
         let file = folder.path().join(format!("{number}_relaybus.sql"));
         std::fs::write(file, format!("{header}{}", step.sql)).unwrap();
     }
-    // A writer delays the first replica's build, as a large table would, until the second replica has arrived.
+    // An open write delays the first replica's index build, as a large table would, until the second replica starts.
     let mut writer = connect(&database).await;
     writer
         .execute("BEGIN; LOCK relaybus_events IN ROW EXCLUSIVE MODE")

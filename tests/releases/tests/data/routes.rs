@@ -8,7 +8,8 @@ use relaybus::store::EventStore;
 use relaybus::{Envelope, RelayBus, Route};
 use relaybus_testing::InMemoryTransport;
 
-/// The record names the publishing sources, so the route sends `refund-missed` and not `refund-received`.
+/// Resumes a stored backfill, which must send the service's own event `refund-missed` to the broker, but not another
+/// source's `refund-received`.
 pub(crate) async fn continue_backfill(store: impl EventStore) {
     let broker: Arc<InMemoryTransport> = Arc::new(InMemoryTransport::new("broker"));
     let refunds: EventType = EventType::from_static("refund.issued.v1");

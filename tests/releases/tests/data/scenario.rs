@@ -60,7 +60,7 @@ pub(crate) async fn run(store: impl EventStore, release: &str, store_name: &str)
     unfinished.retain(|record| record.status != DeliveryStatus::Completed);
 
     if (release, store_name) == ("0.1.0", "postgres") {
-        // This session does not record the length of its lease, so a takeover would wait a minute.
+        // The session that 0.1.0 left in the dump has no lease length, so a takeover would wait a minute.
         end_the_writers_session(&bus).await;
     }
     bus.start().await.unwrap();
@@ -238,7 +238,7 @@ async fn drain(bus: &RelayBus, calls: &Calls, expected: impl Iterator<Item = &De
             began.elapsed() < Duration::from_secs(90),
             "not handled: {left:#?}"
         );
-        // sleep: taking over the writer's session takes real time.
+        // sleep: taking over the session that the old release left in the dump takes real time.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(handled(calls), Vec::from_iter(expected));

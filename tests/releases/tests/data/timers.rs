@@ -1,6 +1,6 @@
 //! The pending timers of an earlier release are listed, fire once, and can be moved and cancelled.
 //!
-//! They are in the second store. `0.6.0/timers.rs` shows how they came about.
+//! The timers are in each dump's store for opt-in features. `0.6.0/timers.rs` created them.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -20,7 +20,8 @@ pub(crate) fn are_in(release: &str) -> bool {
 
 /// Runs after `features::run`, which has handled the store's other due events.
 pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_name: &str) {
-    // This bus has no handlers, so the deliveries come from the subscriptions and from the timers.
+    // This bus has no handlers. It creates deliveries for durable subscriptions and for the handlers stored with each
+    // timer.
     let firing = RelayBus::builder(store.clone()).build().unwrap().any();
     let pending = async || firing.admin().timers(None, 100).await.unwrap().items;
     let listed = pending().await.into_iter();

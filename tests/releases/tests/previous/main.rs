@@ -213,7 +213,7 @@ async fn check_journal(store: impl EventStore, rounds: u64) {
 /// Publishes in rounds of one event per account. A rejected event fails the test.
 struct Traffic {
     old: Process,
-    /// While this is set, the two releases take turns on each account.
+    /// The current code's publisher. While it is set, it alternates with the previous release's on each account.
     new: Option<RelayBus>,
     rounds: u64,
 }
@@ -226,7 +226,7 @@ impl Traffic {
             .await;
     }
 
-    /// Publishes until the condition holds, and one round at least.
+    /// Publishes one event per account, and repeats that until `condition` holds.
     async fn until(&mut self, what: &str, mut condition: impl FnMut() -> bool) {
         until(what, async || {
             self.publish_round().await;

@@ -10,10 +10,10 @@ use relaybus_servers::ChildProcess;
 
 use crate::{PREVIOUS, compile};
 
-/// The tests share one build.
+/// The test program, compiled once against the previous release.
 pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| build("program.rs").unwrap());
 
-/// Compiles `file` against the previous release. A release that has not changed the file uses that of an earlier release.
+/// Compiles `file` against the previous release. If that release's folder lacks the file, an earlier release's is used.
 pub(crate) fn build(file: &str) -> Option<PathBuf> {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     let version = |name: &str| -> Option<Vec<u32>> {

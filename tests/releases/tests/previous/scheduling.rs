@@ -63,7 +63,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     old.stop().await;
 
     let (new, handled) = new_worker(store.clone());
-    // The new worker handles what the old publisher stores, and leaves a rate limited tenant's events.
+    // The new worker handles the old publisher's event, but the events of the rate-limited tenant stay pending.
     publish().await;
     old_publisher.send("second 0");
     new.start().await.unwrap();

@@ -37,7 +37,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     );
     assert_eq!(timers().await.len(), 2 * later.len());
 
-    // This bus has no handlers, so the deliveries come from the list that each timer has stored.
+    // This bus has no handlers. It creates deliveries for the handler ids that are stored with each timer.
     let options = DispatcherOptions::default()
         .enabled(false)
         .poll_interval("50ms");

@@ -12,7 +12,7 @@ use serde_json::Value;
 use sqlx::{Connection, Executor, PgConnection};
 use tempfile::TempDir;
 
-/// The observer is connected to another database, so its own queries do not count.
+/// Queries PostgreSQL's statistics. It runs in another database, so that it does not count itself.
 const POSTGRES_COUNTERS: &str = "SELECT s.calls::float8, s.buffers::float8, s.entries::float8,
         d.numbackends::float8, d.sessions::float8, d.xact_rollback::float8
     FROM pg_stat_database d, LATERAL (
@@ -20,7 +20,7 @@ const POSTGRES_COUNTERS: &str = "SELECT s.calls::float8, s.buffers::float8, s.en
         FROM pg_stat_statements WHERE dbid = d.datid) s
     WHERE d.datname LIKE 'releases%'";
 
-/// The driver's monitoring, and the observer's own command.
+/// The MongoDB commands that come from the driver's monitoring or from reading the counters.
 const UNCOUNTED_COMMANDS: [&str; 3] = ["hello", "isMaster", "serverStatus"];
 
 pub(crate) enum Database {

@@ -90,7 +90,7 @@ impl Deployment {
         self.time_of(&format!("published {id}")).await;
     }
 
-    /// Waits until these events are handled, and returns the longest time since a commit, in poll intervals.
+    /// Waits until these events are handled, and returns the longest commit-to-handler latency, in poll intervals.
     pub(crate) async fn longest_wait(&self, ids: &[String]) -> f64 {
         let mut longest: f64 = 0.0;
         for id in ids {

@@ -31,17 +31,17 @@ use relaybus_servers::variable;
 
 use database::Database;
 
-/// Work per event or per idle second.
+/// The tolerance for database work per event or per idle second.
 const COST: Margin = Margin(1.25, 0.5);
-/// Connections, rollbacks and entries in `pg_stat_statements`.
+/// The tolerance for the numbers of connections, rollbacks and entries in `pg_stat_statements`.
 const COUNT: Margin = Margin(1.25, 4.0);
-/// The longest wait of any event, in poll intervals.
+/// The tolerance for the highest latency of any event, in poll intervals.
 const WAIT: Margin = Margin(1.0, 0.3);
-/// Buffers depend on the query plans, and on how many events a claim returns.
+/// The tolerance for PostgreSQL buffer accesses, which vary with query plans and with the size of each claim.
 const BUFFERS: Margin = Margin(2.0, 0.0);
 const EXACT: Margin = Margin(1.0, 0.0);
-/// What timers may add per idle second. Each of the three processes reads its due timers once per poll, and the server's time at most at
-/// every second poll. A second read per poll would exceed this margin.
+/// The tolerance for the queries that timers add per idle second. Each of the three processes may read due timers once
+/// per poll, and the server's time at every second poll.
 const IDLE_TIMERS: Margin = Margin(1.0, 3.0 * 1.75 / service::POLL.as_secs_f64());
 
 const INTENDED: [Intended; 0] = [];
@@ -51,7 +51,7 @@ static CANDIDATE: LazyLock<String> = LazyLock::new(|| {
     variable("RELAYBUS_TEST_CANDIDATE").unwrap_or_else(|| compile::TREE.to_owned())
 });
 
-/// The name and the program of each release, and then of the candidate.
+/// The name and the compiled service of each earlier release, followed by those of the build under test.
 static BUILDS: LazyLock<Vec<(String, PathBuf)>> = LazyLock::new(|| {
     let releases = variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.6.0,0.7.0".to_owned());
     let build = |name: &str| {
@@ -80,7 +80,7 @@ struct Measurement {
     margin: Margin,
 }
 
-/// A difference from `release` that was made on purpose. The candidate may reach `limit`, whatever the margin is.
+/// An accepted regression from `release`. The build under test may reach `limit`, regardless of the usual tolerance.
 struct Intended {
     release: &'static str,
     store: &'static str,

@@ -59,8 +59,8 @@ impl Scenario {
     async fn deploy(&mut self) {
         self.service.spawn("setup");
         self.service.finish().await;
-        // Workers report at every tenth second of the wall clock, and do more at a full minute. A start at second 7 puts the
-        // same two reports into every build's idle time.
+        // Workers store their metrics every ten seconds, and write more at each full minute. Start at second 7, so that
+        // every build's idle measurement includes the same two writes.
         let second = UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
         let wait = Duration::from_secs_f64((7.0 - second).rem_euclid(60.0));
         pause_until(Instant::now() + wait).await;
@@ -126,13 +126,14 @@ impl Scenario {
         }
     }
 
-    /// The call ends shortly before a poll of the other worker. That is the worst time: lanes that the other worker frees at that poll
-    /// are furthest from the next poll of the first.
+    /// Measures latency after a long handler call has made one worker give its lanes to the other. The call ends just
+    /// before the other worker polls, which is the worst case for getting the lanes back.
     async fn make_a_long_call(&mut self) {
         self.service.publish("long", "long").await;
-        // The full worker yields its lanes at one poll, and the other takes them at the same poll or the next.
+        // The busy worker releases its lanes at one poll, and the other worker takes them at the same poll or the next.
         pause_until(Instant::now() + POLL.mul_f64(2.25)).await;
-        // A delayed event shows when the other worker polls. On a release that does not yield lanes, it may wait for the call.
+        // A delayed event reveals when the idle worker polls. If an old release keeps its lanes, the event may not run
+        // yet.
         self.service.publish("delayed", "delayed").await;
         let began: Instant = Instant::now();
         until("the other worker polls", async || {

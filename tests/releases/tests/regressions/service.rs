@@ -24,7 +24,7 @@ type Result<T = ()> = std::result::Result<T, BoxError>;
 
 /// Long enough that waiting for a poll cannot be confused with a slow machine.
 pub(crate) const POLL: Duration = Duration::from_secs(8);
-/// The long call ends when this file appears in the working directory.
+/// The handler of the `long` event returns when this file appears in the working directory.
 pub(crate) const END_OF_CALL: &str = "end-of-call";
 /// How often a payment is retried or postponed.
 const REPEATS: u64 = 3;
@@ -231,7 +231,7 @@ fn pay(payment: &Payment) -> Result {
     }
 }
 
-/// Counts in a file, because a postponement is not an attempt, and either worker may make the next call.
+/// Counts an event's handler calls in a file that both workers share. The attempt number would omit postponed calls.
 fn count_call(id: &str) -> Result<u64> {
     let mut calls: File = File::options().create(true).append(true).open(id)?;
     calls.write_all(b".")?;

@@ -13,7 +13,7 @@ use crate::proxy::Proxy;
 use crate::service::{Service, Started};
 use crate::{programs, tools};
 
-/// One broker.
+/// The single Kafka broker that tests share.
 pub const SERVICE: Service = Service {
     name: "kafka",
     variable: "RELAYBUS_TEST_KAFKA_BROKERS",
@@ -34,7 +34,7 @@ const AUTHORIZER: &str =
 const PROPERTIES: &str = "server.properties";
 const CLUSTER_ID: &str = "cmVsYXlidXMtdGVzdHMtMQ";
 
-/// A running broker. It ends with the value.
+/// A running broker, which stops on drop.
 #[derive(Debug)]
 pub struct Kafka {
     process: Process,
@@ -69,7 +69,7 @@ impl Kafka {
         Self::launch(Kind::Open)
     }
 
-    /// Starts one where a right that [`Self::acl`] gives on a topic takes that topic from everybody else.
+    /// Starts a broker with ACLs enabled. A topic is open to all users until [`Self::acl`] adds a rule for it.
     ///
     /// # Errors
     /// When it cannot be installed, or does not start.
@@ -77,7 +77,7 @@ impl Kafka {
         Self::launch(Kind::Guarded)
     }
 
-    /// Starts one that also listens at [`Self::sasl_brokers`] and [`Self::mutual_brokers`].
+    /// Starts a broker that also listens at [`Self::sasl_brokers`] and [`Self::mutual_brokers`].
     ///
     /// # Errors
     /// When it cannot be installed, or does not start.
@@ -85,7 +85,7 @@ impl Kafka {
         Self::launch(Kind::Secured(certificates))
     }
 
-    /// Starts the broker 2 of this cluster.
+    /// Adds a second broker, with id 2, to this cluster.
     ///
     /// # Errors
     /// When it does not start.
@@ -145,12 +145,12 @@ impl Kafka {
         })
     }
 
-    /// The address for clients, who may do everything there.
+    /// The broker's address for clients without authentication.
     pub fn brokers(&self) -> String {
         address(self.ports.plain)
     }
 
-    /// The address for clients all of whose connections go through [`Self::proxy`].
+    /// The broker address that routes all of a client's connections through [`Self::proxy`].
     pub fn proxied_brokers(&self) -> String {
         address(self.proxy.port())
     }
@@ -161,12 +161,12 @@ impl Kafka {
         address(self.ports.sasl)
     }
 
-    /// The address for TLS with the client's certificate.
+    /// The broker's address for mutual TLS.
     pub fn mutual_brokers(&self) -> String {
         address(self.ports.mutual)
     }
 
-    /// What stands before [`Self::proxied_brokers`].
+    /// The proxy that listens at [`Self::proxied_brokers`], for injecting network faults.
     pub fn proxy(&self) -> &Proxy {
         &self.proxy
     }
@@ -178,34 +178,34 @@ impl Kafka {
             .join(format!("data/{topic}-{partition}/{:020}.log", 0))
     }
 
-    /// Its process, to be killed or frozen.
+    /// The broker's process, for tests that kill or freeze it.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Kills it if it runs, starts it with its data, and returns when it answers.
+    /// Kills the broker if it is running, restarts it with its data, and waits until it responds.
     ///
     /// # Errors
-    /// When it does not.
+    /// When the broker does not start.
     pub fn restart(&mut self) -> Result<()> {
         self.process.restart()?;
         self.process.wait_until(|| listens(self.ports.plain))
     }
 
-    /// Restarts it with this line at the end of its settings, where it overrides the earlier ones.
+    /// Restarts the broker with `setting` appended to its configuration, where it overrides earlier lines.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// When the broker does not start.
     pub fn restart_with(&mut self, setting: &str) -> Result<()> {
         let file = self.folder.path().join(PROPERTIES);
         fs::write(&file, format!("{}{setting}\n", fs::read_to_string(&file)?))?;
         self.restart()
     }
 
-    /// Changes the rights of `guest`: `--add --operation Write --topic orders`.
+    /// Changes the ACLs of the user `guest`, with arguments such as `--add --operation Write --topic orders`.
     ///
     /// # Errors
-    /// What Kafka's tool says.
+    /// When Kafka's ACL tool fails. The error contains its output.
     pub fn acl(&self, arguments: &str) -> Result<()> {
         run(java("org.apache.kafka.tools.AclCommand")?
             .args([
@@ -246,7 +246,7 @@ fn properties(kind: Kind<'_>, ports: Ports, proxy: u16, folder: &Path) -> Result
             format!(",CONTROLLER://{controller}"),
         ),
     };
-    // Clients go where the broker says that it is, so it names the proxy.
+    // Clients connect to a listener's advertised address, so the proxied listener advertises the proxy's port.
     Ok(format!(
         "{text}node.id={id}\nprocess.roles={roles}\ncontroller.quorum.voters=1@{controller}\n\
          listeners={direct},PROXIED://{}{own}\nadvertised.listeners={direct},PROXIED://{}\nlog.dirs={}\n",

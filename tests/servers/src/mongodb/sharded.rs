@@ -13,7 +13,7 @@ use crate::process::Process;
 
 /// The names of the shards.
 pub const SHARDS: [&str; 2] = ["first", "second"];
-/// A chunk can return to a shard only after its earlier copy there has been deleted.
+/// Makes shards delete a migrated chunk's old copy promptly, because the chunk cannot migrate back until then.
 const SHARD_ARGUMENTS: [&str; 2] = ["--shardsvr", "--setParameter=orphanCleanupDelaySecs=0"];
 
 /// A running cluster, which stops on drop.

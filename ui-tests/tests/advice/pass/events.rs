@@ -11,7 +11,7 @@ use relaybus::recurring::{Cron, cron};
 use relaybus::{Event, catalog};
 use serde::{Deserialize, Serialize};
 
-/// Another crate's type, as an event and as its key.
+/// A newtype lets another crate's type serve as an event and as its ordering key.
 #[derive(Event, Serialize, Deserialize)]
 #[event("host.seen.v1", key = |event| event.0.to_string())]
 struct HostSeen(Ipv4Addr);
@@ -97,7 +97,7 @@ enum Mail {
 }
 
 #[test]
-fn a_variant_has_a_wire_name_for_each_cfg() {
+fn cfg_selects_the_wire_attribute_of_a_catalog_variant() {
     assert_eq!(Mail::EVENTS[0].wire, Some("Mail Ranked"));
 }
 

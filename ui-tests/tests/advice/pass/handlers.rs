@@ -42,13 +42,13 @@ relaybus::module! { name: pub with_timers, consumes: [Orders, Timers], handlers:
 relaybus::module! { name: without_timers, consumes: [Orders::{OrderPlaced}], handlers: [bill] }
 
 #[test]
-fn a_private_event_is_handled_through_a_private_catalog_or_beside_the_module() {
+fn a_private_events_handler_can_be_registered_inside_or_outside_a_module() {
     let builder = || RelayBus::builder(MemoryStore::new());
     builder().module::<with_timers>().build().unwrap();
     builder().module::<without_timers>().handlers(handlers![remind]).build().unwrap();
 }
 
-/// Other crates' types, as a dependency and as an error.
+/// A handler whose `State` and error types come from other crates.
 #[consumer(OrderPlaced)]
 async fn price(_: OrderPlaced, prices: State<HashMap<String, u32>>) -> Result<(), String> {
     prices.get("book").map(drop).ok_or(reqwest::Client).map_err(|error| format!("{error:?}"))

@@ -38,7 +38,7 @@ async fn run(orders: &Orders) -> Result<usize> {
 }
 
 #[test]
-fn futures_are_send() {
+fn the_transaction_macro_generates_send_futures() {
     fn is_send<T: Send>(_: T) {}
     let orders = Orders { bus: RelayBus::builder(MemoryStore::new()).build().unwrap() };
     is_send(run(&orders));

@@ -10,16 +10,16 @@ use crate::database::Database;
 use crate::deployment::{Deployment, pause_until, until};
 use crate::{CANDIDATE, show};
 
-/// The poll intervals between the first event and the others. This outlasts a call of `mail`, so that only the broken
-/// worker has run `webhook`.
+/// The pause after the first event, in poll intervals. It outlasts a call of the slow handler `mail`, so that only the
+/// broken worker has run the handler `webhook` when more events arrive.
 const ALONE_POLLS: u32 = 20;
-/// The other events are spread over this time.
+/// The number of poll intervals over which the events after the first are published.
 const PUBLISHING_POLLS: u32 = 10;
-/// The remaining time of the two-minute scenario.
+/// How many poll intervals to wait for the handlers after the last publish.
 const WATCHED_POLLS: u32 = 90;
 
 #[tokio::test]
-async fn a_busy_worker_takes_the_retries_on_every_store() {
+async fn a_busy_worker_retries_a_broken_workers_deliveries_on_every_store() {
     let _shared = MACHINE.read().await;
     // Starting a server blocks this thread, so start all servers before any scenario begins.
     let (mut databases, mut runs) = (Vec::new(), Vec::new());

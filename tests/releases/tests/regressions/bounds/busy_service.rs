@@ -23,7 +23,7 @@ pub(crate) const KEYED: &str = "the same backlog on 50 keys";
 pub(crate) const SLOW: &str = "the same events, and calls of 10 s";
 pub(crate) const BACKFILLING: &str = "a backfill of 2,000 calls of 500 ms";
 pub(crate) const FAILING: &str = "2,000 calls that fail after 500 ms";
-/// Like [`BACKLOGGED`], but `charge` takes the place of `invoice`.
+/// The [`BACKLOGGED`] scenario with the handler `charge`, which needs retries, instead of the handler `invoice`.
 pub(crate) const BESIDE_A_RETRY: &str = "a backlog beside a retry";
 pub(crate) const STEADY: &str = "calls of 800 ms beside eight handlers of 150 ms";
 pub(crate) const HALF_BUSY: &str = "three attempts beside five busy slots";
@@ -32,7 +32,7 @@ pub(crate) const FAILING_EVENTS: &str = "events that fail on every worker";
 
 /// The default poll interval.
 pub(crate) const POLL: Duration = Duration::from_secs(1);
-/// A worker prints `busy` when `mail` first holds this many of its ten slots.
+/// A worker prints `busy` when the handler `mail` first occupies this many of the worker's ten slots.
 pub(crate) const BUSY_SLOTS: usize = 7;
 const BACKLOG: usize = 2_000;
 const KEYS: usize = 50;
@@ -72,7 +72,7 @@ async fn main() -> Result {
 
 async fn run(role: &str, store: impl EventStore, trouble: &str) -> Result {
     let mut builder = RelayBus::builder(store);
-    // The events of a backfill are older than their handler.
+    // The backfill scenario publishes without handlers, so that its events have no deliveries yet.
     if (role, trouble) != ("fill", BACKFILLING) {
         builder = builder.durable_subscriptions(trouble == BACKFILLING);
         for handler in handlers(trouble) {
@@ -172,7 +172,7 @@ fn quick(number: usize) -> Handler {
     })
 }
 
-/// Fails every call on the worker that gets the first one. The workers share their working directory.
+/// A handler that always fails on the first worker to call it. The workers share their working directory.
 fn webhook(attempts: u32) -> Handler {
     static IS_BROKEN: LazyLock<bool> = LazyLock::new(|| File::create_new("broken").is_ok());
     let call = async |event: Envelope<Order>, context: HandlerContext| -> Result {
@@ -192,7 +192,7 @@ fn webhook(attempts: u32) -> Handler {
     })
 }
 
-/// Succeeds at the last of its three attempts.
+/// A handler that fails twice, and succeeds at its third and last attempt.
 fn charge() -> Handler {
     let call = async |_: Envelope<Order>, context: HandlerContext| -> Result {
         println!("attempt {}", context.attempt());

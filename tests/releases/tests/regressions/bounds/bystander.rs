@@ -14,9 +14,10 @@ const TROUBLES: [&str; 5] = [BACKLOGGED, KEYED, SLOW, BACKFILLING, FAILING];
 /// Five invoices per second for 40 s.
 const INVOICES: u32 = 200;
 const GAP: Duration = Duration::from_millis(200);
-/// Earlier invoices may wait for the calls that already hold every slot.
+/// The first invoice whose latency counts. Earlier ones may wait for slow calls that already occupy every slot.
 const FIRST_MEASURED: u32 = 100;
-/// A backfill waits two polls before it scans, so the measured invoices meet both its scan and its calls.
+/// The invoice at which the backfill starts. A backfill first waits two poll intervals, so its work begins with the
+/// first measured invoice.
 const BACKFILL_AT: u32 = FIRST_MEASURED - 10;
 /// Of the measured invoices, at least this many start within [`PROMPT_POLLS`], and all within [`MAX_POLLS`].
 const MIN_PROMPT: usize = 90;
@@ -32,17 +33,17 @@ struct Outcome {
 }
 
 #[tokio::test]
-async fn invoices_start_within_two_polls_on_postgres() {
+async fn an_overloaded_handler_does_not_starve_a_healthy_one_on_postgres() {
     check("PostgreSQL").await;
 }
 
 #[tokio::test]
-async fn invoices_start_within_two_polls_on_mongodb() {
+async fn an_overloaded_handler_does_not_starve_a_healthy_one_on_mongodb() {
     check("MongoDB").await;
 }
 
 #[tokio::test]
-async fn invoices_start_within_two_polls_on_sqlite() {
+async fn an_overloaded_handler_does_not_starve_a_healthy_one_on_sqlite() {
     check("SQLite").await;
 }
 

@@ -17,7 +17,7 @@ const PROMPT_POLLS: f64 = 0.5;
 const MAX_POLLS: u32 = 5;
 
 #[tokio::test]
-async fn healthy_events_are_prompt_on_postgres() {
+async fn failing_events_do_not_delay_healthy_events_on_postgres() {
     let _exclusive = MACHINE.write().await;
     let database = Database::create("PostgreSQL").await;
     let mut service = fill(database.url(), FAILING_EVENTS, 1).await;
@@ -40,8 +40,8 @@ async fn healthy_events_are_prompt_on_postgres() {
     );
 }
 
-/// Keeps every core busy until the result is dropped. An idle machine would hide the delay from workers that pass every
-/// retry to each other.
+/// Keeps every core busy until the result is dropped. On an idle machine, workers could pass every retry to each other
+/// without a measurable delay.
 fn load_every_core() -> Arc<()> {
     let load = Arc::new(());
     for _ in 0..2 * thread::available_parallelism().unwrap().get() {

@@ -28,7 +28,7 @@ static MACHINE: RwLock<()> = RwLock::const_new(());
 static PROGRAM: LazyLock<PathBuf> =
     LazyLock::new(|| compile::program(&CANDIDATE, "tests/regressions/bounds/busy_service.rs"));
 
-/// Stores the backlog of `trouble` once for each worker. No worker runs yet.
+/// Publishes the backlog of the scenario `trouble`, once per worker, without starting any worker.
 async fn fill(url: String, trouble: &str, workers: usize) -> Deployment {
     let mut service = Deployment::new(&PROGRAM, url);
     service.arguments.push(trouble.to_owned());
@@ -39,7 +39,8 @@ async fn fill(url: String, trouble: &str, workers: usize) -> Deployment {
     service
 }
 
-/// Publishes an event at each of these `times` from now, and then watches for at most `polls`. Returns the waits in polls, the shortest first.
+/// Publishes an event at each offset in `times`, then waits up to `polls` poll intervals for the handlers. Returns the
+/// latencies in poll intervals, shortest first.
 async fn sorted_waits(
     service: &mut Deployment,
     kind: &str,
