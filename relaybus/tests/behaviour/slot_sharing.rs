@@ -347,6 +347,40 @@ async fn a_slow_transactional_handler_leaves_a_connection_for_other_handlers() {
     assert_eq!(mail.peak(), 3);
 }
 
+#[tokio::test(start_paused = true)]
+async fn every_handler_progresses_when_backlogs_outnumber_the_slots_or_connections() {
+    for (slots, connections) in [(1, 10), (2, 10), (3, 10), (10, 1), (10, 2), (1, 1)] {
+        let (store, pool) = (store(), Arc::new(Semaphore::new(connections)));
+        store.set_capabilities(|all| all.handler_transactions = Some(connections));
+        let all = [1, 300, 400, 500, 600].map(|millis| {
+            Arc::new(Calls {
+                takes: ms(millis),
+                connections: Some(pool.clone()),
+                ..Calls::default()
+            })
+        });
+        let mut bus = builder(store)
+            .dispatcher(DispatcherOptions::default().concurrency(slots))
+            .handler(all[0].transactional::<Shipped>("invoice"));
+        for (number, slow) in all.iter().enumerate().skip(1) {
+            bus = bus.handler(slow.transactional::<Note>(&format!("slow-{number}")));
+        }
+        let bus = bus.build().unwrap();
+        start_with_notes(&bus, 300).await;
+        for round in 0..4 {
+            let before = all.each_ref().map(|calls| calls.started());
+            publish(&bus, 1, |_| shipped("s")).await;
+            pass(secs(10)).await;
+            for (calls, before) in all.iter().zip(before) {
+                assert!(
+                    calls.started() > before,
+                    "{slots} slots, {connections} connections, round {round}: {calls:?}"
+                );
+            }
+        }
+    }
+}
+
 /// A broker with the destination `quick`, and slow ones.
 #[derive(Debug)]
 struct UnevenBroker([Arc<Calls>; 2]);

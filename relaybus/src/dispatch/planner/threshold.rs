@@ -35,8 +35,8 @@ pub(super) fn leave_room(
     let spare = slow_rest.saturating_sub(backlogs.map(|held| held.max(equal)).sum());
     // A limit on the whole claim holds back the quick handlers too, so where they may need the slots, the offers are divided.
     let spare = spare / if slow_rest < rest { count.max(1) } else { 1 };
-    // As many backlogs as slots would always take the last one from the quick handlers.
-    let is_crowded = room == 0 && count >= size.max(2) && slow_count < competitors;
+    // As many backlogs as slots would always take the last one from the quick handlers. An only slot is never kept free.
+    let is_crowded = holders > 0 && room == 0 && count >= size.max(2) && slow_count < competitors;
 
     let (mut offered, mut offered_rest) = (0, 0);
     for (demand, offer) in demands.iter().zip(offers) {
@@ -129,6 +129,20 @@ mod tests {
             }
         }
         held
+    }
+
+    #[test]
+    fn a_backlog_gets_a_slot_whenever_all_slots_are_free() {
+        let others = [Dormant, QuickBacklog, Quick(0.0), Quick(9.0), Slow(9.0)];
+        for (size, backlogs) in (1..=4).flat_map(|size| (1..=5).map(move |count| (size, count))) {
+            for pair in others
+                .iter()
+                .flat_map(|&one| others.map(|other| [one, other]))
+            {
+                let handlers = [vec![Backlog; backlogs], pair.into()].concat();
+                assert!(held(size, &handlers)[0] > 0, "{size} {handlers:?}");
+            }
+        }
     }
 
     #[test]
