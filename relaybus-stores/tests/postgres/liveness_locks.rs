@@ -118,6 +118,51 @@ async fn takes_over_a_dead_process() -> bool {
 }
 
 #[tokio::test]
+async fn suspending_several_sessions_of_a_process_locks_their_handlers_in_order() {
+    let schema = Schema::new();
+    let [dying, living] = [(); 2].map(|()| schema.builder().build().unwrap());
+    dying.setup().await.unwrap();
+    let handlers = format!("{}.relaybus_handlers", schema.name);
+    // The middle session gets the first handler, so no order of sessions is also the order of handlers.
+    let event = fresh(1, 1, |_| None, &["first"], at(0));
+    dying.append_alone(&event).await.unwrap();
+    let mut sessions = Vec::new();
+    for name in ["second", "first", "third"] {
+        let mut session = Worker::new(&dying, &[name], at(0)).await;
+        session.sweep(&[], 1, at(0)).await.unwrap();
+        sessions.push(session);
+    }
+    let mut worker = Worker::new(&living, &["first", "second", "third"], at(0)).await;
+    let mut peer = connect().await;
+    let mut run = async |text: String| {
+        let query = sqlx::raw_sql(sqlx::AssertSqlSafe(text));
+        query.fetch_all(&mut peer).await.unwrap().len()
+    };
+    run(format!(
+        "BEGIN; SELECT 1 FROM {handlers} WHERE name = 'first' FOR UPDATE"
+    ))
+    .await;
+    drop((sessions, dying));
+
+    let sweeping = async {
+        loop {
+            worker.sweep(&[], 0, at(1)).await.unwrap();
+        }
+    };
+    let unlocked = async {
+        let waiters = "SELECT 1 FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid))";
+        while run(waiters.to_owned()).await == 0 {
+            wait(Duration::from_millis(10)).await;
+        }
+        run(format!("SELECT 1 FROM {handlers} FOR UPDATE SKIP LOCKED")).await
+    };
+    tokio::select! {
+        () = sweeping => {}
+        unlocked = unlocked => assert_eq!(unlocked, 3),
+    }
+}
+
+#[tokio::test]
 async fn a_session_that_loses_its_connection_is_suspended_and_resumes_with_its_deliveries() {
     for _ in 0..5 {
         if is_halted_and_goes_on().await {

@@ -120,10 +120,13 @@ impl Inner {
         let binds = Binds::default().bind("life", key);
         let rows = connection.rows(&self.sql.lock_lockless, binds).await?;
         let mut freed = false;
-        // There may be several rows, because all sessions of a process share one lock key.
-        for row in &rows {
-            let dead = LockedSession::read(row)?;
-            let binds = Binds::default().bind("no", dead.no);
+        // There may be several rows, because all sessions of a process share one lock key. The handlers of them all are
+        // locked in one statement, because locking them session by session would break the lock order.
+        let sessions = rows.iter().map(LockedSession::read);
+        let sessions = sessions.collect::<sqlx::Result<Vec<_>>>()?;
+        let numbers = Vec::from_iter(sessions.iter().map(|dead| dead.no));
+        for dead in &sessions {
+            let binds = Binds::default().bind("numbers", numbers.as_slice());
             let owned = connection.rows(&self.sql.lock_owned_lanes, binds).await?;
             let ids: sqlx::Result<Vec<i16>> =
                 owned.iter().map(|row| row.try_get_unchecked(0)).collect();

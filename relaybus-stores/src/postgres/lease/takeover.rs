@@ -254,7 +254,7 @@ impl Inner {
         dead: &LockedSession,
         reason: &ReleaseReason<'_>,
     ) -> sqlx::Result<bool> {
-        let binds = Binds::default().bind("no", dead.no);
+        let binds = Binds::default().bind("numbers", vec![dead.no]);
         let rows = connection.rows(&self.sql.lock_owned_lanes, binds).await?;
         let owned = rows.iter().map(|row| HandlerLanes::read(row, dead.no));
         let owned = owned.collect::<std::result::Result<Vec<_>, _>>()?;

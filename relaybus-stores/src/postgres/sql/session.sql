@@ -129,7 +129,8 @@ FROM (VALUES (1)) v LEFT JOIN h ON true LEFT JOIN u ON u.id = h.id
 
 -- name: lock_owned_lanes
 SELECT id, owners, name FROM {handlers}
-WHERE position(set_byte(decode('00', 'hex'), 0, :no::smallint::int) IN owners) > 0 ORDER BY id FOR UPDATE
+WHERE 0 < (SELECT max(position(set_byte(decode('00', 'hex'), 0, no) IN owners)) FROM unnest(:numbers::smallint[]) no)
+ORDER BY id FOR UPDATE
 
 -- name: has_primary_key
 EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND indisprimary)
