@@ -66,6 +66,7 @@ pub(super) struct Evidence {
     pub(super) integrity: String,
     /// The time limit for a takeover that no other fault delays, or `None` if it is not checked.
     pub(super) longest_takeover: Option<Duration>,
+    pub(super) lease: Duration,
     /// See [`Base::CONFLICTS`].
     pub(super) conflicts: bool,
 }
@@ -121,6 +122,7 @@ impl Evidence {
             left,
             integrity,
             longest_takeover: B::LONGEST_TAKEOVER,
+            lease: B::LEASE,
             conflicts: B::CONFLICTS,
             ..evidence
         };

@@ -101,6 +101,8 @@ pub(super) enum What {
         role: String,
         slot: u32,
     },
+    /// The worker stops claiming, to run a suspected poison message in isolation.
+    Isolates,
     /// The process kills itself.
     Abort,
     /// The parent kills the process. The next variants record a freeze, a resume, a shutdown request and the exit.
@@ -139,6 +141,7 @@ impl fmt::Display for What {
                 write!(f, "error {stage} {}", message.replace(['\n', '\r'], " "))
             }
             Self::Spawned { role, slot } => write!(f, "spawned {role} {slot}"),
+            Self::Isolates => f.write_str("isolates"),
             Self::Abort => f.write_str("abort"),
             Self::Kill => f.write_str("kill"),
             Self::Stop => f.write_str("stop"),
@@ -240,6 +243,7 @@ fn what(words: &[&str]) -> Option<What> {
             role: own(role),
             slot: slot.parse().ok()?,
         },
+        ["isolates"] => What::Isolates,
         ["abort"] => What::Abort,
         ["kill"] => What::Kill,
         ["stop"] => What::Stop,

@@ -394,12 +394,23 @@ impl<'a> Judge<'a> {
     fn dead_letters(&mut self) {
         let mut last: HashMap<(&str, &str), u32> = HashMap::new();
         let mut runs: HashMap<(&str, &str), u32> = HashMap::new();
+        let mut isolations: HashMap<u32, u64> = HashMap::new();
         for line in &self.evidence.journal {
+            if line.what == What::Isolates {
+                isolations.insert(line.process, line.micros);
+            }
             if let What::Start(start) = &line.what {
                 let id = (start.handler.as_str(), start.event.as_str());
                 let attempt = last.entry(id).or_default();
                 *attempt = (*attempt).max(start.attempt);
-                *runs.entry(id).or_default() += 1;
+                // A worker waits one lease for its other handlers. The last attempt then runs beside them, and its crash
+                // does not count. The journal may record the start of that wait slightly late.
+                let waited = isolations
+                    .get(&line.process)
+                    .map(|since| Duration::from_micros(line.micros.saturating_sub(*since)));
+                let is_spared = start.attempt == POISON_STARTS
+                    && waited.is_some_and(|waited| waited >= self.evidence.lease * 3 / 4);
+                *runs.entry(id).or_default() += u32::from(!is_spared);
             }
         }
         let mut planned: HashSet<(&str, &str)> =

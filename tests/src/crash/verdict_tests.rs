@@ -402,6 +402,22 @@ fn missing_and_unexpected_dead_letters_are_detected() {
 }
 
 #[test]
+fn a_poison_message_may_repeat_its_last_attempt_only_if_the_wait_for_isolation_timed_out() {
+    for (waited_micros, is_reported) in [(100_000, true), (2_000_000, false)] {
+        let mut evidence = well();
+        evidence.lease = std::time::Duration::from_secs(2);
+        let (last, ..) = evidence.starts("poison").nth(3).unwrap();
+        again(&mut evidence, last, 54, 4, 4);
+        let mut isolation = evidence.journal[last].clone();
+        isolation.what = What::Isolates;
+        evidence.journal[last].micros += waited_micros;
+        evidence.journal.insert(last, isolation);
+        let faults = judge(&evidence).0.concat();
+        assert_eq!(faults.contains("more often than its attempts"), is_reported);
+    }
+}
+
+#[test]
 fn violations_in_optional_features_are_detected() {
     let dead_letter = |code: &'static str, attempts: u32| {
         move |e: &mut Evidence| {

@@ -8,6 +8,7 @@ use relaybus::{
     observe::{ErrorInfo, Interest, Observer},
 };
 use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::filter::LevelFilter;
 
 use super::handlers::World;
 use super::journal::{Journal, What};
@@ -55,6 +56,20 @@ impl Observer for Reporter {
     }
 }
 
+/// Receives the bus's warnings, because no observer hook reports the start of an isolation.
+impl std::io::Write for Reporter {
+    fn write(&mut self, warning: &[u8]) -> std::io::Result<usize> {
+        if String::from_utf8_lossy(warning).contains("in isolation after the running handlers") {
+            self.journal.enter(self.process, &What::Isolates);
+        }
+        Ok(warning.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 fn names(attempt: AttemptInfo<'_>) -> (String, String) {
     (
         attempt.handler.as_str().to_owned(),
@@ -67,6 +82,14 @@ pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
     let mut asked = signal(SignalKind::terminate())?;
     let mut chance = me.chance();
     let path = me.folder.join("journal");
+    let reporter = || {
+        let process = me.number;
+        Journal::open(&path).map(|journal| Reporter { journal, process })
+    };
+    tracing_subscriber::fmt()
+        .with_max_level(LevelFilter::WARN)
+        .with_writer(Mutex::new(reporter()?))
+        .try_init()?;
     let concurrency = chance.usize(2..16);
     let window = if chance.bool() { "2ms" } else { "0ms" };
     let options = DispatcherOptions::default()
@@ -83,10 +106,7 @@ pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
         let bus = bus::<B>(&me.folder, me.seed)
             .await?
             .dispatcher(options.clone())
-            .observer(Arc::new(Reporter {
-                journal: Journal::open(&path)?,
-                process: me.number,
-            }))
+            .observer(Arc::new(reporter()?))
             .provide(World {
                 journal: Journal::open(&path)?,
                 process: me.number,
