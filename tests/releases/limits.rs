@@ -47,7 +47,7 @@ pub(crate) async fn start_worker(store: impl EventStore + Clone) -> Result<Relay
         if handlers.iter().any(|view| view.owner.is_some()) {
             break;
         }
-        // sleep: the worker takes ownership of the global limit, and reports that, in the background.
+        // sleep: polls until the overview shows which worker enforces the handler's global limit.
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(worker.any())

@@ -25,7 +25,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The client's default of `batch.size`.
 const BATCH_BYTES: usize = 1_000_000;
 
-/// How a record is batched. Each value has its own producer.
+/// How a record is batched. The transport keeps a separate producer for each distinct `Way`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Way {
     /// In batches of at most this many bytes. The first rejected batch stops the producer.
@@ -115,7 +115,8 @@ impl Connection {
                 .await
                 .is_none()
             {
-                // Nothing reports that a partition has recovered. A slow response here does not affect readiness.
+                // Poll while a partition is unavailable, because librdkafka does not report its recovery. This probe
+                // does not affect readiness.
                 if self.partition_problem().is_some() {
                     self.probe().await;
                 }
@@ -164,7 +165,7 @@ impl Connection {
         let mut config = self.config.clone();
         match way {
             Way::Batched(bytes) => config.set("batch.size", bytes.to_string()),
-            // With sequence numbers, one rejected record would fail the following ones. Idempotence also needs a write
+            // Disable idempotence, which would make one rejected record fail the following ones. It also needs a write
             // permission, which a service that only receives may lack.
             Way::Alone => config
                 .set("batch.num.messages", "1")

@@ -51,8 +51,8 @@ use crate::shared::batch::Batch;
 use crate::shared::gather::gather;
 use crate::shared::invalid::Invalid;
 
-/// How long dead-lettering may block all partitions before its own partition is paused. Pausing discards prefetched
-/// records.
+/// How long the consumer waits for dead-lettering before it pauses that partition and continues with the others. It
+/// waits first because pausing discards prefetched records.
 const PAUSE_AFTER: Duration = Duration::from_secs(1);
 /// How often an idle consumer marks its offsets for commit. Kafka's transaction markers advance them without a record.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
@@ -200,7 +200,7 @@ impl Subscription {
     }
 
     /// Whether the end offsets for `from_beginning(false)` must be committed now. Even a consumer without partitions
-    /// must not delay the commit, because it may crash or the topics may be recreated.
+    /// commits them at once, because a crash would lose them, and recreating a topic would invalidate them.
     fn owes_ends(&self, status: &Status) -> bool {
         status.has_joined && !status.has_sought && !self.connection.options.from_beginning
     }
@@ -319,7 +319,7 @@ impl Subscription {
             if failure.is_some() {
                 return failure;
             }
-            // Yield to other tasks: nothing above waits while the consumer reads records that no handler accepts.
+            // Yield to other tasks. If no handler accepts the records, this loop has nothing else to wait for.
             tokio::task::consume_budget().await;
         }
         paused.collect::<()>().await;

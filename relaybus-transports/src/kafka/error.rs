@@ -93,7 +93,8 @@ fn retryable(code: &'static str, message: String) -> Error {
     }
 }
 
-/// The client's error is not kept as the source: it has the setting's value, which may be a secret.
+/// Converts librdkafka's configuration error. The original is dropped, because it quotes the setting's value, which may
+/// be a secret.
 pub(super) fn unusable(error: KafkaError) -> Error {
     let message: String = match error {
         KafkaError::ClientConfig(_, why, name, _) => {

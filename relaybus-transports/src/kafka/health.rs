@@ -82,8 +82,8 @@ impl Health {
 
 impl ClientContext for Health {
     fn log(&self, level: Level, facility: &str, text: &str) {
-        // The `error` callback already receives failures, and configuration warnings concern only settings that
-        // relaybus chose.
+        // Log these at debug level: the `error` callback already reports failures, and configuration warnings concern
+        // only settings that relaybus chose.
         let is_known = matches!(facility, "FAIL" | "FATAL" | "CONFWARN");
         if is_known || matches!(level, Level::Notice | Level::Info | Level::Debug) {
             tracing::debug!(transport = %Escaped(&self.transport), facility, "{text}", text = Escaped(&text));

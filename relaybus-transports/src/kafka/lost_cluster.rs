@@ -20,8 +20,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The error of a client that has no broker connection. A slow broker causes a timeout instead.
 const NO_BROKER: KafkaError = KafkaError::MetadataFetch(Code::BrokerTransportFailure);
 
-/// Resolves when the consumer finds no broker, both before and after a new client with the same settings has reached
-/// one.
+/// Waits until the consumer cannot reach any broker although a new client with the same settings can.
 pub(super) async fn until_lost(
     consumer: &Arc<Client<StreamConsumer<Member>>>,
     config: &ClientConfig,

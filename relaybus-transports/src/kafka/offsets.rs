@@ -45,7 +45,7 @@ pub(super) fn ends(
         0 => Ok(partitions),
         _ => checked(consumer.offsets_for_times(partitions, ANSWER_TIME)?),
     };
-    // One partition without a leader fails the whole query.
+    // One partition without a leader fails the whole query, so retry with only the topics that are new to the group.
     query(partitions.clone())
         .or_else(|_| query(of_new_topics(consumer, &partitions, &Access::default())?))
 }
@@ -96,12 +96,12 @@ pub(super) fn seek_committed(
     partitions: TopicPartitionList,
 ) -> KafkaResult<()> {
     let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
-    // One unreachable broker fails the whole call, and must not block the partitions of the others.
+    // Only log a failure of this check, so that one unreachable broker does not block every partition.
     let mut invalid: TopicPartitionList = beyond_end(consumer, &starts)
         .inspect_err(|error| tracing::warn!(error = %Escaped(&error), "could not check the committed offsets against the ends of their partitions: using them as they are"))
         .unwrap_or_default();
     if invalid.count() > 0 {
-        // An open transaction hides the end of a log from a consumer that reads only committed records.
+        // Check again with `read_uncommitted`, because an open Kafka transaction hides the true end of a partition.
         config
             .set("isolation.level", "read_uncommitted")
             .remove("group.instance.id");
@@ -176,8 +176,7 @@ fn beyond_end<C: ConsumerContext>(
 ///
 /// A position has the leader epoch, and is past the markers of transactions, so the group's lag reaches zero.
 pub(super) fn mark(consumer: &StreamConsumer<Member>) {
-    // After a topic was recreated, the consumer's positions may be in the new topic, or past a record that was not
-    // stored.
+    // Mark no offsets if a topic was recreated: the positions may belong to the new topic, or skip an unstored record.
     if consumer.context().topic_ids.has_changed() {
         return;
     }

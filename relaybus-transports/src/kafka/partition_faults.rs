@@ -15,7 +15,7 @@ const MAX_LISTED: usize = 5;
 pub(super) struct PartitionFaults {
     /// The topic's `min.insync.replicas`, or 0 if it could not be read.
     pub(super) min_in_sync: AtomicUsize,
-    /// Whether a send has timed out since the topic last had no fault.
+    /// Whether a send has timed out since all partitions were last available.
     pub(super) has_timed_out: AtomicBool,
     problem: Mutex<Option<String>>,
 }

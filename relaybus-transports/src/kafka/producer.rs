@@ -88,7 +88,7 @@ impl Producer {
 pub(super) fn answer_of(delivered: <DeliveryFuture as Future>::Output) -> Result<(), Code> {
     let answer = delivered.map_err(|_| Code::PurgeQueue)?;
     let delivery = answer.map_err(|(error, _)| code_of(&error))?;
-    // Without an offset, the client has only inferred the success: see `send.rs`.
+    // Treat a success without an offset as a failure, because the broker never acknowledged it. See `send.rs`.
     if delivery.offset < 0 {
         return Err(Code::Inconsistent);
     }
@@ -118,7 +118,7 @@ impl<C: ClientContext + 'static> Calls for FutureProducer<C> {
     }
 
     fn metadata(&self) -> Option<Metadata> {
-        // Asking about one topic would create it on some clusters.
+        // Request all topics, because some clusters create a missing topic when a request names it.
         self.client().fetch_metadata(None, ANSWER_TIME).ok()
     }
 

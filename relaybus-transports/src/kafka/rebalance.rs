@@ -45,9 +45,10 @@ pub(super) struct Status {
     pub(super) is_seeking: bool,
     /// Whether a seek has succeeded. The first one commits the end offsets for `from_beginning(false)`.
     pub(super) has_sought: bool,
-    /// The monotonic time at which the outstanding seek first failed, and its error once it has failed for too long.
+    /// When the pending seek first failed, in monotonic time. The error text is added once the failure has lasted too
+    /// long.
     seek_failure: Option<(Duration, Option<String>)>,
-    /// Why the client could not unpack a batch, and the monotonic time of that.
+    /// librdkafka's last error in decoding a batch, and when it occurred, in monotonic time.
     unpack_error: Option<(String, Duration)>,
 }
 
@@ -61,7 +62,7 @@ impl Status {
         }
     }
 
-    /// What keeps all records or a whole partition from reaching the inbox.
+    /// Returns the reason why the consumer or one of its partitions is blocked, if any.
     pub(super) fn stoppage(&self) -> Option<String> {
         let now: Duration = SystemClock::default().monotonic();
         let unpack_error = self
@@ -284,7 +285,8 @@ impl Member {
             consumer.unassign()
         };
         log("released", partitions, given);
-        // With `group.protocol=consumer`, this is the only sign that the topics were deleted.
+        // Recheck the topics after losing every partition. With `group.protocol=consumer`, nothing else reveals their
+        // deletion.
         if self.has_new_protocol && consumer.assignment().is_ok_and(|left| left.count() == 0) {
             self.report(|status| status.doubts_access = true);
         }
@@ -402,7 +404,7 @@ mod tests {
 
     /// Collecting a batch takes microseconds, so an integration test cannot time a revocation to hit it.
     #[tokio::test]
-    async fn a_revocation_waits_for_the_current_batch() {
+    async fn a_partition_is_revoked_only_after_the_current_batch_is_processed() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("orders", 2, 1).unwrap();
         let mut config = Settings::default().for_consumer("g").unwrap();

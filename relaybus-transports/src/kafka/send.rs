@@ -68,8 +68,8 @@ struct Run<'a> {
     request: SendRequest<'a>,
     /// The events that are not confirmed.
     rest: &'a [&'a Envelope],
-    /// The producer through which the broker has acknowledged a record of this run. From then on, the partition checks
-    /// that producer's sequence numbers, which preserves the order.
+    /// The producer that has successfully sent a record of this run. It can pipeline the remaining records, because the
+    /// broker now enforces their order by sequence number.
     known: Option<Arc<Producer>>,
     /// Whether a batch with events of this run was rejected. Any of them may be the cause and would stop the next
     /// producer too, so the remaining events are sent individually.
@@ -128,7 +128,8 @@ impl<'a> Run<'a> {
     }
 
     async fn way_of(&self, next: &Encoded<'_>) -> Way {
-        // A topic that keeps rejecting records would stop the producer of the other topics at every retry.
+        // After a rejection, send records individually. Another rejected batch would stop the producer, which other
+        // topics share.
         let is_doubtful = self.is_suspect || self.topic.is_refusing.load(Relaxed);
         if is_doubtful || self.connection.options.producer.is_some() {
             return Way::Alone;
@@ -147,7 +148,8 @@ impl<'a> Run<'a> {
         };
         let options = &self.connection.options;
         let is_final = match options.producer {
-            // The application's producer may have batched this record with others.
+            // The application's producer may have batched this record with others, so fail permanently only if the
+            // record itself is too large.
             Some(_) => is_about_size(code) && next.bytes > options.max_record_bytes,
             None => {
                 is_about_size(code) || matches!(code, Code::InvalidRecord | Code::InvalidTimestamp)
@@ -160,8 +162,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Sends events in batches of at most `bytes`. After `Ok`, events may remain, which the caller can send
-    /// immediately.
+    /// Sends events in batches of at most `bytes`. It may return `Ok` before all are sent, and the caller then
+    /// continues.
     async fn send_batched(&mut self, next: &Encoded<'a>, bytes: usize) -> Result<()> {
         let name = self.request.destination;
         let producer = self.connection.producer(Way::Batched(bytes))?;
@@ -190,8 +192,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Sends the next event and, with `followers_up_to`, the following events of at most that many bytes. It stops
-    /// before the first follower that cannot be queued, which the caller handles next.
+    /// Sends `next`. If the size limit `followers_up_to` is set, also sends the following events, and stops at the
+    /// first that is too large or cannot be queued.
     async fn send_through(
         &mut self,
         producer: &Producer,

@@ -6,7 +6,7 @@ use relaybus::Result;
 
 use super::error::unusable;
 
-/// Larger records are not sent, because the broker closes the connection without an error at a request of 100 MiB.
+/// The maximum size of a record to send. A request of 100 MiB would make the broker disconnect without an error.
 pub(super) const LARGEST_RECORD: usize = 64 << 20;
 
 type Layer<'a> = &'a [(&'a str, &'a str)];
@@ -16,10 +16,10 @@ const CLIENT_DEFAULTS: Layer<'_> = &[
     ("reconnect.backoff.ms", "50"),
     ("reconnect.backoff.max.ms", "1000"),
     ("socket.keepalive.enable", "true"),
-    // A topic that is made later is found soon, and a missing one is reported soon.
+    // Use short intervals, so that new and missing topics are detected quickly.
     ("topic.metadata.refresh.interval.ms", "5000"),
     ("topic.metadata.propagation.max.ms", "1000"),
-    // The default would be three refresh intervals.
+    // Keep cached metadata for 15 minutes. By default, it would expire after three of the short refresh intervals.
     ("metadata.max.age.ms", "900000"),
 ];
 
@@ -48,7 +48,8 @@ const CONSUMER_DEFAULTS: Layer<'_> = &[
     ("auto.commit.interval.ms", "1000"),
     // Otherwise, fetching pauses for a second whenever the local queue was full.
     ("fetch.queue.backoff.ms", "10"),
-    // This also limits one fetch, all of which the client decompresses at once. Its default is 64 MiB.
+    // Limit memory use: this also caps the size of a fetch, which librdkafka decompresses at once. The default is 64
+    // MiB.
     ("queued.max.messages.kbytes", "4096"),
 ];
 
@@ -185,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alias_cannot_override_a_fixed_setting() {
+    fn a_required_kafka_setting_cannot_be_overridden_through_an_alias() {
         let given = [
             ("request.required.acks", "0"),
             ("topic.acks", "1"),
@@ -200,7 +201,7 @@ mod tests {
             all,
             ..Settings::default()
         };
-        // The order in which the client applies them differs from one time to the next.
+        // Repeat the check, because the settings are applied in a random order.
         for _ in 0..20 {
             let native = settings
                 .for_producers(5)

@@ -28,9 +28,9 @@ use super::topology::{ensure_queue, find_queue, name};
 use crate::shared::background::{lock, pause, within};
 use crate::shared::backoff::{Backoff, Jitter};
 
-/// A delivery limit that exceeds the size of any usual group, and so needs no semaphore.
+/// From this delivery limit on, the number of subscribers is not capped, because usual groups are smaller.
 const AMPLE_LIMIT: u32 = 100;
-/// The delay between two checks is random up to this, so that members that have collided do not collide again.
+/// The maximum delay between two attempts to subscribe. The delay is random, so that members do not retry together.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// After this many consecutive checks that find messages and no consumer, a member ignores the semaphore.
 const MAX_STALLED_CHECKS: u32 = 4;

@@ -62,7 +62,7 @@ impl Endpoint {
         !matches!(&self.url, Url::Fixed(list) if urls_in(list).len() == 1)
     }
 
-    /// Returns the URL for this connection attempt, and the number of earlier passes through the list.
+    /// Returns the URL for this connection attempt, and how many times the whole URL list has been tried.
     async fn url_for(&self, attempt: usize) -> Result<(String, usize)> {
         let list: String = match &self.url {
             Url::Fixed(list) => list.clone(),
@@ -74,10 +74,11 @@ impl Endpoint {
         Ok((urls[attempt % urls.len()].to_owned(), attempt / urls.len()))
     }
 
-    /// No error quotes the URL: it has a password.
+    /// Parses a broker URL. Errors omit the URL, because it contains a password.
     fn parse(&self, url: &str) -> Result<AMQPUri> {
         let refuse = |why: &str| Err(Error::configuration(format!("the URL of RabbitMQ {why}")));
-        // The broker quotes an unknown virtual host in its error, which the client logs.
+        // Reject a virtual host that looks like misplaced credentials, because the broker's error would put it in the
+        // log.
         let vhost: &str = after_host(url).split('?').next().unwrap_or_default();
         let has_login: bool = url.matches('@').count() > vhost.matches('@').count();
         let is_login = |(before, after): (&str, &str)| {
@@ -187,7 +188,7 @@ impl Link {
                     {
                         return Err(error);
                     }
-                    // An address without a listener must not hide another address's TLS error.
+                    // Prefer a specific error, such as a TLS failure, to the error of an unreachable address.
                     Some(Err(error)) if failure.as_ref().is_none_or(is_unreachable) => {
                         failure = Some(error)
                     }

@@ -43,7 +43,7 @@ pub(super) struct Consuming {
 
 /// How a new connection starts to consume.
 pub(super) enum Opening {
-    /// With one message from `basic.get`.
+    /// The connection has fetched a single message with `basic.get`, and has not subscribed yet.
     Single(Box<Delivery>),
     Stream(Consumer),
 }
@@ -182,7 +182,8 @@ impl Consuming {
             if batch.is_empty() {
                 return Ok(());
             }
-            // Skip the batch of a closed channel, which the broker has requeued. The stream yields the error next.
+            // Skip the batch if the channel is closed, because the broker has requeued its messages. The next read
+            // returns the error.
             if channel.status().connected()
                 && let Err(error) = self.settler.settle(channel, batch).await
                 && channel.status().connected()

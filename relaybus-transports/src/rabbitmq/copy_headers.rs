@@ -46,8 +46,8 @@ pub(super) fn for_dead_letters(delivery: &Delivery, why: &Invalid) -> BasicPrope
     copy(delivery, reasons)
 }
 
-/// Omits `expiration`, which would make a dead letter expire, and `user_id`, which the broker accepts only from that
-/// user.
+/// Copies a message's properties, except for two. `expiration` would make a dead letter expire, and the broker accepts
+/// `user_id` only from that user.
 fn copy(
     delivery: &Delivery,
     added: impl IntoIterator<Item = (&'static str, AMQPValue)>,
@@ -91,8 +91,8 @@ fn copy(
     copy
 }
 
-/// `CC` would route the copy to additional queues. With `x-death`, the broker would treat the return from a retry queue
-/// as a dead-letter cycle.
+/// Whether a message's copy keeps this header. For example, `CC` would route the copy to additional queues, and
+/// `x-death` would make the broker mistake a retry for a dead-letter cycle.
 fn is_kept(header: &str) -> bool {
     !["CC", "x-death", REDELIVERIES, FIRST_FAILURE_AT].contains(&header)
         && !COUNTERS.contains(&header)

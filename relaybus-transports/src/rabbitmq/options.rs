@@ -12,8 +12,8 @@ use super::connection::{Endpoint, Url};
 use super::retry_queues::Tiers;
 use crate::shared::backoff::{Backoff, Jitter};
 
-/// The default prefetch, and the fixed one of `ordered_batches`. Members with different values would break the order,
-/// so a release that changes it must also change the queue's marker in `topology.rs`.
+/// The default prefetch. `ordered_batches` always uses it, because members with different values would break the order.
+/// If you change it, also change `BATCHES_MARKER` in `topology.rs`.
 const PREFETCH: u16 = 500;
 
 /// The settings of a [`RabbitMqTransport`](super::RabbitMqTransport).

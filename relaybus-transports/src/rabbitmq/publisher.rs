@@ -97,7 +97,7 @@ impl Duty for Publishing {
                 Some(error.to_string())
             }
             Err(error) => {
-                // The client logs several errors for a connection that is cut.
+                // Close the connection gracefully, because lapin logs several errors if it is dropped.
                 link.close(None).await;
                 return Err(error);
             }
@@ -170,7 +170,8 @@ impl Publisher {
     /// Sends a message on an otherwise idle channel, so that a channel error must concern this message.
     pub(super) async fn send_alone(&self, to: &Address, message: Outgoing) -> Answer {
         let mut idle = self.alone.lock().await;
-        // Take the writer, so that the next send cannot reuse it if this one is cancelled with its message in flight.
+        // Remove the writer from the cache while it is in use. If this send is cancelled, the next send then gets a new
+        // channel.
         let fitting = idle.take().filter(|(address, _)| address == to);
         let (address, writer) = fitting.unwrap_or_else(|| (to.clone(), self.start_writer(to)));
         let (message, answer) = awaited(message);

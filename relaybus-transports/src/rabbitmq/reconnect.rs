@@ -52,7 +52,7 @@ pub(super) async fn start<D: Duty>(
     }
 }
 
-/// With several URLs or a function for the URL, one node that is down must not fail the start.
+/// Opens the first connection. If the URL can vary, it retries, so that one unavailable node does not fail startup.
 async fn open_first<D: Duty>(
     duty: &D,
     options: &RabbitMqOptions,

@@ -9,7 +9,7 @@ use relaybus::{Error, Result};
 
 use crate::shared::backoff::Backoff;
 
-/// Each delay is a quorum queue, which costs the broker memory and a Raft group.
+/// The maximum number of retry queues. Each is a quorum queue, which costs the broker memory and a Raft group.
 const MAX_TIERS: usize = 40;
 
 /// The delays in milliseconds, growing from the first up to the last.

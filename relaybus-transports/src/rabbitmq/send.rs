@@ -23,7 +23,7 @@ pub(super) struct Sending<'s> {
 
 impl Sending<'_> {
     pub(super) async fn send(&self, request: SendRequest<'_>) -> Result<()> {
-        // Otherwise, each attempt during a resource alarm would queue more messages in the writer.
+        // Wait while the broker blocks publishers, so that retries do not pile up messages in the writer.
         self.publisher.link.unblocked().await;
         let mut messages = Vec::with_capacity(request.events.len());
         // Send only the events before the first one that cannot be encoded.

@@ -46,13 +46,13 @@ pub(super) struct Settler {
     pub(super) inbox: Inbox,
     pub(super) publishing: Arc<Publishing>,
     pub(super) stopping: CancellationToken,
-    /// The hash of the held message, and the time of its first failure. It outlasts a connection, because the broker's
-    /// `consumer_timeout` closes the channel before the message reaches its maximum age.
+    /// The hash of the message that the consumer is retrying, and when storing it first failed. This survives
+    /// reconnects, so that the broker's `consumer_timeout` cannot restart the `redelivery_max_age` period.
     pub(super) waiting: Mutex<Option<(u64, Timestamp)>>,
 }
 
 impl Settler {
-    /// Leaves messages unsettled only when the transport stops or the channel has ended.
+    /// Stores, retries or dead-letters each message. Returns early only if the transport stops or the channel closes.
     pub(super) async fn settle(&self, channel: &Channel, held: Vec<Delivery>) -> lapin::Result<()> {
         if !self.options.keeps_order() || held.len() == 1 {
             return self.settle_together(channel, held).await;
@@ -62,7 +62,8 @@ impl Settler {
         {
             return self.finish(channel, held, &invalid).await;
         }
-        // Settle the messages one at a time, so that `redelivery_max_age` runs only for the first unstored message.
+        // Process the messages one at a time, so that waiting behind a failing message does not count toward
+        // `redelivery_max_age`.
         for delivery in held {
             if self.stopping.is_cancelled() || !channel.status().connected() {
                 break;
@@ -188,7 +189,7 @@ impl Settler {
     }
 
     fn waits_since(&self, first: &Delivery, now: Timestamp) -> Timestamp {
-        // Not every producer sets an id, and the next message must not inherit the age of this one.
+        // Identify the message by a hash of its content, because not every producer sets a message id.
         let (message, mut hasher) = (incoming(first, now), DefaultHasher::new());
         (message.properties.message_id, message.headers, message.body).hash(&mut hasher);
         let hash = hasher.finish();
@@ -288,7 +289,8 @@ impl Settler {
             }
             tracing::warn!(transport, error = %Escaped(&error), "could not copy a message to the dead-letter exchange: retrying");
             if self.wait(channel, backoff.next_wait()).await.is_none() {
-                // The error prevents the acknowledgement of the batch, which would cover this message.
+                // Return an error, so that the caller does not acknowledge the batch. That would lose this message,
+                // which has no copy yet.
                 return Err(std::io::Error::other(error.to_string()).into());
             }
         }

@@ -18,8 +18,8 @@ use super::message::{short, text};
 use super::options::RabbitMqOptions;
 use crate::shared::background::lock;
 
-/// Marks the queue of `ordered_batches`, as a limit that no queue reaches. The broker compares only arguments that it
-/// knows, and rejects a member that declares the queue without this one.
+/// A queue argument that only `ordered_batches` sets, so that the broker rejects members in another mode. It is an
+/// unreachable size limit, because the broker does not compare custom arguments.
 const BATCHES_MARKER: (&str, i64) = ("x-max-length-bytes", (1 << 53) - 1);
 
 /// The exchanges and queues of one subscription.
@@ -101,7 +101,7 @@ impl Topology {
     }
 
     /// Declares the topology, and returns a new channel. The bindings come last, so that all queues exist before a
-    /// message arrives. The caller binds to a foreign exchange, which may be missing.
+    /// message arrives. Binding to an `existing_exchange` is left to the caller, because that exchange may be missing.
     pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
         if self.arguments.is_some() && !self.exchange.is_foreign() {
             self.exchange.ensure(link, "").await?;
@@ -178,7 +178,8 @@ impl Topology {
     async fn declare_dead_queue(&self, link: &Link, channel: &mut Channel) -> lapin::Result<()> {
         let queue: &str = self.dead_queue.as_str();
         match self.bind_dead_queue(link, channel).await {
-            // The broker notifies no consumer when it dead-letters a message, so the length is the only sign.
+            // Watch the dead-letter queue's length, because the broker does not notify consumers when it dead-letters a
+            // message.
             Ok(messages) if self.dead_letters.swap(messages, Relaxed) < messages => {
                 tracing::warn!(
                     queue,
@@ -252,7 +253,8 @@ pub(super) async fn ensure_queue(
     queue: &ShortString,
     mut arguments: FieldTable,
 ) -> lapin::Result<bool> {
-    // The client and the broker log each rejection as an error, so it is repeated only if the queue has been deleted.
+    // Repeat a rejected declaration only if the queue is now missing, because lapin and the broker log each rejection
+    // as an error.
     if lock(&link.undeclarable).contains(queue) {
         if find_queue(channel, queue).await.is_ok() {
             return Ok(false);

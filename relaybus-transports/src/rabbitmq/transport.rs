@@ -117,7 +117,8 @@ impl Transport for RabbitMqTransport {
         Box::pin(self.0.unless_closed(self.0.connect()))
     }
 
-    /// The broker accepts later messages after it has returned or rejected one, so a run can lose its order.
+    /// The ordered modes send a key's events one at a time, because the broker could reject one message and accept the
+    /// next.
     fn takes_runs(&self) -> bool {
         !self.0.options.keeps_order()
     }

@@ -44,7 +44,7 @@ pub(super) enum Answer {
     Confirmed,
     Returned,
     Rejected,
-    /// The channel ended, because of this message or of any other.
+    /// The channel closed with an error, which this message or another one may have caused.
     Closed(lapin::Error),
     /// The message was not sent, because no channel could be opened.
     Unwritten(lapin::Error),
@@ -134,7 +134,7 @@ impl Writer {
         }
     }
 
-    /// The confirm of the oldest message, or how the channel has ended. None when nothing is in flight.
+    /// Waits for the publisher confirm of the oldest in-flight message. Returns `None` if no message is in flight.
     async fn oldest(
         &self,
         flight: &mut VecDeque<InFlight>,
@@ -151,14 +151,15 @@ impl Writer {
 
     fn write(&self, channel: &Arc<Channel>, run: Run, flight: &mut VecDeque<InFlight>) {
         let written_at = SystemClock::default().monotonic();
-        // Skip the messages of cancelled sends. They will be retried, so an outage would accumulate duplicates.
+        // Skip the messages of cancelled sends. The route retries those events, so publishing them here would create
+        // duplicates.
         for (message, answer) in run
             .into_iter()
             .take_while(|(_, answer)| !answer.is_closed())
         {
             let id = message.properties.message_id().clone();
             let mut confirm = publish(channel.clone(), self.address.clone(), message).boxed();
-            // The first poll queues the frames. Awaiting the socket here would cost one write call per message.
+            // Poll the publish once, which queues its frames. Awaiting it would cost one socket write per message.
             if let Some(early) = (&mut confirm).now_or_never() {
                 confirm = std::future::ready(early).boxed();
             }
@@ -212,7 +213,7 @@ mod tests {
     /// The confirms are simulated, because a real broker causes this mismatch only at the moment when a binding is
     /// removed.
     #[test]
-    fn an_unroutable_message_is_identified_by_id_when_returned_with_the_wrong_confirm() {
+    fn a_returned_message_is_matched_to_its_send_by_message_id() {
         let mut flight = VecDeque::new();
         let [mut routed, mut returned] = ["routed", "returned"].map(|id| {
             let (answer, answered) = oneshot::channel();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-/// Starts a task. It must watch a signal of its owner: dropping the handle does not end it.
+/// Starts a task. Dropping the handle does not stop the task, so the task must watch for cancellation itself.
 pub(crate) fn spawn<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_cap() {
+    fn backoff_delays_double_up_to_the_maximum() {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
         for step in [100, 200, 400, 500, 500] {
             assert!((step / 2..=step).contains(&backoff.next_wait().as_millis()));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_factor_and_the_jitter_shape_the_waits() {
+    fn backoff_delays_use_the_configured_factor_and_jitter() {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
         (backoff.factor, backoff.jitter) = (3.0, Jitter::None);
         assert_eq!(

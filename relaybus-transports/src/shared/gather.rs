@@ -2,7 +2,7 @@
 
 use futures_util::{FutureExt, Stream, StreamExt};
 
-/// A batch ends with the message that brings it to this size, so one commit of a store stays small.
+/// A batch ends once it reaches this many bytes, which keeps each database transaction small.
 const MAX_BYTES: usize = 4 << 20;
 
 /// Waits for one message and adds those that have arrived, up to `limit`. Empty when the stream has
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_ends_at_the_count_limit_the_size_limit_or_a_pending_stream() {
+    fn a_batch_ends_when_it_is_full_or_no_message_is_ready() {
         let mut sizes = stream::iter([1, 2, 3, 4, MAX_BYTES, 5]).chain(stream::pending());
         let mut next = || gather(&mut sizes, 3, |size| *size).now_or_never();
         assert_eq!(next(), Some(vec![1, 2, 3]));

@@ -29,7 +29,7 @@ impl Wire {
         self.settled.get_or_init(|| self.given.clone()).as_ref()
     }
 
-    /// `Transport::declare_wire_types` for the transport of this name.
+    /// Implements `Transport::declare_wire_types`. `transport` is the name to show in errors.
     pub(crate) fn declare(&self, transport: &str, names: &[WireType]) -> Result<ApplyWireTypes> {
         if self.settled.get().is_some() {
             return Err(Error::WireTypesUnsupported {

@@ -7,8 +7,9 @@ use crate::peers::Peer;
 use crate::place::Place;
 
 /// A case for each example of the CloudEvents JSON format, with values of our own.
+/// Binary data and the batch format are rejected.
 #[tokio::test]
-async fn the_examples_of_the_cloudevents_specification_are_decoded_or_rejected() {
+async fn supported_examples_from_the_cloudevents_specification_are_decoded() {
     let cases = [
         json!({ "id": "bytes", "datacontenttype": "application/octet-stream", "data_base64": "AAEC" }),
         json!({ "id": "xml", "datacontenttype": "application/xml", "data": "<order n=\"1\"/>" }),

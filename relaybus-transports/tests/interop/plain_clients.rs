@@ -12,7 +12,7 @@ fn any_json() -> PlainJson {
 }
 
 #[tokio::test]
-async fn kcat_shows_our_record_and_writes_one_like_it() {
+async fn kcat_and_relaybus_read_each_others_records() {
     const HEADERS: &str = "ce_specversion=1.0,ce_id=e1,ce_type=suite.happened.v1,ce_source=suite,\
         ce_time=2026-01-01T00:00:00.123Z,ce_subject=order-1,content-type=application/json,ce_correlationid=e1";
     let (place, sent) = (Place::kafka().await, [event("e1", Some("order-1"))]);
@@ -33,7 +33,7 @@ async fn kcat_shows_our_record_and_writes_one_like_it() {
 }
 
 #[tokio::test]
-async fn bare_json_with_its_type_in_a_header_keeps_its_text() {
+async fn a_plain_json_body_is_received_unchanged() {
     const BODY: &str = r#"{"id": "o-1", "total": 12.50}"#;
     for place in Place::both().await {
         let codec = PlainJson::typed_by(from_header("event-type")).id(from_field("id"));
@@ -87,7 +87,7 @@ async fn records_in_every_compression_are_read() {
 
 /// lapin disconnects whenever it receives a non-UTF-8 property, until the broker dead-letters the message.
 #[tokio::test]
-async fn a_non_utf8_amqp_property_dead_letters_only_its_own_message() {
+async fn a_message_with_a_non_utf8_property_is_dead_lettered_without_affecting_others() {
     let place = Place::rabbitmq().await;
     let mut steps: Vec<_> = (0..20)
         .map(|id| json!({ "body": format!(r#"{{"id":"e{id}"}}"#) }))

@@ -12,8 +12,8 @@ const MILLIS: i64 = 1_767_225_600_123;
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 #[tokio::test]
-async fn the_sdks_read_events_from_relaybus() {
-    // JavaScript loses digits of the integer, so that is compared as text.
+async fn the_cloudevents_sdks_read_events_from_relaybus() {
+    // The payload is compared as text, because JavaScript would round the large integer.
     const PAYLOAD: &str = r#"{"total":12.50,"serial":12345678901234567890,"name":"Zoë 😀"}"#;
     let mut events = [event("keyed", Some("order-1")), event("free", None)];
     for event in &mut events {
@@ -56,10 +56,11 @@ fn theirs(id: &str) -> Value {
     })
 }
 
-/// Python's `amqp` binding writes `cloudEvents_` and the time as a number, its `rabbitmq` binding `ce-`.
-/// JavaScript adds a charset to the media type. Both leave that out when the event names none.
+/// The SDKs encode events differently. Python prefixes headers with `cloudEvents_` (`amqp` binding, which also writes
+/// the time as a number) or `ce-` (`rabbitmq` binding). JavaScript adds a charset to the content type. Both omit the
+/// content type if the event has none.
 #[tokio::test]
-async fn relaybus_reads_events_from_the_sdks() {
+async fn relaybus_reads_events_from_the_cloudevents_sdks() {
     let mut steps = Vec::new();
     for mode in ["binary", "structured"] {
         for binding in ["amqp", "rabbitmq"] {
@@ -109,7 +110,7 @@ async fn relaybus_reads_events_from_the_sdks() {
 }
 
 #[tokio::test]
-async fn a_subject_that_is_not_the_record_key_becomes_a_header() {
+async fn a_cloudevents_subject_is_kept_as_a_header_when_the_kafka_key_differs() {
     let (place, mut event) = (Place::kafka().await, theirs("e1"));
     event["partitionkey"] = "customer-7".into();
     let writing = Peer::Python.does(&place, json!([{ "mode": "binary", "event": event }]));

@@ -68,8 +68,9 @@ async fn one_bus_handles_the_events_of_another_in_key_order() {
     assert_in_order(&all, 1000);
 }
 
+/// Building the bus fails if the transport cannot apply the name.
 #[tokio::test]
-async fn wire_type_renames_sent_events_or_fails_the_bus_build_if_unsupported() {
+async fn a_route_can_send_an_event_under_another_type_name() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let bus = |transport| {
@@ -107,7 +108,7 @@ async fn wire_type_renames_sent_events_or_fails_the_bus_build_if_unsupported() {
 }
 
 #[tokio::test]
-async fn a_receiver_accepts_wire_names_and_event_types() {
+async fn an_event_is_received_under_either_its_external_name_or_its_event_type() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     crate::wire_names::are_received("kafka", &topic, |codec| {

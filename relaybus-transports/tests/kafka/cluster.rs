@@ -13,8 +13,9 @@ use crate::offsets::{Log, record};
 const BELOW_MINIMUM: &str = "`strict` has unavailable partitions (partition 1 has 1 of 2 replicas in sync, but `min.insync.replicas` is 2)";
 const NO_LEADER: &str = "`offline` has unavailable partitions (partition 1 has no leader)";
 
+/// Also checks that the transport reports the unavailable partition.
 #[tokio::test]
-async fn an_unavailable_partition_is_reported_and_does_not_prevent_a_restart() {
+async fn a_consumer_can_restart_while_a_partition_is_unavailable() {
     let (first, log) = (Kafka::start().unwrap(), Log::default());
     let writer: Log = log.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());

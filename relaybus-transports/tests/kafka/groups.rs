@@ -78,7 +78,7 @@ async fn come_and_go(
 }
 
 #[tokio::test]
-async fn force_closing_a_member_during_a_batch_loses_nothing() {
+async fn force_closing_a_consumer_during_a_batch_loses_no_event() {
     let member = |cluster: &Cluster, group: &str| {
         cluster
             .member(group)
@@ -88,7 +88,7 @@ async fn force_closing_a_member_during_a_batch_loses_nothing() {
 }
 
 #[tokio::test]
-async fn partitions_are_handed_over_without_overlap() {
+async fn a_graceful_rebalance_delivers_no_event_twice() {
     let member = |cluster: &Cluster, group: &str| {
         cluster
             .options()
@@ -108,7 +108,7 @@ async fn partitions_are_handed_over_without_overlap() {
 }
 
 #[tokio::test]
-async fn a_member_without_a_partition_starts_and_is_ready() {
+async fn a_consumer_without_an_assigned_partition_is_ready() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let kinds = [
@@ -131,7 +131,7 @@ async fn a_member_without_a_partition_starts_and_is_ready() {
 }
 
 #[tokio::test]
-async fn offsets_of_unstored_records_are_not_committed_even_when_the_consumer_is_evicted() {
+async fn an_evicted_consumer_does_not_commit_offsets_of_records_it_failed_to_store() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let impatient = cluster
@@ -232,7 +232,7 @@ async fn a_running_consumer_reads_a_recreated_topic_from_its_beginning() {
 }
 
 #[tokio::test]
-async fn with_group_protocol_consumer_a_missing_topic_makes_the_transport_unready() {
+async fn a_missing_topic_fails_the_readiness_check_under_the_kafka_4_group_protocol() {
     let (cluster, topic) = (Cluster::shared(), unique("late"));
     let options = cluster
         .options()

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::kit::*;
 
 #[tokio::test]
-async fn a_dead_letter_is_the_untouched_record_with_its_reason() {
+async fn a_dead_letter_contains_the_original_record_and_the_error() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     let (both, heard) = listening(cluster.member(&topic), &topic).await;
@@ -197,7 +197,7 @@ async fn a_paused_partition_is_reassigned_without_skipping_records() {
 #[derive(Debug)]
 struct Shared {
     inbox: Listener,
-    /// The first signals that the store is waiting, and the second that the callback has released its lock.
+    /// `signals[0]` fires when the inbox starts waiting, and `signals[1]` when the callback releases the lock.
     signals: Arc<[Notify; 2]>,
 }
 
@@ -220,7 +220,7 @@ impl Receive for Shared {
 }
 
 #[tokio::test]
-async fn a_slow_on_invalid_callback_keeps_running_while_the_inbox_waits_for_its_lock() {
+async fn a_callback_for_invalid_records_does_not_deadlock_with_the_inbox() {
     let cluster = Cluster::shared();
     let (stuck, flowing) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
     cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;
@@ -246,8 +246,9 @@ async fn a_slow_on_invalid_callback_keeps_running_while_the_inbox_waits_for_its_
     both.close().await.unwrap();
 }
 
+/// Also checks that neither `OnInvalid::call` nor `OnInvalid::skip` writes a dead letter.
 #[tokio::test]
-async fn on_invalid_call_retries_until_success_and_on_invalid_skip_writes_no_dead_letter() {
+async fn a_callback_for_invalid_records_is_retried_until_it_succeeds() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[]).await;
     cluster.put(FutureRecord::to(&topic).payload(b"{}")).await;

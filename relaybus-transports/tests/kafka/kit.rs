@@ -223,7 +223,7 @@ pub(crate) async fn listening(options: KafkaOptions, topic: &str) -> (KafkaTrans
     (transport, heard)
 }
 
-/// For each key its events, with the ids `<key>-<number>`.
+/// Returns one list of events per key. The event ids are `<key>-<number>`.
 pub(crate) fn runs(keys: usize, numbers: std::ops::Range<usize>) -> Vec<Vec<Envelope>> {
     let one = |key, number| event(&format!("{key}-{number}"), Some(&format!("key-{key}")));
     (0..keys)

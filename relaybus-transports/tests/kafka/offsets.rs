@@ -45,7 +45,7 @@ pub(crate) fn record<'r>(
 }
 
 #[tokio::test]
-async fn from_beginning_false_skips_only_records_written_before_the_first_start() {
+async fn a_group_that_starts_at_the_end_skips_records_only_on_its_first_start() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let put = async |partition: i32, id: &str| {
@@ -87,7 +87,7 @@ async fn from_beginning_false_skips_only_records_written_before_the_first_start(
 
 /// The client retries a commit that was rejected because its topic is gone, and the retry can reach the new topic.
 #[tokio::test]
-async fn a_late_offset_commit_for_a_deleted_topic_skips_no_record_of_the_recreated_topic() {
+async fn a_stale_offset_does_not_make_the_consumer_skip_records_of_a_recreated_topic() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let put = async |ids: &[&str]| {
@@ -126,7 +126,8 @@ async fn a_late_offset_commit_for_a_deleted_topic_skips_no_record_of_the_recreat
         })
         .await;
         assert_eq!(heard.ids(), new[..length]);
-        // Closing would commit in any case. After a crash, the next member would skip to the old offset.
+        // The stale offset must be replaced while the consumer runs. Otherwise, a crash would make the next consumer
+        // skip records.
         until("the old offset is replaced", || {
             cluster.committed(&topic, &topic) == Offset::Offset(length.try_into().unwrap())
         })
@@ -137,7 +138,7 @@ async fn a_late_offset_commit_for_a_deleted_topic_skips_no_record_of_the_recreat
 
 /// MirrorMaker copies an offset with its metadata to a topic that has another id.
 #[tokio::test]
-async fn an_offset_from_another_cluster_causes_no_replay() {
+async fn a_consumer_resumes_at_an_offset_mirrored_from_another_cluster() {
     let cluster = Cluster::shared();
     let (source, mirror) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
     for (topic, id) in [(&source, "old"), (&mirror, "old"), (&mirror, "new")] {
@@ -176,7 +177,7 @@ async fn an_offset_from_another_cluster_causes_no_replay() {
 
 /// An operator who resets a group to the end of a topic can put its offset past an open Kafka transaction.
 #[tokio::test]
-async fn a_committed_offset_past_an_open_kafka_transaction_causes_no_replay() {
+async fn a_committed_offset_beyond_an_open_kafka_transaction_is_not_reset() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     cluster.put(record(&topic, 0, "old", "note.v1", b"1")).await;
@@ -238,7 +239,7 @@ async fn consumer_lag_reaches_zero_on_a_topic_with_a_transactional_producer() {
 }
 
 #[tokio::test]
-async fn the_error_for_an_assignor_mismatch_names_partition_assignment_strategy() {
+async fn the_error_for_mismatched_partition_assignors_names_the_setting_to_fix() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     let (other, _) = listening(
@@ -271,7 +272,7 @@ async fn the_error_for_an_assignor_mismatch_names_partition_assignment_strategy(
 struct Opened;
 
 #[tokio::test]
-async fn an_undecodable_record_is_a_dead_letter_only_if_its_type_is_handled() {
+async fn an_undecodable_record_is_dead_lettered_only_if_its_event_type_has_a_handler() {
     let cluster = Cluster::shared();
     let topic: String = cluster.topic(1, &[]).await;
     cluster
@@ -314,9 +315,9 @@ async fn an_undecodable_record_is_a_dead_letter_only_if_its_type_is_handled() {
     assert_eq!(cluster.ids(&format!("{topic}.dead")).await, ["handled"]);
 }
 
-/// End offsets that a member kept for later would be lost in a crash, or could be committed to a recreated topic.
+/// If the consumer delayed this commit, a crash could lose the end offsets, or a recreated topic could receive them.
 #[tokio::test]
-async fn from_beginning_false_commits_end_offsets_at_startup_even_without_a_partition() {
+async fn a_consumer_that_starts_at_the_end_commits_offsets_even_with_no_assigned_partition() {
     let cluster = Cluster::shared();
     for protocol in ["classic", "consumer"] {
         let topic = cluster.topic(1, &[]).await;
@@ -351,7 +352,7 @@ impl std::io::Write for Log {
 }
 
 #[tokio::test]
-async fn a_record_that_is_older_than_the_retention_is_logged_once() {
+async fn sending_events_older_than_the_topic_retention_logs_one_warning() {
     let (cluster, log) = (Cluster::shared(), Log::default());
     let writer: Log = log.clone();
     let _guard = tracing::subscriber::set_default(

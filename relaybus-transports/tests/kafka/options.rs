@@ -48,7 +48,7 @@ fn errors_name_the_invalid_option_without_revealing_secrets() {
 }
 
 #[test]
-fn a_url_as_the_broker_list_is_rejected_without_its_password() {
+fn the_error_for_a_url_in_the_broker_list_hides_the_password() {
     let mut urls = malformed_urls::all("kafka", "app", "localhost:1");
     urls.push(format!("localhost?password={SECRET}"));
     for options in urls.into_iter().map(KafkaTransport::builder) {
@@ -89,7 +89,7 @@ async fn invalid_subscriptions_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_subscription_to_a_missing_topic_leaves_no_consumer_and_can_be_retried() {
+async fn a_failed_subscription_can_be_retried_once_the_topic_exists() {
     let (cluster, topic) = (Cluster::shared(), unique("late"));
     let member = connected(
         cluster

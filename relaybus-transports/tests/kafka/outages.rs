@@ -35,7 +35,7 @@ impl Load {
                         .is_empty()
                 );
                 next += 5;
-                // sleep: leaves the cores to the broker.
+                // sleep: limits the send rate, so that the broker gets enough CPU time.
                 tokio::time::sleep(MOMENT / 2).await;
             }
             next * 10
@@ -55,7 +55,7 @@ pub(crate) async fn goes_on(heard: &Listener) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn outages_under_load_lose_duplicate_and_reorder_nothing() {
+async fn broker_outages_under_load_cause_no_lost_duplicated_or_reordered_events() {
     let mut kafka = Kafka::start().unwrap();
     let (direct, proxied) = (Cluster(kafka.brokers()), Cluster(kafka.proxied_brokers()));
     let topic = direct.topic(4, &[]).await;
@@ -146,8 +146,8 @@ async fn an_unresponsive_broker_causes_no_loss_and_does_not_block_shutdown() {
     a_frozen_broker_does_not_block_closing(&mut kafka).await;
 }
 
-/// A broker is fenced briefly after a freeze, and a long heartbeat interval extends that to seconds. In production, the
-/// consumer only sometimes fails to bootstrap again. Here, a setting forces that failure.
+/// Kafka lists no brokers until a restarted broker's heartbeat is accepted, which this test delays. The setting
+/// `metadata.recovery.strategy=none` reproduces librdkafka's occasional failure to recover from that.
 async fn the_consumer_recovers_from_an_empty_broker_list(kafka: &mut Kafka) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(2, &[]).await;

@@ -152,7 +152,8 @@ async fn permissions_are_granted_and_revoked(kafka: &Kafka, options: KafkaOption
     heard.until(400).await;
     assert_in_order(&heard.ids(), 400);
 
-    // With the write permission, the user can still see the topic and join its group.
+    // Change only the read permission. The write permission keeps the topic visible, so the consumer can still join its
+    // group.
     let read = |change| {
         kafka
             .acl(&format!("{change} --operation Read --topic {topic}"))

@@ -49,7 +49,7 @@ async fn only_oversized_events_are_dead_lettered_and_nothing_is_duplicated() {
 }
 
 #[tokio::test]
-async fn lowering_the_size_limit_dead_letters_no_small_event() {
+async fn small_events_are_still_sent_after_the_size_limit_is_lowered() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(2, &[]).await;
     let sender = connected(cluster.options()).await;
@@ -83,7 +83,7 @@ async fn the_error_for_an_oversized_record_states_the_required_max_message_bytes
 }
 
 #[tokio::test]
-async fn an_event_that_fits_when_it_is_compressed_is_sent() {
+async fn an_oversized_event_is_sent_if_compression_makes_it_fit() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[("max.message.bytes", "5000")]).await;
     let (both, heard) = listening(
@@ -121,7 +121,7 @@ const NO_FUTURE: (&str, &str) = ("message.timestamp.after.max.ms", "3600000");
 
 /// With one record per request, the later records are already in flight when the rejection arrives.
 #[tokio::test]
-async fn no_later_record_of_a_run_is_written_after_a_rejected_one() {
+async fn a_rejected_record_is_not_overtaken_by_later_records_with_the_same_key() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[NO_FUTURE]).await;
     let mut runs = runs(3, 0..10);
@@ -143,7 +143,7 @@ async fn no_later_record_of_a_run_is_written_after_a_rejected_one() {
 /// Uses a mock cluster, because a real broker rejects one request and accepts the next only if the partition gets its
 /// leader in between.
 #[tokio::test]
-async fn a_rejected_record_is_not_confirmed_by_the_success_of_the_next() {
+async fn a_temporarily_rejected_record_is_resent_even_if_the_next_record_succeeds() {
     let broker = MockCluster::new(1).unwrap();
     broker.create_topic("orders", 1, 1).unwrap();
     broker.broker_round_trip_time(1, MOMENT * 5).unwrap();
@@ -235,7 +235,7 @@ async fn a_key_maps_to_the_same_partition_as_in_the_java_producer() {
 }
 
 #[tokio::test]
-async fn the_producer_of_an_application_is_used_and_left_open() {
+async fn the_transport_uses_a_supplied_producer_without_closing_it() {
     let cluster = Cluster::shared();
     let topic = cluster.topic(1, &[("max.message.bytes", "5000")]).await;
     let producer: FutureProducer = cluster

@@ -112,7 +112,7 @@ async fn a_classic_queue_on_a_stopped_node_is_an_outage(nodes: &mut [RabbitMq; 3
 
 /// The test runs itself again in a mount namespace, where it has its own `/etc/hosts`.
 #[tokio::test]
-async fn a_host_name_with_three_addresses_skips_the_silent_ones() {
+async fn connecting_skips_the_unresponsive_addresses_of_a_host() {
     const BROKER: &str = "RELAYBUS_TEST_BROKER_BEHIND_NAME";
     let Some(broker) = variable(BROKER) else {
         let folder = Folder::new("hosts").unwrap();

@@ -85,8 +85,9 @@ async fn invalid_subscriptions_are_rejected() {
     }
 }
 
+/// With `fail_on_connect_error(false)`, the transport starts and connects later.
 #[tokio::test]
-async fn without_a_broker_startup_fails_or_connects_later_as_configured() {
+async fn an_unreachable_broker_fails_startup_by_default() {
     let rig = Rig::new();
     rig.proxy.refuse();
     let strict = rig.options().build().unwrap();
@@ -100,8 +101,9 @@ async fn without_a_broker_startup_fails_or_connects_later_as_configured() {
     heard.until(1).await;
 }
 
+/// Also checks that the transport closes the socket.
 #[tokio::test]
-async fn startup_times_out_on_a_silent_peer_and_closes_its_socket() {
+async fn startup_times_out_if_the_broker_never_responds() {
     let peer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = RabbitMqTransport::builder(format!("amqp://{}", peer.local_addr().unwrap()));
     let transport = options.startup_timeout(SOON * 4).build().unwrap();
@@ -162,7 +164,7 @@ async fn startup_skips_nodes_that_are_down() {
 }
 
 #[tokio::test]
-async fn connections_that_are_cut_lose_nothing_and_keep_the_order() {
+async fn dropped_connections_cause_no_lost_or_reordered_events() {
     let rig = Rig::new().ordered();
     let (transport, heard) = listening(rig.options()).await;
     let unrestored = connected(rig.options().reconnect(false)).await;
@@ -179,7 +181,7 @@ async fn connections_that_are_cut_lose_nothing_and_keep_the_order() {
 }
 
 #[tokio::test]
-async fn closing_waits_for_a_send_and_closing_by_force_ends_it() {
+async fn only_a_graceful_close_waits_for_a_pending_send() {
     let rig = Rig::new();
     let options = rig.options().allow_unroutable(true).publish_timeout(NEVER);
     let (gentle, forced) = (connected(options.clone()).await, connected(options).await);
@@ -191,7 +193,7 @@ async fn closing_waits_for_a_send_and_closing_by_force_ends_it() {
 }
 
 #[tokio::test]
-async fn a_list_of_urls_fails_over_at_the_start_and_later() {
+async fn the_transport_fails_over_to_the_next_url_in_the_list() {
     let [down, first, second] = [(); 3].map(|()| Rig::new());
     down.proxy.refuse();
     let list = format!("{},{}, {}", down.url, first.url, second.url);
@@ -203,7 +205,7 @@ async fn a_list_of_urls_fails_over_at_the_start_and_later() {
 }
 
 #[test]
-fn a_comma_or_an_at_sign_inside_one_url_stays_valid() {
+fn a_password_or_virtual_host_may_contain_commas_and_at_signs() {
     for url in [
         "amqp://user:a,b@host/c,d",
         "amqp://user:a@b@host/team@eu",
@@ -214,7 +216,7 @@ fn a_comma_or_an_at_sign_inside_one_url_stays_valid() {
 }
 
 #[tokio::test]
-async fn a_malformed_url_does_not_reveal_its_password() {
+async fn the_error_for_a_malformed_url_hides_the_password() {
     let (rig, logs) = (Rig::new(), Logs::capture());
     let (login, address) = rig.url.split('/').nth(2).unwrap().rsplit_once('@').unwrap();
     let urls = malformed_urls::all("amqp", login, address);

@@ -19,12 +19,13 @@ async fn broker_failures_lose_no_event_and_do_not_block_shutdown() {
     killed_after_the_first_start(Rig::at(&broker.url()).ordered(), &mut broker).await;
 }
 
-/// The broker forgets the queue that it created last, which must not be one that holds events. On a slow machine, the
-/// kill can come after the second in which that happens, and the test then covers only an ordinary crash.
+/// If RabbitMQ crashes within a second of creating queues, it loses the newest one. That must not lose events. On a
+/// slow machine, the kill may come too late to reproduce this.
 async fn killed_after_the_first_start(rig: Rig, broker: &mut RabbitMq) {
     let options = rig.options().redelivery_backoff(SOON * 4, SOON * 4);
     let (transport, heard) = listening(options.clone().prefetch(1).store_attempts(1)).await;
-    // At the second failure, the first event is in the retry queue, or still in the queue if that is ordered.
+    // Fail twice, so that the first event has reached a retry queue before the kill. In the ordered modes, it stays in
+    // the main queue.
     heard.fail_next(2);
     send_all(&transport, THERE, &events(10)).await;
     until("failed twice", async || heard.failures_left() == 0).await;
@@ -45,7 +46,7 @@ async fn killed_after_the_first_start(rig: Rig, broker: &mut RabbitMq) {
 async fn killed_under_load(broker: &mut RabbitMq) {
     let rig = Rig::at(&broker.url());
     let (transport, heard) = listening(rig.options()).await;
-    // Otherwise the broker can forget the dead-letter queue, which the last line reads.
+    // Make sure that the dead-letter queue survives the kill, because the test reads it at the end.
     broker.save_queue_names().unwrap();
     let events = events(3000);
     // These confirmed events are in the queue or in a retry queue when the broker is killed.
@@ -108,7 +109,7 @@ async fn short_of_memory(broker: &RabbitMq) {
         assert!(blocked.is_connected());
     }
     until("closed", async || leaving.close().await.is_ok()).await;
-    // Consuming continues, also past a dead letter that cannot be published.
+    // The consumer must continue during the memory alarm, although it cannot publish a dead letter.
     heard.fail_always(false);
     heard.until(5).await;
     broker.clear_alarm().unwrap();

@@ -96,7 +96,7 @@ mod tests {
     type Handled = Arc<Mutex<Vec<Envelope<PriceChanged>>>>;
 
     #[test]
-    fn the_manual_shows_this_code() {
+    fn the_example_in_the_broker_guide_matches_this_file() {
         let (_, code) = include_str!("flat_json.rs").split_once("\n\n").unwrap();
         let (code, _) = code.split_once("\nmod tests").unwrap();
         let page = include_str!("../../../docs/brokers.md");
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_keep_key_order_if_the_service_that_declares_the_exchange_starts_first() {
+    async fn events_keep_key_order_when_the_exchange_exists_before_the_bus_starts() {
         let (rig, logs) = (Rig::new(), Logs::capture());
         let owner = start_owner(&rig).await;
         let (bus, handled) = start_billing(&rig).await;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_keep_key_order_if_the_service_that_declares_the_exchange_starts_last() {
+    async fn events_keep_key_order_when_the_exchange_is_created_after_the_bus_starts() {
         let rig = Rig::new();
         let (bus, handled) = start_billing(&rig).await;
         assert!(!bus.is_ready());
@@ -157,7 +157,7 @@ mod tests {
         owner
     }
 
-    /// Publishes one `OrderPaid`. The handler fails once on the third price.
+    /// Starts the billing service, and publishes one `OrderPaid`. Its `PriceChanged` handler fails once, at price 3.
     async fn start_billing(rig: &Rig) -> (RelayBus<MemoryStore>, Handled) {
         let rabbit = rabbit_options(&rig.url)
             .existing_exchange(&rig.exchange)

@@ -19,7 +19,7 @@ async fn a_first_start_logs_no_error() {
 }
 
 #[tokio::test]
-async fn an_existing_exchange_is_declared_neither_at_start_nor_after_its_deletion() {
+async fn the_transport_never_creates_an_externally_managed_exchange() {
     let rig = Rig::new();
     let options = rig.options().existing_exchange(&rig.exchange);
     let error = options
@@ -48,8 +48,9 @@ async fn an_existing_exchange_is_declared_neither_at_start_nor_after_its_deletio
     heard.until(1).await;
 }
 
+/// The transport is not ready while the exchange is missing.
 #[tokio::test]
-async fn a_consumer_is_unready_while_its_exchange_is_missing_and_rebinds_once_it_exists() {
+async fn a_consumer_rebinds_its_queue_after_the_exchange_is_recreated() {
     let rig = Rig::new();
     let options = rig.options().existing_exchange(&rig.exchange);
     let (owner, name) = (rig.plain().await, || rig.exchange.as_str().into());
@@ -81,7 +82,7 @@ async fn a_consumer_is_unready_while_its_exchange_is_missing_and_rebinds_once_it
 }
 
 #[tokio::test]
-async fn exchanges_of_another_type_are_used_as_they_are() {
+async fn the_transport_accepts_fanout_exchanges_that_already_exist() {
     let (rig, logs) = (Rig::new(), Logs::capture());
     let options = ExchangeDeclareOptions {
         durable: true,
@@ -104,8 +105,9 @@ async fn exchanges_of_another_type_are_used_as_they_are() {
     );
 }
 
+/// Also checks that an invalid message is not lost while the dead-letter queue is missing.
 #[tokio::test]
-async fn a_classic_queue_requires_the_existing_queue_option_and_loses_no_dead_letter() {
+async fn consuming_a_classic_queue_requires_the_existing_queue_option() {
     let rig = Rig::new();
     let options = rig
         .options()
@@ -134,14 +136,14 @@ async fn a_classic_queue_requires_the_existing_queue_option_and_loses_no_dead_le
     // This queue has no dead-letter exchange, so the broker would drop a rejected message.
     rig.delete_queue(".dead").await;
     rig.put_plain(THERE, b"?", BasicProperties::default()).await;
-    // sleep: the copy must fail a few times, which nothing signals.
+    // sleep: lets a few attempts to dead-letter the message fail. There is no signal to wait for.
     tokio::time::sleep(SOON * 6).await;
     let _declares_it_again = listening(options).await;
     assert_eq!(rig.take(&rig.queue(".dead"), 1).await[0].data, b"?");
 }
 
 #[tokio::test]
-async fn an_existing_queue_with_a_single_active_consumer_is_consumed() {
+async fn the_transport_reads_an_external_queue_in_single_active_consumer_mode() {
     for kind in ["quorum", "classic"] {
         let rig = Rig::new();
         let sender = connected(rig.options()).await;
@@ -158,7 +160,7 @@ async fn an_existing_queue_with_a_single_active_consumer_is_consumed() {
 }
 
 #[tokio::test]
-async fn an_invalid_message_is_dead_lettered_while_the_existing_exchange_is_missing() {
+async fn dead_lettering_works_while_the_externally_managed_exchange_is_missing() {
     let rig = Rig::new();
     let sender = connected(rig.options()).await;
     rig.plain_queue(table([])).await;

@@ -37,7 +37,7 @@ pub(crate) async fn assert_all_arrive_in_order(inbox: &Listener) {
 }
 
 #[tokio::test]
-async fn disconnecting_all_members_dead_letters_nothing() {
+async fn no_message_is_dead_lettered_when_all_consumers_disconnect() {
     let rig = Rig::new().ordered();
     let (members, inbox) = blocked_group(rig.options().delivery_limit(1), 8).await;
     assert!(members.iter().all(Transport::is_ready));
@@ -53,7 +53,7 @@ async fn disconnecting_all_members_dead_letters_nothing() {
 }
 
 #[tokio::test]
-async fn a_consumer_over_the_subscriber_limit_subscribes_when_the_active_consumer_closes() {
+async fn a_waiting_consumer_subscribes_when_the_active_consumer_closes() {
     let rig = Rig::new().ordered();
     let options = rig.options().delivery_limit(1).close_timeout(NEVER);
     let (first, _) = listening(options.clone()).await;

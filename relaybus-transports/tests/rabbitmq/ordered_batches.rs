@@ -38,12 +38,12 @@ impl Receive for Failing {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_order_survives_failovers_with_a_full_prefetch_unacknowledged() {
+async fn prefetched_messages_keep_their_order_when_the_active_consumer_fails() {
     const EVENTS: usize = 2000;
     let (rig, heard) = (Rig::new().ordered_batches(), Listener::new(PATIENCE));
     let options = rig.options_at(&rig.direct).batch_size(40);
     backlog(options.clone(), 0).await;
-    // An unordered sender writes the run at once, and nothing fails here.
+    // Fill the queue with an unordered sender, which is faster. It keeps the order as long as no send fails.
     let sender = connected(options.clone().ordered(false).ordered_batches(false)).await;
     send_all(&sender, THERE, &events(EVENTS)).await;
     let member = async |batches: usize| -> (RabbitMqTransport, Arc<AtomicUsize>) {
@@ -78,7 +78,7 @@ async fn the_order_survives_failovers_with_a_full_prefetch_unacknowledged() {
 
 /// A member with `ordered` declares the queue exactly as release 0.2.0 does.
 #[tokio::test]
-async fn members_with_different_prefetches_cannot_share_a_queue() {
+async fn consumers_with_different_prefetch_counts_cannot_share_a_queue() {
     for first_has_batches in [true, false] {
         let rig = Rig::new().ordered();
         let _first = listening(rig.options().ordered_batches(first_has_batches)).await;
@@ -100,7 +100,7 @@ async fn members_with_different_prefetches_cannot_share_a_queue() {
 }
 
 #[tokio::test]
-async fn a_database_outage_keeps_the_order() {
+async fn messages_keep_their_order_during_a_database_outage() {
     let rig = Rig::new().ordered_batches();
     backlog(rig.options(), 30).await;
     let (transport, heard) = (connected(rig.options()).await, Listener::new(PATIENCE));

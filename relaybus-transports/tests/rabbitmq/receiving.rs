@@ -20,7 +20,7 @@ use crate::rig::*;
 enum Troubled {
     Fails(Listener),
     Panics(Listener),
-    /// Notifies the first signal, and then waits for the second.
+    /// Blocks: notifies the first `Notify`, and waits until the test notifies the second.
     Halts(Listener, Arc<[Notify; 2]>),
 }
 
@@ -69,8 +69,9 @@ async fn a_message_that_cannot_be_stored_moves_to_a_retry_queue() {
     assert!(rig.take(&rig.queue(""), 0).await.is_empty());
 }
 
+/// The message is retried more often than the queue's delivery limit.
 #[tokio::test]
-async fn a_third_party_message_keeps_its_metadata_through_more_retries_than_the_delivery_limit() {
+async fn a_third_party_message_keeps_its_metadata_across_retries() {
     let rig = Rig::new();
     let options = rig
         .options()
@@ -101,7 +102,7 @@ async fn a_third_party_message_keeps_its_metadata_through_more_retries_than_the_
 }
 
 #[tokio::test]
-async fn the_consumer_holds_a_message_whose_retry_queue_is_missing() {
+async fn a_message_is_retried_in_memory_if_the_retry_queue_is_missing() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options().store_attempts(1).delivery_limit(1)).await;
     rig.delete_queue(".retry.50").await;
@@ -111,7 +112,7 @@ async fn the_consumer_holds_a_message_whose_retry_queue_is_missing() {
 }
 
 #[tokio::test]
-async fn only_the_failing_message_is_dead_lettered_at_the_maximum_age() {
+async fn only_the_failing_message_is_dead_lettered_when_the_retry_period_ends() {
     for rig in [
         Rig::new(),
         Rig::new().ordered(),
@@ -148,7 +149,7 @@ async fn the_consumer_survives_a_panic_in_the_store() {
     assert_eq!(ids_of(&rig.take(&rig.queue(".dead"), 1).await), ["e3"]);
 }
 
-/// The broker refuses to declare a queue again with other arguments than it has.
+/// Checks the arguments by redeclaring each queue, which the broker rejects if they differ.
 #[tokio::test]
 async fn queues_have_the_configured_names_and_the_documented_arguments() {
     let rig = Rig::new();
@@ -189,8 +190,9 @@ async fn queues_have_the_configured_names_and_the_documented_arguments() {
     rig.delete_queue(".graves").await;
 }
 
+/// Also checks that the dead letter does not inherit the message's expiration.
 #[tokio::test]
-async fn a_dead_letter_has_its_error_and_original_headers_and_does_not_expire() {
+async fn a_dead_letter_contains_the_error_and_the_original_headers() {
     let rig = Rig::new();
     let _listening = listening(rig.options()).await;
     let properties = BasicProperties::default()
@@ -221,7 +223,7 @@ async fn a_dead_letter_has_its_error_and_original_headers_and_does_not_expire() 
 }
 
 #[tokio::test]
-async fn a_dead_letter_that_cannot_be_copied_is_moved_by_the_broker() {
+async fn the_broker_dead_letters_an_invalid_message_if_the_consumer_cannot() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options()).await;
     let nearly_a_frame = table([("padding", text(&"x".repeat(128_000)))]);
@@ -289,7 +291,7 @@ async fn a_closing_consumer_stores_its_batch_before_the_next_consumer_takes_over
 }
 
 #[tokio::test]
-async fn a_queue_that_is_deleted_under_its_consumer_is_declared_again() {
+async fn a_running_consumer_recreates_its_deleted_queue() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options().redeclare_interval(NEVER)).await;
     let events = events(10);
@@ -331,7 +333,7 @@ async fn an_existing_dead_letter_queue_is_used_unchanged() {
 }
 
 #[tokio::test]
-async fn redelivery_max_age_restarts_for_each_message_even_without_message_ids() {
+async fn each_message_without_an_id_gets_the_full_retry_period() {
     let rig = Rig::new().ordered();
     let codec = || PlainJson::typed_by(fixed("order.placed.v1")).id(from_field("id"));
     let elsewhere = rig.options_at(&rig.direct).codec(codec());
@@ -361,7 +363,7 @@ async fn redelivery_max_age_restarts_for_each_message_even_without_message_ids()
 }
 
 #[tokio::test]
-async fn a_receiver_accepts_wire_names_and_event_types() {
+async fn an_event_is_received_under_either_its_external_name_or_its_event_type() {
     let rig = Rig::new();
     crate::wire_names::are_received("rabbitmq", THERE, |codec| {
         std::sync::Arc::new(rig.options().codec(codec).build().unwrap())

@@ -32,7 +32,7 @@ async fn broker_limits_permissions_and_tls_produce_the_right_errors() {
     consumer_timeout(&broker).await;
 }
 
-/// The transport does not know the broker's limit.
+/// Sends a few oversized events among small ones. Only the broker knows the size limit.
 async fn too_large_among_small(broker: &RabbitMq) {
     let rig = Rig::at(&broker.url());
     let (transport, heard) = listening(rig.options().publish_timeout(PATIENCE)).await;

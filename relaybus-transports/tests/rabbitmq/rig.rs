@@ -194,7 +194,8 @@ impl TransportFactory for Rig {
 
     async fn create(&self, group: &str) -> RabbitMqTransport {
         self.groups.lock().unwrap().insert(group.to_owned());
-        // The shared transport tests expect ordering, which a retry queue would break.
+        // In unordered mode, retry in memory forever. A retry queue would break the order that the shared transport
+        // tests expect.
         let attempts = if self.is_ordered { 2 } else { u32::MAX };
         self.options()
             .group(group)

@@ -13,7 +13,7 @@ use crate::rig::*;
 const UNROUTABLE: &str = "RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE";
 
 #[tokio::test]
-async fn a_plain_client_finds_the_event_in_body_headers_and_properties() {
+async fn a_plain_amqp_client_can_read_the_payload_and_metadata_of_a_sent_event() {
     let rig = Rig::new();
     let sender = connected(rig.options()).await;
     rig.plain_queue(table([])).await;
@@ -38,7 +38,7 @@ async fn a_plain_client_finds_the_event_in_body_headers_and_properties() {
     );
 }
 
-/// There are more routing keys than a connection keeps channels for.
+/// Uses 150 routing keys, to exceed the number of channels that a connection keeps open.
 #[tokio::test]
 async fn only_messages_without_a_bound_queue_are_unroutable() {
     let rig = Rig::new();
@@ -60,7 +60,7 @@ async fn only_messages_without_a_bound_queue_are_unroutable() {
 }
 
 #[tokio::test]
-async fn confirms_match_the_queued_messages_while_a_binding_is_added_and_removed() {
+async fn a_send_succeeds_only_if_the_message_is_queued_even_while_bindings_change() {
     let rig = Rig::new();
     let sender = connected(rig.options()).await;
     rig.plain_queue(table([])).await;
@@ -99,7 +99,7 @@ async fn confirms_match_the_queued_messages_while_a_binding_is_added_and_removed
 }
 
 #[tokio::test]
-async fn a_full_queue_ends_a_run_with_a_retryable_error() {
+async fn sending_to_a_full_queue_fails_with_a_retryable_error() {
     let rig = Rig::new();
     let sender = connected(rig.options()).await;
     rig.plain_queue(table([
@@ -113,7 +113,7 @@ async fn a_full_queue_ends_a_run_with_a_retryable_error() {
 }
 
 #[tokio::test]
-async fn an_event_over_a_limit_fails_permanently_without_a_reconnection() {
+async fn an_oversized_event_fails_permanently_without_closing_the_connection() {
     let rig = Rig::new();
     let (transport, heard) = listening(rig.options().max_message_size(1000)).await;
     let with_header = |name: usize, value: usize| {
@@ -146,7 +146,7 @@ async fn an_event_over_a_limit_fails_permanently_without_a_reconnection() {
 }
 
 #[tokio::test]
-async fn the_sender_restores_a_deleted_exchange_and_the_consumer_its_bindings() {
+async fn a_deleted_exchange_is_recreated_with_its_bindings() {
     let rig = Rig::new();
     let (sender, channel) = (connected(rig.options()).await, rig.plain().await);
     let delete = || channel.exchange_delete(rig.exchange.as_str().into(), Default::default());
@@ -156,7 +156,8 @@ async fn the_sender_restores_a_deleted_exchange_and_the_consumer_its_bindings() 
     fails_with(&sender, UNROUTABLE).await;
 
     let (_receiver, heard) = listening(rig.options().redeclare_interval(SOON * 20)).await;
-    // No binding is made during the deletion: RabbitMQ 4.2 may then keep one that does not route.
+    // Keep the consumer from binding while the exchange is deleted. In RabbitMQ 4.2, that race can leave a broken
+    // binding.
     rig.proxy.stall();
     delete().await.unwrap();
     rig.proxy.resume();

@@ -34,15 +34,15 @@ pub struct Worker {
 /// How often each kind of fault may occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
-    /// Worker crashes.
+    /// How many times a worker may crash.
     pub crash: u8,
-    /// Worker freezes that last until the lease expires, by the worker's clock or by the server's.
+    /// How many times a worker may freeze for so long that its lease expires, by its own clock or by the server's.
     pub pause: u8,
     /// Lost responses from the database.
     pub lost: u8,
     /// Attempts that fail.
     pub fail: u8,
-    /// Lanes that a worker releases although no other worker asked for them.
+    /// How many times a worker may release a lane without being asked.
     pub drain: u8,
     /// Requeues of dead letters.
     pub requeue: u8,
@@ -54,11 +54,11 @@ pub struct Budget {
     pub restart: u8,
     /// Forward jumps of the server's clock by more than a lease.
     pub clock: u8,
-    /// Changes of a session's number, which identifies the session as the owner of its lanes.
+    /// How many times a session may change its number, which marks the lanes that it owns.
     pub rename: u8,
-    /// Workers whose slots are all occupied by calls that may never end.
+    /// How many times all slots of a worker may fill with handler calls that might never end.
     pub full: u8,
-    /// Attempts to take or release lanes that fail, because the lanes' owners changed concurrently.
+    /// How many times taking or releasing lanes may fail because of a concurrent change.
     pub race: u8,
 }
 
@@ -83,7 +83,8 @@ pub struct Config {
     pub run: u32,
     /// Handlers that complete in their own transaction, as bits.
     pub transactional: u8,
-    /// The bit set of handlers whose runs continue before the previous completion is durable.
+    /// The bit set of handlers that may start a run's next delivery before the previous delivery's completion is
+    /// stored.
     pub replay: u8,
     /// Whether a failed attempt may dead-letter its delivery.
     pub bury: bool,
@@ -91,8 +92,8 @@ pub struct Config {
     pub apart: bool,
     /// Whether workers hold liveness locks.
     pub signs: bool,
-    /// Whether a claim resumes scanning each key where the worker's previous claim of that key began. The store does
-    /// this while vacuum cannot remove deleted rows.
+    /// Whether a worker saves a scan position for each key, and starts its next claim there. The real store does this
+    /// while vacuum cannot remove deleted rows.
     pub key_marks: bool,
     /// Whether leases can expire.
     pub leases_end: bool,
@@ -275,7 +276,8 @@ impl Config {
         self
     }
 
-    /// Lets the handlers in this bit set continue a run before the previous completion is durable.
+    /// Lets the handlers in this bit set start a run's next delivery before the previous delivery's completion is
+    /// stored.
     #[must_use]
     pub fn replay(mut self, handlers: u8) -> Self {
         self.replay = handlers;

@@ -285,8 +285,8 @@ pub(crate) fn picks(config: &Config, state: &State, turn: &Turn) -> u8 {
     picked
 }
 
-/// The deliveries of one key that a claim does not scan. These are the ones in `marked`, except that the scan restarts
-/// at any unfinished delivery that was claimed before.
+/// Returns the deliveries that a claim skips in one key. It skips those in `marked`, but only up to the first that is
+/// unfinished and was claimed before.
 fn skipped(config: &Config, state: &State, marked: u8) -> u8 {
     let has_returned = |place: &usize| {
         let delivery = &state.deliveries[*place];
@@ -297,8 +297,7 @@ fn skipped(config: &Config, state: &State, marked: u8) -> u8 {
         .map_or(marked, |first| marked & config.before(first))
 }
 
-/// Selects a key's next run. It starts after the deliveries in `ended`, at the first that is neither in flight nor
-/// dead.
+/// Selects a key's next run. The run starts at the first pending delivery that follows those in `ended`.
 fn run(config: &Config, state: &State, chain: u8, own: u8, ended: u8) -> u8 {
     let mut run: u8 = 0;
     let behind = ended.checked_ilog2().map_or(0, |last| (2 << last) - 1);
@@ -478,7 +477,7 @@ fn settle(
             if delivery.holder != owner {
                 return Some(Err(CLAIM_OF_OTHER));
             }
-            // A release leaves the due time as it is.
+            // Releasing a delivery does not change its due time.
             let to = if verdict == Row::Due {
                 delivery.row
             } else {

@@ -88,7 +88,7 @@ fn idle_lanes(config: &Config, state: &State, worker: usize) -> Lanes {
     idle
 }
 
-/// A worker may not release lanes while its session's row may list deliveries that are no longer in flight.
+/// Whether the worker may release lanes. That requires an up-to-date list of in-flight deliveries in its session's row.
 fn may_hand_back(config: &Config, state: &State, worker: usize) -> bool {
     !state.workers[worker].dirty || config.lacks(Mutant::HandBackDirty)
 }

@@ -106,7 +106,8 @@ pub enum Mutant {
     NoShortDeadline,
     /// A missing liveness lock counts as a crash even if the server has restarted since the lock was taken.
     SignOfAnyStart,
-    /// The server's start time is read when the liveness lock is recorded, rather than when it is taken.
+    /// A worker reads the server's start time too late, so it misses a restart between taking its liveness lock and
+    /// recording it.
     StartWhenWritten,
     /// A worker that lost its liveness lock trusts its lease again as soon as it reconnects.
     ConnectionEndsDeadline,
@@ -115,7 +116,8 @@ pub enum Mutant {
     /// A server restart makes a worker trust its lease again, although the worker had already lost its liveness lock
     /// and missed the deadline to report that it is alive.
     RestartEndsPassedDeadline,
-    /// A session whose liveness lock is missing loses its idle lanes, but its statements in transit stay valid.
+    /// Freeing the idle lanes of a session without a liveness lock does not invalidate that session's pending
+    /// statements.
     HaltWithoutNumber,
     /// A session whose liveness lock is missing immediately loses even the lanes with deliveries in flight.
     HaltFreesBusy,

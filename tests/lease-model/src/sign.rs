@@ -17,7 +17,7 @@ use crate::work::{lapse, send};
 
 /// The number of lock keys available to each worker.
 const KEYS: u8 = 8;
-/// How often the model may find one session's liveness lock missing before it runs out of statement sequence numbers.
+/// The maximum number of `halt` calls per session. More would exhaust the model's statement sequence numbers.
 const MOST_HALTS: u8 = 3;
 /// How many statement sequence numbers a session can use between two calls of `halt`.
 pub(crate) const GROUP: u8 = 32;

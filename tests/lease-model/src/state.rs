@@ -58,7 +58,7 @@ pub(crate) struct Delivery {
     pub(crate) row: Row,
     pub(crate) claims: u8,
     pub(crate) tx: Tx,
-    /// The fencing token in a delayed request that completes this delivery and commits its handler's transaction.
+    /// The fencing token of a handler's commit request, if that request is delayed on its way to the server.
     pub(crate) delayed: Option<u8>,
     /// The session that has claimed the delivery. Used only to check invariants.
     pub(crate) holder: Owner,
@@ -188,7 +188,8 @@ pub(crate) struct Worker {
     pub(crate) repeated: u8,
     /// Deliveries whose handlers still run although the worker has lost the session that claimed them.
     pub(crate) orphans: u8,
-    /// The handlers for which this worker saw free lanes, and whose lanes have not changed owners since.
+    /// The bit set of handlers for which this worker has found free lanes. A bit is cleared when that handler's lanes
+    /// change owners.
     pub(crate) seen_free: u8,
     /// The deliveries before each key's saved scan position, which claims skip. See `Config::key_marks`.
     pub(crate) marked: u8,

@@ -53,7 +53,8 @@ pub(crate) enum Stmt {
     },
 }
 
-/// One dispatch cycle: completes, renews and claims. Without lanes, it models `settle_turn`.
+/// One dispatch cycle: completes deliveries, renews the lease and claims. With no lanes to claim from, it models the
+/// SQL statement `settle_turn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Turn {
     pub(crate) turn: u8,
@@ -69,7 +70,7 @@ pub(crate) struct Turn {
     pub(crate) lanes: Lanes,
     /// The deliveries whose key has a delivery in flight.
     pub(crate) busy: u8,
-    /// The completed deliveries whose successors in the same key this statement may claim.
+    /// The deliveries that this statement completes and whose keys it may claim again immediately.
     pub(crate) goes_on: u8,
     /// The deliveries before each key's saved scan position, which the claim skips. See `Config::key_marks`.
     pub(crate) marked: u8,

@@ -56,7 +56,8 @@ pub(crate) fn is_due(config: &Config, state: &State, worker: usize) -> bool {
     }
     let done = me.holds(|hold| hold == Hold::Completed);
     if me.failures() != 0 {
-        // Send completions before failures, unless a failure or a release was already sent and its response was lost.
+        // Report completions before failures, unless an earlier report of a failure or release got no response and must
+        // be resent.
         let unanswered =
             me.failures() & me.repeated != 0 && !config.lacks(Mutant::TurnBeforeSettled);
         return me.doubted || (done != 0 && !unanswered);

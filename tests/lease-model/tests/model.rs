@@ -82,7 +82,7 @@ fn omitting_a_postgres_protocol_rule_violates_an_invariant() {
 }
 
 #[test]
-fn a_redundant_protocol_rule_is_safe_to_omit_on_its_own() {
+fn omitting_one_redundant_protocol_rule_violates_no_invariant() {
     let pairs: Vec<Vec<Mutant>> = catches()
         .into_iter()
         .map(|catch| catch.mutants)
@@ -120,8 +120,9 @@ fn the_mongodb_lease_protocol_keeps_its_invariants() {
     }
 }
 
+/// Also checks that restoring the rule removes the violation.
 #[test]
-fn omitting_a_mongodb_rule_violates_an_invariant_and_restoring_it_fixes_that() {
+fn omitting_a_mongodb_protocol_rule_violates_an_invariant() {
     for catch in mongodb::catches() {
         println!("without {:?}", catch.rules);
         let report = catch.config.search(MOST);

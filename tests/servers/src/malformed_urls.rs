@@ -3,8 +3,8 @@
 /// The password in every URL, or a part of it.
 pub const SECRET: &str = "hunter2";
 
-/// Returns mistyped URLs for `address`, a `host:port`. None names another server, even if it is parsed wrongly. `login`
-/// is a valid `user:password`, so that the server can go on to quote other parts of a URL in an error.
+/// Returns mistyped URLs for `address`, a `host:port`. No URL can lead to another server, however it is parsed. `login`
+/// must be a valid `user:password`, so that errors after authentication are tested too.
 pub fn all(scheme: &str, login: &str, address: &str) -> Vec<String> {
     let first = format!("{scheme}://{login}@{address}/missing");
     let secret = format!("app:{SECRET}@{address}/missing");
@@ -25,7 +25,7 @@ pub fn all(scheme: &str, login: &str, address: &str) -> Vec<String> {
         urls.push(format!("{first}{separator}{scheme}://{secret}"));
     }
     for unescaped in ['/', '?', '#'] {
-        // In the last two, the text before the unescaped character is a valid host and port.
+        // The last two prefixes end in a valid host and port, so a parser may accept the URL.
         for start in [
             format!("app:{SECRET}"),
             address.to_owned(),

@@ -77,7 +77,7 @@ struct Connection {
     id: usize,
     client: TcpStream,
     server: TcpStream,
-    /// Whether the client has sent the latest bytes.
+    /// Whether the most recent bytes came from the client rather than the server.
     awaits_response: AtomicBool,
     loses_response: AtomicBool,
     is_marked: AtomicBool,
@@ -213,9 +213,8 @@ impl Proxy {
         self.set(Mode::Passing);
     }
 
-    /// Stops forwarding on the next connection that sends `marker`, at that request or `round_trips` later. With
-    /// `delivers`, the server still gets that request. The server sees the connection close, but the client keeps
-    /// waiting.
+    /// Makes the next connection that sends `marker` hang, after `round_trips` more round trips. The server's side is
+    /// closed, but the client keeps waiting. If `delivers` is set, the server still receives the last request.
     pub fn go_silent(&self, marker: &'static str, round_trips: usize, delivers: bool) {
         self.shared.state().silence = Some(Silence {
             marker,
@@ -421,8 +420,9 @@ mod tests {
         stream.read_exact(&mut byte).ok().map(|()| byte[0])
     }
 
+    /// The data is lost if the connection closes first.
     #[test]
-    fn stalled_bytes_arrive_after_a_resume_and_are_lost_if_the_connection_closes() {
+    fn a_stalled_proxy_holds_back_data_until_it_is_resumed() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Proxy::start(&listener.local_addr().unwrap().to_string()).unwrap();
         let connect = || TcpStream::connect(("127.0.0.1", proxy.port())).unwrap();

@@ -76,7 +76,8 @@ pub enum Rule {
     KeyCounter,
     /// A takeover waits for a margin that exceeds the clock skew.
     Margin,
-    /// A commit with an unknown outcome is resolved by a write, which waits for the transaction to end.
+    /// To learn whether an unacknowledged commit succeeded, the worker uses a write, because a write waits for the open
+    /// transaction.
     DoubtWaits,
     /// A claim reads only majority-committed data.
     MajorityReads,

@@ -168,7 +168,7 @@ impl World<'_> {
         let all = &mut self.state.deliveries;
         only_if(all[delivery].life == Life::Unpublished)?;
         only_if(all.iter().all(|other| other.life != Life::OnPrimary))?;
-        // An uncommitted publisher with a lower position still holds the lock on the key's counter.
+        // The lock on the key's counter keeps a later event from committing before an earlier one.
         let overtakes = self
             .config
             .before(delivery)

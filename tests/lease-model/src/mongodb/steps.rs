@@ -8,7 +8,8 @@ use super::state::{Lease, Life, SESSIONS, State, WORKERS};
 use super::worker::{Acting, Fate};
 use crate::explore::{Model, Next, Report, explore};
 
-/// A step's description, the fault that it takes from the budget, and its action on a delivery.
+/// A worker's step: its description, the letter of the fault that it uses up (if any), and the function that applies
+/// it.
 type OfWorker = (
     &'static str,
     Option<char>,
@@ -40,7 +41,7 @@ const OF_WORKERS: [OfWorker; 10] = [
     ("crashes", Some('c'), |me, _| me.crash()),
 ];
 
-/// Steps that send a command. They take a fault from the budget only when the response is lost.
+/// Steps that send a command. Such a step counts as a fault only if the response is lost.
 const COMMANDS: [OfWorker; 6] = [
     ("takes the pair of #", Some('l'), |me, it| me.take(it)),
     ("records and renews", Some('l'), |me, _| me.record()),

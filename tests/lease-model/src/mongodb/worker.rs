@@ -95,8 +95,8 @@ impl Acting<'_, '_> {
 
     pub(super) fn take(&mut self, delivery: usize) -> Option<()> {
         let (pair, me) = (self.world.config.pair(delivery), *self.me());
-        // After a lost response, a session may own a lane that its worker does not know of. Taking the lane again would
-        // hide that bug, and a real worker with enough lanes would not do so.
+        // Do not let a worker retake a lane that its session owns without its knowledge, as after a lost response. That
+        // would hide the bug, and a real worker with enough lanes would not do it.
         let own = self.world.state.sessions[me.session]
             .unwrap_or_default()
             .pairs;

@@ -58,7 +58,7 @@ impl EventStore for OldStore {
 }
 
 #[tokio::test]
-async fn the_old_isolation_levels_capability_permits_every_level() -> Result {
+async fn a_store_with_the_deprecated_isolation_flag_accepts_every_isolation_level() -> Result {
     for isolation_levels in [true, false] {
         let bus = RelayBus::builder(OldStore {
             isolation_levels,
@@ -80,7 +80,7 @@ async fn the_old_isolation_levels_capability_permits_every_level() -> Result {
 }
 
 #[tokio::test]
-async fn a_store_without_list_events_becomes_ready_again_after_an_outage() -> Result {
+async fn a_store_that_cannot_list_events_becomes_ready_again_after_an_outage() -> Result {
     let store = OldStore::default();
     let is_down = Arc::clone(&store.is_down);
     let bus = RelayBus::builder(store).build()?;
@@ -137,7 +137,7 @@ impl Observer for Received {
 }
 
 #[tokio::test]
-async fn the_report_of_a_received_event_has_its_source_and_headers() -> Result {
+async fn an_observer_gets_the_source_and_headers_of_a_received_event() -> Result {
     let handler = relaybus::Handler::new("log", async |_: relaybus::Envelope<Ping>, _| {});
     let sender = RelayBus::builder(MemoryStore::new())
         .source("orders")

@@ -115,8 +115,9 @@ fn recording<E: Event>(id: &'static str, calls: &Calls, check: fn(&Envelope<E>))
     })
 }
 
-/// Publishes a new event for a durable subscription, and checks that two old events are still deduplicated. One has an
-/// erased payload. The other shares its id with another source's event, and its stored id is returned.
+/// Publishes a new event for a durable subscription, and checks that two old events are still deduplicated. The first
+/// has an erased payload, and the second has the same id as another source's event. Returns the stored id of the
+/// second.
 async fn publish_without_handlers(store: impl EventStore + Clone) -> String {
     let [writer, other] = ["writer", "other"].map(|source| {
         let builder = RelayBus::builder(store.clone()).source(source);

@@ -65,7 +65,7 @@ async fn check(release: &str) {
     }
     assert_same_schema(&schema(upgraded.db()).await, &schema(fresh.db()).await);
     assert_has_documents_of(upgraded.db(), fresh.db()).await;
-    // Stopping the bus shuts its client down, so the other client drops both databases.
+    // Use the client of `fresh` for the cleanup, because the scenario shuts down the client of `upgraded`.
     let database = fresh.client().database(upgraded.db().name());
     scenario::run(upgraded, release, "mongodb").await;
     if let Some(store) = second {

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 #[event("report.due.v1")]
 struct ReportDue {}
 
-/// A test cannot set a server's clock, so the schedule continues on a copy of its record in memory.
+/// Checks that a stored cron schedule continues. It uses a copy in a `MemoryStore`, because a test cannot set a
+/// server's clock.
 pub(crate) async fn continue_schedule(dump: &RelayBus) {
     let events = dump.list_events(&EventQuery::all()).await.unwrap().events;
     let ticks = events

@@ -60,7 +60,7 @@ pub(crate) async fn run(store: impl EventStore, release: &str, store_name: &str)
     unfinished.retain(|record| record.status != DeliveryStatus::Completed);
 
     if (release, store_name) == ("0.1.0", "postgres") {
-        // The session that 0.1.0 left in the dump has no lease length, so a takeover would wait a minute.
+        // End the dump's session explicitly. Release 0.1.0 stored no lease length, so a takeover would wait a minute.
         end_the_writers_session(&bus).await;
     }
     bus.start().await.unwrap();
@@ -181,7 +181,7 @@ async fn end_the_writers_session(bus: &RelayBus) {
     act(bus, Action::EndSession { session }).await;
 }
 
-/// Whether the delivery is dead, paused, not due, or behind one that is not due.
+/// Whether the delivery is dead, paused, not due yet, or blocked by a delivery that is not due yet.
 fn needs_an_operator(record: &DeliveryRecord, has_pauses: bool) -> bool {
     let event = record.id.event_id().as_str();
     let waits = ["dead", "delayed", "retrying", "paused"];
@@ -244,7 +244,7 @@ async fn drain(bus: &RelayBus, calls: &Calls, expected: impl Iterator<Item = &De
     assert_eq!(handled(calls), Vec::from_iter(expected));
 }
 
-/// The delivery of each call, sorted.
+/// Returns the sorted ids of the handled deliveries.
 fn handled(calls: &Calls) -> Vec<String> {
     let mut ids: Vec<String> = Vec::new();
     for (handler, event) in calls.lock().unwrap().iter() {

@@ -57,7 +57,7 @@ async fn check(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));
     let mut connection = connect(&upgraded).await;
-    // The dump's leases belong to an earlier boot, even on a cloned machine with the same boot id.
+    // Change the stored boot id, so that the dump's leases count as predating a reboot even on a cloned machine.
     let text = read(release, "sqlite.sql").replace("('clock','", "('clock','earlier ");
     let dump = sqlx::raw_sql(AssertSqlSafe(text));
     connection.execute(dump).await.unwrap();

@@ -142,8 +142,8 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
         .until("the new worker handles events", has_worked)
         .await;
 
-    // The old worker is killed after a handler has written its effect and before it commits.
-    // On SQLite that handler blocks the publishers, so the kill cannot wait for the end of a round.
+    // Kill the old worker between a handler's write and its commit. The kill runs concurrently with publishing, because
+    // on SQLite the hanging handler blocks the publishers.
     let is_killed = AtomicBool::new(false);
     let kill = async {
         old.send("hang");
@@ -213,7 +213,8 @@ async fn check_journal(store: impl EventStore, rounds: u64) {
 /// Publishes in rounds of one event per account. A rejected event fails the test.
 struct Traffic {
     old: Process,
-    /// The current code's publisher. While it is set, it alternates with the previous release's on each account.
+    /// The publisher that runs the current code. If set, it takes turns with the old release's publisher on each
+    /// account.
     new: Option<RelayBus>,
     rounds: u64,
 }

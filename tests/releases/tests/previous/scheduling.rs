@@ -49,7 +49,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
         backlog.iter().all(|left| left.handler.as_str() != "apply")
     };
 
-    // The old worker is at work before the schema changes, and handles events of every priority afterwards.
+    // Start the old worker before scheduling changes the schema. Afterwards, it must handle events of every priority.
     let mut old_publisher = Process::start(&["publish", url]);
     let mut old = Process::start(&["work", url, "old"]);
     old_publisher.send("first 0");

@@ -123,6 +123,6 @@ pub(crate) async fn until(what: &str, condition: impl AsyncFnMut() -> bool) {
 }
 
 pub(crate) async fn pause_until(time: Instant) {
-    // sleep: a scenario is a timetable for real processes
+    // sleep: the scenario drives real processes on a fixed schedule.
     tokio::time::sleep_until(time.into()).await;
 }

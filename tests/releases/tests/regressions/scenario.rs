@@ -40,7 +40,8 @@ pub(crate) async fn run(program: &Path, database: Database, timers: bool) -> Vec
         .extend(timers.then(|| "timers".to_owned()));
     scenario.deploy().await;
     scenario.idle().await;
-    // Release 0.4.0 adds an entry to `pg_stat_statements` for each call of a transactional handler, so the plain handler comes first.
+    // Measure the non-transactional handler first, because in release 0.4.0 each transactional call adds an entry to
+    // `pg_stat_statements`.
     scenario.publish_singly("paid", "plain handler").await;
     scenario
         .publish_singly("order", "transactional handler")
@@ -132,8 +133,8 @@ impl Scenario {
         self.service.publish("long", "long").await;
         // The busy worker releases its lanes at one poll, and the other worker takes them at the same poll or the next.
         pause_until(Instant::now() + POLL.mul_f64(2.25)).await;
-        // A delayed event reveals when the idle worker polls. If an old release keeps its lanes, the event may not run
-        // yet.
+        // Find out when the idle worker polls by waiting for a delayed event. The wait has a timeout, because in old
+        // releases the busy worker may keep the event's lane.
         self.service.publish("delayed", "delayed").await;
         let began: Instant = Instant::now();
         until("the other worker polls", async || {

@@ -61,7 +61,8 @@ struct Mail {
     account: String,
 }
 
-/// Lets this file compile against releases without timers. A builder's own method takes precedence.
+/// Adds a no-op `timers` method for releases that lack it. In newer releases, the builder's real method takes
+/// precedence.
 trait WithoutTimers: Sized {
     fn timers(self, _: bool) -> Self {
         self
@@ -112,7 +113,8 @@ async fn main() -> Result {
     }
 }
 
-/// `own` publishes in a transaction that the application manages.
+/// Runs the service in the given role. The callback `own` publishes an order in a transaction that the application
+/// manages.
 async fn run<S: EventStore>(
     role: &str,
     store: S,

@@ -211,8 +211,8 @@ impl Member {
             "--setParameter=enableTestCommands=1",
             "--setParameter=diagnosticDataCollectionEnabled=false",
             "--setParameter=shutdownTimeoutMillisForSignaledShutdown=100",
-            // A query gives up the processor this often. At the default of 10 ms, one that needs
-            // 20 ms takes seconds on a busy machine.
+            // Make queries yield the CPU less often. With the default of 10 ms, a 20 ms query takes seconds on a busy
+            // machine.
             "--setParameter=internalQueryExecYieldPeriodMS=1000",
             // The files of a dropped collection are kept for this long.
             "--setParameter=minSnapshotHistoryWindowInSeconds=5",

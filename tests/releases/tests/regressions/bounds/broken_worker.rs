@@ -19,7 +19,7 @@ const PUBLISHING_POLLS: u32 = 10;
 const WATCHED_POLLS: u32 = 90;
 
 #[tokio::test]
-async fn a_busy_worker_retries_a_broken_workers_deliveries_on_every_store() {
+async fn a_busy_worker_retries_deliveries_that_fail_on_another_worker() {
     let _shared = MACHINE.read().await;
     // Starting a server blocks this thread, so start all servers before any scenario begins.
     let (mut databases, mut runs) = (Vec::new(), Vec::new());

@@ -25,7 +25,7 @@ const PROMPT_POLLS: f64 = 2.0;
 const MAX_POLLS: f64 = 5.0;
 
 struct Outcome {
-    /// How many of all invoices were handled. The other fields cover only the measured invoices.
+    /// The total number of invoices handled. The other fields count only from `FIRST_MEASURED` on.
     handled: usize,
     prompt: usize,
     longest_wait: f64,

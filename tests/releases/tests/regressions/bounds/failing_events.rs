@@ -40,8 +40,8 @@ async fn failing_events_do_not_delay_healthy_events_on_postgres() {
     );
 }
 
-/// Keeps every core busy until the result is dropped. On an idle machine, workers could pass every retry to each other
-/// without a measurable delay.
+/// Keeps every core busy until the result is dropped. The delay that this test looks for is too small to measure on an
+/// idle machine.
 fn load_every_core() -> Arc<()> {
     let load = Arc::new(());
     for _ in 0..2 * thread::available_parallelism().unwrap().get() {

@@ -14,7 +14,7 @@ const MAX_P95_POLLS: f64 = 2.0;
 const WATCHED_POLLS: u32 = 30;
 
 #[tokio::test]
-async fn the_slowest_handlers_p95_wait_is_under_two_poll_intervals_on_every_store() {
+async fn a_slow_handler_starts_95_percent_of_its_events_within_two_polls() {
     let _shared = MACHINE.read().await;
     // Starting a server blocks this thread, so start all servers before any scenario begins.
     let mut runs = Vec::new();

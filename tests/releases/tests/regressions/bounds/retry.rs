@@ -8,8 +8,8 @@ use crate::database::Database;
 use crate::deployment::{pause_until, until};
 use crate::{CANDIDATE, show};
 
-/// The longest wait for any attempt: two polls of backoff, five in which the other worker may take the retry, two for a slot,
-/// and one to spare.
+/// The longest allowed wait for an attempt, in poll intervals: 2 for the backoff, 5 while the retry is left to the
+/// other worker, 2 for a free slot, and 1 as a margin.
 const MAX_POLLS: f64 = 10.0;
 /// Long enough to measure a wait of a minute. The backlog lasts 100 polls.
 const WATCHED_POLLS: u32 = 80;
