@@ -87,7 +87,7 @@ const LIBRARIES: &[(&str, bool, &str)] = &[
 ];
 
 #[test]
-fn handlers_are_found_wherever_the_compiler_finds_them() {
+fn the_check_for_unlinked_handlers_considers_only_code_that_is_compiled() {
     let root = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("linked-handlers");
     let _ = std::fs::remove_dir_all(&root);
     let write = |path: &str, text: &str| {

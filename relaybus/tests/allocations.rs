@@ -36,8 +36,7 @@ async fn noop(event: Noop) {
 
 /// One allocation for the decoded event, and one for the handler's future.
 const PER_DELIVERY: f64 = 2.0;
-/// Each delivery's share of the allocations per batch: a dispatch cycle's vectors, timers and
-/// growing queues.
+/// The allowance per delivery for allocations that a whole dispatch cycle shares, such as vectors and timers.
 const PER_GROUP: f64 = 0.1;
 
 fn allocations_of(deliveries: usize) -> usize {
@@ -86,7 +85,7 @@ fn allocations_each() -> f64 {
 }
 
 #[test]
-fn a_delivery_allocates_its_event_and_its_future() {
+fn a_delivery_allocates_only_the_decoded_event_and_the_handler_future() {
     let silent = allocations_each();
     let logged = tracing::subscriber::with_default(Warnings, allocations_each);
     for each in [silent, logged] {

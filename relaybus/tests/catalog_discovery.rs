@@ -65,7 +65,7 @@ fn builder() -> RelayBusBuilder<MemoryStore> {
 }
 
 #[tokio::test]
-async fn discovery_registers_each_handler_once_and_checks_every_contract() {
+async fn discovery_does_not_duplicate_an_explicitly_registered_handler() {
     // Adding the module explicitly as well does not register its handlers twice.
     let bus = builder()
         .discover_handlers()

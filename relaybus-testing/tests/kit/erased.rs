@@ -1,6 +1,6 @@
 //! One factory for all stores that wrap the in-memory store.
 //!
-//! The contract's cases are generic over the factory, so each further factory type would compile them again.
+//! The store contract tests are generic over the factory, so a single factory type saves compile time.
 
 use std::sync::Arc;
 

@@ -40,7 +40,7 @@ async fn wall_time_moves_only_when_advanced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timers_are_real_by_default() {
+async fn a_fake_clock_uses_tokio_timers_by_default() {
     let clock = FakeClock::new(start());
     clock.sleep(seconds(5)).await;
     assert_eq!((clock.now(), clock.pending_timers()), (start(), 0));
@@ -51,7 +51,7 @@ async fn timers_are_real_by_default() {
 }
 
 #[tokio::test]
-async fn setting_the_wall_clock_moves_no_timer() {
+async fn setting_the_wall_clock_does_not_affect_pending_timers() {
     let clock = FakeClock::controlling_timers(START);
     let timer = tokio::spawn(clock.sleep(seconds(10)));
     tokio::task::yield_now().await;
@@ -70,7 +70,7 @@ async fn setting_the_wall_clock_moves_no_timer() {
 }
 
 #[tokio::test]
-async fn timers_run_at_their_own_time_and_in_order() {
+async fn timers_fire_in_order_at_their_deadlines() {
     let clock = FakeClock::controlling_timers(START);
     let log = Arc::new(Mutex::new(Vec::new()));
     for (name, after) in [("c", 30), ("a", 10), ("b", 10), ("never", 61)] {
@@ -121,7 +121,7 @@ async fn one_advance_runs_every_tick_of_a_sleep_loop() {
 }
 
 #[tokio::test]
-async fn a_dropped_timer_is_forgotten() {
+async fn a_dropped_timer_no_longer_counts_as_pending() {
     let clock = FakeClock::controlling_timers(START);
     let timer = clock.sleep(seconds(10));
     assert_eq!(
@@ -143,7 +143,7 @@ async fn a_dropped_timer_is_forgotten() {
 struct Reminder {}
 
 #[tokio::test]
-async fn a_fake_clock_that_controls_timers_drives_the_delays_and_retries_of_a_bus() {
+async fn a_fake_clock_can_control_the_delays_and_retries_of_a_bus() {
     let clock = FakeClock::controlling_timers(START);
     let reminders = Recorder::<Reminder>::new();
     reminders.fail_next(1);

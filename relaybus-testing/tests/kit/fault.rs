@@ -44,7 +44,7 @@ async fn stored(store: &FaultyStore<MemoryStore>) -> usize {
 }
 
 #[tokio::test]
-async fn a_call_fails_before_or_after_it_took_effect() {
+async fn a_failure_can_be_injected_before_or_after_a_store_call_takes_effect() {
     let plan = FaultPlan::new().on(Op::AppendAlone, 1, Fault::Fail).on(
         Op::AppendAlone,
         3,
@@ -104,7 +104,7 @@ async fn a_commit_can_fail_lose_its_request_or_lose_its_response() {
 }
 
 #[tokio::test]
-async fn deliveries_of_a_lost_claim_response_return_without_counting_an_attempt() {
+async fn a_lost_claim_response_does_not_count_as_an_attempt() {
     let store = Arc::new(store(FaultPlan::new()));
     store
         .append_alone(&batch(
@@ -149,7 +149,7 @@ async fn a_completion_applies_even_if_its_response_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delays_are_virtual_and_hanging_calls_hang() {
+async fn injected_delays_and_hangs_use_virtual_time() {
     let second = Duration::from_secs(1);
     let plan = FaultPlan::new()
         .on(Op::Backlog, 1, Fault::Delay(second))
@@ -189,7 +189,7 @@ async fn deliveries_of_a_timed_out_claim_can_be_claimed_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_hangs_every_call_and_keeps_the_stored_data() {
+async fn an_injected_crash_makes_every_store_call_hang_without_losing_data() {
     let memory = Arc::new(MemoryStore::new());
     let store = FaultyStore::sharing(Arc::clone(&memory), FaultPlan::new());
     store
@@ -220,7 +220,7 @@ async fn a_crash_hangs_every_call_and_keeps_the_stored_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_seed_injects_the_same_faults_and_excluded_operations_never_fail() {
+async fn the_same_seed_injects_the_same_faults() {
     let story = |seed: u64| async move {
         let plan = FaultPlan::new()
             .seeded(seed)
@@ -259,7 +259,7 @@ async fn the_same_seed_injects_the_same_faults_and_excluded_operations_never_fai
 }
 
 #[tokio::test]
-async fn a_type_erased_faulty_store_provides_the_inner_stores_transaction_handles() {
+async fn transactions_work_through_a_type_erased_faulty_store() {
     let store = store(FaultPlan::new());
     let erased = AnyStore::new(Arc::new(store.clone()));
     let mut tx = erased.begin(&TransactionOptions::default()).await.unwrap();

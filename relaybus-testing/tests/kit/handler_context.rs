@@ -27,7 +27,7 @@ fn facts(context: &HandlerContext) -> String {
 }
 
 #[tokio::test]
-async fn a_built_context_equals_that_of_a_real_attempt() -> relaybus::Result {
+async fn a_context_built_for_a_test_equals_the_context_of_a_real_attempt() -> relaybus::Result {
     let (clock, seen) = (FakeClock::new(START), Arc::new(Mutex::new(Vec::new())));
     let kept = seen.clone();
     let handler = Handler::new("charge", move |_: Envelope<Charged>, context| {
@@ -54,7 +54,7 @@ async fn a_built_context_equals_that_of_a_real_attempt() -> relaybus::Result {
 }
 
 #[test]
-fn the_builder_can_mark_the_last_attempt_and_contexts_are_cancelled_independently() {
+fn a_test_can_build_the_context_of_a_last_attempt() {
     let third = HandlerContextBuilder::new("charge", "e-1").attempt(3);
     let last = third.clone().max_attempts(3).build();
     let unlimited = third.max_attempts(None).build();

@@ -75,7 +75,8 @@ async fn a_lost_acknowledgement_fails_the_send_but_the_broker_keeps_the_message(
     transport.lose_next_acknowledgements(3);
     bus.publish_detached(placed("o-1")).await.unwrap();
 
-    // For each attempt: whether the broker is unavailable, then the stored messages and the pending deliveries.
+    // One row per attempt: (the broker is unavailable, expected broker messages, expected pending
+    // deliveries).
     let attempts: [(bool, usize, u64); 5] = [
         (false, 0, 1),
         (true, 0, 1),
@@ -234,7 +235,7 @@ fn naming(transport: &InMemoryTransport) -> relaybus::Result<RelayBus<MemoryStor
 }
 
 #[tokio::test]
-async fn events_travel_under_the_names_that_a_catalog_gives_them() {
+async fn a_catalog_can_rename_an_event_type_on_the_broker() {
     let transport = InMemoryTransport::new("kafka");
     let placed_type = EventType::from_static("order.placed.v1");
     assert_eq!(transport.wire_name(&placed_type), "order.placed.v1");
@@ -270,7 +271,7 @@ async fn events_travel_under_the_names_that_a_catalog_gives_them() {
 }
 
 #[tokio::test]
-async fn wire_names_are_rejected_if_the_transport_has_names_or_was_already_used() {
+async fn a_transport_accepts_wire_names_only_once_and_before_first_use() {
     let named = InMemoryTransport::new("kafka");
     let _bus = naming(&named).unwrap();
     let error = naming(&named).unwrap_err();

@@ -12,9 +12,9 @@ use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
 struct Credited {}
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_names_the_key_whether_the_server_or_the_bus_notices_it_first() {
+async fn a_transaction_timeout_error_names_the_key_that_the_publish_waited_for() {
     for (millis, is_timeout) in [(1_000, false), (1_990, true), (2_000, true), (3_000, true)] {
-        // The publish waits, and then the store fails it.
+        // Simulate a lock timeout in the database: the publish waits for `millis` and then fails.
         let plan = |fault| FaultPlan::new().on(Op::Append, 1, fault);
         let failing = FaultyStore::new(MemoryStore::new(), plan(Fault::Fail));
         let wait = Fault::Delay(Duration::from_millis(millis));

@@ -1,4 +1,5 @@
-//! Tests of the test kit. `linked_handlers` is a separate program, because it sees every handler that is linked with it.
+//! Tests of `relaybus-testing`. `linked_handlers` is a separate program, because the handlers in these tests
+//! would affect its result.
 
 mod erased;
 mod fake_clock;

@@ -1,4 +1,5 @@
-//! The store contract on the in-memory store: without a completion history and timers, with both, and erased.
+//! Runs the store contract on three in-memory stores: a basic one, one with completion history and timers,
+//! and a type-erased one.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,

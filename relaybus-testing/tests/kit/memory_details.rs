@@ -18,7 +18,7 @@ async fn store_with(events: impl IntoIterator<Item = Draft>) -> Arc<MemoryStore>
 }
 
 #[tokio::test]
-async fn closing_a_session_wakes_the_watchers() {
+async fn closing_a_session_sends_a_change_notification() {
     let store: Arc<MemoryStore> = store_with([event("a")]).await;
     let mut leaving: Worker<MemoryStore> = Worker::open(&store, &["h"], at(1)).await;
     leaving.claim_all(1, at(1)).await;
@@ -40,7 +40,7 @@ async fn closing_a_session_wakes_the_watchers() {
 }
 
 #[tokio::test]
-async fn a_session_cannot_settle_a_delivery_with_another_sessions_token() {
+async fn a_session_cannot_complete_a_delivery_that_another_session_claimed() {
     let store: Arc<MemoryStore> = store_with([event("a")]).await;
     let mut one: Worker<MemoryStore> = Worker::open(&store, &["h"], at(1)).await;
     let mut two: Worker<MemoryStore> = Worker::open(&store, &["h"], at(1)).await;
@@ -57,7 +57,7 @@ async fn a_session_cannot_settle_a_delivery_with_another_sessions_token() {
 }
 
 #[tokio::test]
-async fn the_oldest_delivery_of_all_handlers_comes_first_and_a_handler_may_be_listed_twice() {
+async fn a_claim_for_several_handlers_returns_the_oldest_delivery_first() {
     let store: Arc<MemoryStore> = Arc::new(MemoryStore::new());
     for (second, id, name) in [(1, "h1", "h"), (2, "g1", "g"), (3, "g2", "g")] {
         append(&*store, [event(id).to(&[name])], at(second)).await;

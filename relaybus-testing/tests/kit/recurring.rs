@@ -37,7 +37,7 @@ fn schedule(expression: &str) -> Recurring {
     })
 }
 
-/// A store, a clock and a handler, which outlive the buses.
+/// The store, clock and handler that a test keeps across restarts of the bus.
 struct Service {
     store: MemoryStore,
     clock: FakeClock,
@@ -82,7 +82,7 @@ impl Service {
 }
 
 #[test]
-fn daylight_saving_gives_the_same_ticks_from_every_starting_time() {
+fn the_next_cron_tick_is_correct_around_daylight_saving_changes() {
     for (expression, ticks) in [
         ("30 2 * * *", ["03-27T01:30", "03-28T01:00", "03-29T00:30"]),
         (
@@ -200,7 +200,7 @@ async fn buses_that_share_a_schedule_name_publish_one_event_per_tick() {
 }
 
 #[tokio::test]
-async fn catch_up_selects_among_the_missed_ticks() {
+async fn the_catch_up_policy_decides_which_missed_ticks_are_published() {
     for (catch_up, restart, newest, count) in [
         (CatchUp::Latest, "01-01T05:30", "01-01T05:00", 1),
         (CatchUp::All, "01-01T05:30", "01-01T05:00", 3),
@@ -223,7 +223,7 @@ async fn catch_up_selects_among_the_missed_ticks() {
 }
 
 #[tokio::test]
-async fn a_changed_schedule_catches_up_only_from_when_the_old_schedule_last_ran() {
+async fn a_changed_schedule_skips_ticks_from_the_period_when_the_old_schedule_was_active() {
     let (old, new): (&str, &str) = ("0 3 * * *", "0 4 * * *");
     let (three, four): (Timestamp, Timestamp) = (at("01-01T03:00"), at("01-01T04:00"));
     for (running, expected) in [
@@ -249,7 +249,7 @@ async fn a_changed_schedule_catches_up_only_from_when_the_old_schedule_last_ran(
 }
 
 #[tokio::test]
-async fn a_tick_in_an_outage_is_not_repeated_for_a_new_handler_or_after_a_purge() {
+async fn a_tick_missed_during_an_outage_is_published_only_once() {
     let (service, monthly) = (Service::new(), schedule("@monthly").catch_up(CatchUp::All));
     let frozen = service.deploy("01-31T00:00", monthly.clone()).await;
     service.deploy("02-02T00:00", monthly.clone()).await;
@@ -318,7 +318,7 @@ async fn setting_the_clock_back_after_an_outage_does_not_republish_a_purged_tick
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_started_bus_is_impaired_until_it_has_published_a_failed_tick() {
+async fn the_health_check_reports_a_failed_tick_until_a_retry_publishes_the_tick() {
     static IS_BROKEN: AtomicBool = AtomicBool::new(true);
     let hourly = Recurring::new("report", cron!("@hourly", "UTC"), |tick| {
         assert!(!IS_BROKEN.load(SeqCst), "no template");
@@ -357,7 +357,7 @@ async fn a_started_bus_is_impaired_until_it_has_published_a_failed_tick() {
     assert!(bus.admin().recurring().await.unwrap()[0].checked_at >= at("01-01T03:09"));
 }
 
-/// Starts a worker at 02:59. Its first 100 publishes meet `fault`.
+/// Starts a worker at 02:59, and injects `fault` into its first 100 publishes.
 async fn worker_with(fault: Fault, schedule: Recurring) -> RelayBus<FaultyStore<MemoryStore>> {
     let plan = (1..=100).fold(FaultPlan::new(), |plan, call| {
         plan.on(Op::AppendAlone, call, fault)
@@ -373,7 +373,7 @@ async fn worker_with(fault: Fault, schedule: Recurring) -> RelayBus<FaultyStore<
 }
 
 #[tokio::test(start_paused = true)]
-async fn status_names_a_schedule_while_its_publish_hangs_or_fails() {
+async fn a_schedule_is_reported_as_a_problem_while_publishing_hangs_or_fails() {
     for fault in [Fault::Delay(5 * MINUTE), Fault::Fail] {
         let bus = worker_with(fault, schedule("@hourly")).await;
         // sleep: virtual time, until 80 s after the tick.
@@ -392,7 +392,7 @@ async fn status_names_a_schedule_while_its_publish_hangs_or_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_catch_up_that_makes_progress_is_not_a_problem() {
+async fn slow_progress_through_missed_ticks_is_not_reported_as_a_problem() {
     let frequent = schedule("*/10 * * * * *").catch_up(CatchUp::All);
     let bus = worker_with(Fault::Delay(MINUTE / 2), frequent).await;
     for _ in 0..30 {
@@ -404,7 +404,7 @@ async fn a_long_catch_up_that_makes_progress_is_not_a_problem() {
 }
 
 #[tokio::test]
-async fn start_rejects_a_store_without_admin_operations() {
+async fn schedules_require_a_store_that_supports_admin_operations() {
     struct Plain(MemoryStore);
     impl EventStore for Plain {
         type Family = <MemoryStore as EventStore>::Family;
@@ -434,7 +434,7 @@ fn case_and_surrounding_whitespace_do_not_change_a_schedule() {
 }
 
 #[test]
-fn cron_steps_accept_a_start_value_and_a_step_of_one_acts_as_a_wildcard() {
+fn cron_expressions_with_step_values_give_the_expected_ticks() {
     let mondays = ["01-04T09:00", "01-11T09:00"];
     for (cron, ticks) in [
         (cron!("0 9 */1 * MON", "UTC"), mondays),
@@ -451,7 +451,7 @@ fn cron_steps_accept_a_start_value_and_a_step_of_one_acts_as_a_wildcard() {
 }
 
 #[tokio::test]
-async fn a_reused_name_does_not_catch_up_for_a_schedule_that_was_removed_long_ago() {
+async fn a_new_schedule_does_not_inherit_missed_ticks_from_an_expired_schedule_of_the_same_name() {
     let monthly = "0 3 1 * *";
     for (old, last_check, missed) in [
         ("@daily", "01-10T12:00", 0),

@@ -1,4 +1,4 @@
-//! The simulation's abandoned calls, and handlers that wait for the scenario's clock.
+//! How the simulation treats handlers that crash, or that postpone a delivery until the clock advances.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -45,8 +45,8 @@ impl World {
     }
 }
 
-/// Simulates `drains` calls of `bus.drain`, an hour apart, and checks that `handler` sends its mail in the
-/// last.
+/// Drains a simulated bus `drains` times, an hour apart. Checks that `handler` sends no mail until the last
+/// drain.
 async fn check<F: Future<Output = Result> + Send + 'static>(
     simulation: Simulation,
     drains: usize,
@@ -126,7 +126,7 @@ async fn the_simulation_lets_a_handler_postpone_or_dead_letter_after_a_crashed_a
 }
 
 #[tokio::test]
-async fn drain_returns_while_a_handler_waits_for_the_clock_but_not_while_it_polls() {
+async fn a_simulated_drain_returns_when_a_handler_keeps_postponing_until_the_clock_advances() {
     let handler = |world: Arc<World>| async move {
         if world.clock.now() == Timestamp::EPOCH || world.calls.fetch_add(1, SeqCst) < 15 {
             return Err(Error::postponed(HOUR));
@@ -143,7 +143,7 @@ async fn drain_returns_while_a_handler_waits_for_the_clock_but_not_while_it_poll
 }
 
 #[tokio::test]
-async fn one_delivery_of_a_handler_polls_while_another_waits_for_the_clock() {
+async fn a_simulated_drain_retries_a_postponed_delivery_while_another_waits_for_the_clock() {
     let scenario = async |run: &Run| {
         let (clock, polls) = (
             FakeClock::new(Timestamp::EPOCH),

@@ -83,7 +83,7 @@ fn the_table_names_every_case_once() {
 }
 
 #[test]
-fn every_file_with_contract_cases_is_checked() {
+fn the_list_of_contract_files_includes_every_module_of_the_store_suite() {
     let modules: BTreeSet<&str> = include_str!("../../src/store_suite/mod.rs")
         .lines()
         .filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'))
@@ -92,7 +92,7 @@ fn every_file_with_contract_cases_is_checked() {
     assert_eq!(modules, FILES.iter().map(|(module, _)| *module).collect());
 }
 
-/// Public async functions of a file, which are its cases.
+/// Lists a file's contract cases. Every public async function is a case.
 fn cases<'t>(module: &'t str, text: &'t str) -> impl Iterator<Item = (&'t str, &'t str)> {
     text.lines().filter_map(move |line| {
         let name = line.strip_prefix("pub async fn ")?;

@@ -79,7 +79,7 @@ async fn a_dispatcher_reports_its_panic_and_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dispatcher_that_is_down_does_not_hold_up_a_stop() {
+async fn a_crashed_dispatcher_does_not_delay_shutdown() {
     let broken = Arc::new(AtomicBool::new(false));
     let clock = Brittle(
         relaybus::clock::VirtualClock::starting_at(crate::kit::start_time()),

@@ -7,7 +7,7 @@ use relaybus::{Envelope, Error, Handler, HandlerContext, MemoryStore, OnDead, Re
 
 use super::kit::*;
 
-/// A parking handler that rejects the number 0, and retries the number 9 for a long time.
+/// A handler with `on_dead = "park"`. Event 0 fails permanently, and event 9 is retried for a long time.
 fn ledger(seen: &Seen<u32>) -> Handler {
     let seen = seen.clone();
     let handle = move |event: Envelope<Placed>, _: HandlerContext| {
@@ -31,7 +31,7 @@ async fn publish(bus: &RelayBus<MemoryStore>, key: &str, number: u32) -> Deliver
 }
 
 #[tokio::test(start_paused = true)]
-async fn operators_see_a_parked_key_and_release_it_with_a_discard() {
+async fn discarding_the_dead_letter_unblocks_a_parked_key() {
     let seen = Seen::default();
     let bus = memory().handler(ledger(&seen)).build().unwrap();
     let dead = publish(&bus, "a", 0).await;
@@ -94,7 +94,7 @@ async fn operators_see_a_parked_key_and_release_it_with_a_discard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pages_of_blocked_keys_list_the_parked_keys_and_then_the_retrying_ones() {
+async fn parked_keys_are_listed_before_keys_that_wait_for_a_retry() {
     let bus = memory().handler(ledger(&Seen::default())).build().unwrap();
     for (key, number) in [("r", 9), ("a", 0), ("b", 0), ("s", 9)] {
         publish(&bus, key, number).await;
@@ -120,7 +120,7 @@ async fn pages_of_blocked_keys_list_the_parked_keys_and_then_the_retrying_ones()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delivery_whose_worker_crashed_parks_its_key() {
+async fn a_dead_letter_caused_by_a_worker_crash_parks_its_key() {
     let (store, seen) = (MemoryStore::new(), Seen::default());
     let clock = VirtualClock::starting_at(start_time());
     let bus = RelayBus::builder(store.clone()).clock(clock);
@@ -149,7 +149,7 @@ async fn a_delivery_whose_worker_crashed_parks_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_cannot_park_is_rejected_at_the_start() {
+async fn startup_fails_if_a_handler_needs_parking_and_the_store_does_not_support_it() {
     let store = Probe::new(MemoryStore::new());
     store.set_capabilities(|capabilities| capabilities.parks_keys = false);
     let bus = builder(store)
@@ -194,7 +194,7 @@ struct Keyless {}
 async fn keyless(_: Keyless) {}
 
 #[tokio::test(start_paused = true)]
-async fn start_warns_about_parking_without_a_key() {
+async fn startup_warns_if_parking_is_enabled_for_events_without_a_key() {
     let logged: Logged = Logged::capture();
     let notes = |id: &str| Handler::new(id, |_: Envelope<Note>, _: HandlerContext| async {});
     let builder = memory()

@@ -1,4 +1,4 @@
-//! `keys_from_payloads`: what a received event takes from its payload, and the warnings.
+//! The `keys_from_payloads` option, which reads a received event's key, priority and tenant from its payload.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -72,7 +72,7 @@ fn reading<E: Event>() -> RelayBus<MemoryStore> {
         .unwrap()
 }
 
-/// Receives the event, and returns it as the store has it.
+/// Passes the event to the inbox, and returns the stored copy.
 async fn stored(bus: &RelayBus<MemoryStore>, event: Envelope) -> Envelope {
     let id = event.id.clone();
     assert_eq!(bus.receive(event).await.unwrap(), ReceiveOutcome::Accepted);
@@ -81,7 +81,7 @@ async fn stored(bus: &RelayBus<MemoryStore>, event: Envelope) -> Envelope {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retried_received_event_stays_in_order_only_with_keys_from_payloads() {
+async fn reading_keys_from_payloads_keeps_received_events_in_order_during_a_retry() {
     for (enabled, order) in [(true, [1, 2, 3]), (false, [1, 3, 2])] {
         let (seen, has_failed) = (Seen::<u32>::default(), AtomicBool::new(false));
         let keep = seen.clone();
@@ -107,7 +107,7 @@ async fn a_retried_received_event_stays_in_order_only_with_keys_from_payloads() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_message_key_overrides_the_payload_key_and_renamed_event_types_get_keys_too() {
+async fn the_key_of_a_broker_message_overrides_the_key_in_the_payload() {
     let (bus, log) = (reading::<Tagged>(), Logged::capture());
     let mut keyed = tagged("1", &json!(["a"]));
     keyed.key = OrderingKey::new("own").ok();
@@ -119,7 +119,7 @@ async fn the_message_key_overrides_the_payload_key_and_renamed_event_types_get_k
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_whose_key_panics_or_is_invalid_is_stored_without_one() {
+async fn an_event_is_stored_without_a_key_if_key_extraction_fails() {
     for tags in [json!([]), json!([""]), json!(["k".repeat(65_537)])] {
         let (bus, log) = (reading::<Tagged>(), Logged::capture());
         for id in ["1", "2"] {
@@ -159,7 +159,7 @@ async fn a_missing_priority_or_tenant_comes_from_the_payload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaving_keys_from_payloads_unset_changes_no_event_and_warns_once_per_type() {
+async fn the_bus_warns_once_per_event_type_if_the_keys_from_payloads_option_is_unset() {
     for (bus, warnings) in [(memory(), 2), (memory().keys_from_payloads(false), 0)] {
         let bus = bus.handler(takes::<Tagged>()).handler(takes::<Export>());
         let (bus, log) = (
@@ -183,7 +183,7 @@ async fn leaving_keys_from_payloads_unset_changes_no_event_and_warns_once_per_ty
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bus_without_the_handler_reads_payload_keys_if_it_knows_the_rust_type_or_else_warns() {
+async fn reading_a_key_from_a_payload_needs_the_rust_type_but_no_local_handler() {
     let store = MemoryStore::new();
     let all = Handler::raw(
         "all",
@@ -210,7 +210,7 @@ async fn a_bus_without_the_handler_reads_payload_keys_if_it_knows_the_rust_type_
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_key_is_read_before_the_payload_is_sealed() {
+async fn the_key_is_read_before_the_payload_is_encrypted() {
     struct Opaque;
     impl Sealer for Opaque {
         fn seal(&self, _: &Envelope) -> Result<Option<String>, BoxError> {

@@ -134,10 +134,9 @@ async fn an_attempt_limit_of_one_starts_the_handler_only_once() {
     );
 }
 
-/// Five deliveries whose attempts were used up together, four fresh ones, and one that
-/// had begun before.
+/// Five suspected poison messages compete with six ordinary deliveries. All eleven must complete.
 #[tokio::test(start_paused = true)]
-async fn each_last_attempt_runs_in_isolation_and_no_delivery_starves() {
+async fn the_last_attempt_of_a_suspected_poison_message_runs_alone() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -169,7 +168,7 @@ async fn each_last_attempt_runs_in_isolation_and_no_delivery_starves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_handler_delays_a_last_attempt_by_at_most_one_lease() {
+async fn a_hung_handler_delays_a_suspected_poison_message_by_at_most_one_lease() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -210,7 +209,7 @@ async fn a_hung_handler_delays_a_last_attempt_by_at_most_one_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn drain_also_isolates_last_attempts() {
+async fn a_drain_also_runs_suspected_poison_messages_alone() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -237,7 +236,7 @@ async fn drain_also_isolates_last_attempts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_long_last_attempts_leave_half_of_the_time_to_other_deliveries() {
+async fn suspected_poison_messages_block_other_deliveries_only_about_half_of_the_time() {
     let (store, clock, beside) = (
         MemoryStore::new(),
         VirtualClock::starting_at(start_time()),
@@ -284,7 +283,7 @@ async fn many_long_last_attempts_leave_half_of_the_time_to_other_deliveries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_run_does_not_start_after_its_session_is_lost() {
+async fn a_claimed_delivery_does_not_start_after_its_session_is_lost() {
     let (memory, clock) = (MemoryStore::new(), VirtualClock::starting_at(start_time()));
     let (store, seen): (Probe, Seen) = (Probe::new(memory.clone()), Seen::default());
     let keep: Seen = seen.clone();
@@ -300,8 +299,8 @@ async fn a_waiting_run_does_not_start_after_its_session_is_lost() {
     crash(&memory, &clock, "h", 3).await;
     crash(&memory, &clock, "other", 1).await;
     bus.publish_detached(note("held")).await.unwrap();
-    // The waiting run can start only after the suspected poison message is released, and that
-    // release finds the session lost.
+    // The worker releases its claim on `suspect` before it starts `held`. Make that release report a lost
+    // session.
     store.once("settle", Fault::SessionLost);
     bus.start().await.unwrap();
     pass(secs(120)).await;

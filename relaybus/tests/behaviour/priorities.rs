@@ -41,7 +41,7 @@ async fn a_handler_of_prioritized_events_needs_a_store_with_scheduling() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn low_priority_waits_for_a_minute_behind_a_backlog_and_no_longer() {
+async fn a_low_priority_event_waits_only_about_a_minute_behind_a_high_priority_backlog() {
     let seen = Seen::<String>::default();
     let keep = seen.clone();
     let send = Handler::new("send", move |event: Envelope<Mail>, _| {
@@ -116,7 +116,7 @@ async fn a_suspected_poison_message_runs_alone_whatever_its_queue() {
 struct Refused(#[source] Error);
 
 #[tokio::test(start_paused = true)]
-async fn without_scheduling_a_rate_limit_pauses_the_handler_on_its_own_bus() {
+async fn a_rate_limit_pauses_the_handler_locally_if_the_store_lacks_scheduling_support() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let send = Handler::new("send", move |_: Envelope<Note>, context: HandlerContext| {

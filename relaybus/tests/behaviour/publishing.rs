@@ -54,7 +54,7 @@ async fn keys(bus: &RelayBus<MemoryStore>) -> Vec<Option<String>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_explicit_key_wins_over_the_events_own() {
+async fn an_explicit_key_overrides_the_key_that_the_event_declares() {
     let (bus, _) = keeping(MemoryStore::new());
     bus.publish_detached(placed("own", 1)).await.unwrap();
     bus.publish_detached(placed("own", 1))
@@ -75,7 +75,7 @@ async fn an_explicit_key_wins_over_the_events_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_publish_all_an_explicit_key_applies_to_every_event_of_the_call() {
+async fn an_explicit_key_applies_to_every_event_of_a_published_batch() {
     let (bus, _) = keeping(MemoryStore::new());
     let mixed = || {
         EventBatch::new()
@@ -197,7 +197,7 @@ async fn unset_publish_options_have_their_defaults() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_settings_of_publish_all_apply_to_each_of_its_events() {
+async fn publish_options_apply_to_every_event_of_a_batch() {
     let (bus, seen) = keeping(MemoryStore::new());
     let receipts = bus
         .publish_all_detached([note("a"), note("b")])
@@ -243,7 +243,7 @@ async fn generated_ids_increase_and_the_generator_can_be_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_id_is_stored_once_and_its_handlers_run_once() {
+async fn published_events_are_deduplicated_by_id() {
     let (bus, seen) = keeping(MemoryStore::new());
     for is_known in [false, true, true] {
         let receipt = bus.publish_detached(note("a")).id("same").await.unwrap();
@@ -296,7 +296,7 @@ async fn republishing_an_id_runs_only_newly_added_handlers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_nobody_handles_is_stored_with_one_warning_or_rejected() {
+async fn publishing_an_event_without_a_handler_warns_or_fails_as_configured() {
     let log = Logged::capture();
     let bus = memory().build().unwrap();
     for _ in 0..3 {
@@ -322,7 +322,7 @@ async fn an_event_nobody_handles_is_stored_with_one_warning_or_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delayed_event_blocks_its_key_only_if_published_in_order() {
+async fn a_delayed_event_blocks_its_key_only_with_the_in_order_option() {
     let (bus, seen) = keeping(MemoryStore::new());
     bus.publish_detached(placed("a", 1))
         .delay("10m")
@@ -382,7 +382,7 @@ impl Serialize for Unserializable {
     }
 }
 
-/// Events that cannot be stored, each with what its error says.
+/// Tries to publish invalid events. Returns each error with the text that it should contain.
 async fn refusals<S: EventStore>(
     bus: &RelayBus<S>,
     handle: &mut S::Transaction,
@@ -481,7 +481,7 @@ async fn an_unstorable_event_fails_before_any_store_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn publish_all_is_one_call_to_the_store() {
+async fn publishing_a_batch_makes_one_store_call() {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone()).build().unwrap();
     let notes: Vec<Note> = (0..500).map(|number| note(&number.to_string())).collect();
@@ -498,7 +498,7 @@ async fn a_publish_does_nothing_until_it_is_awaited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn libraries_publish_through_the_erased_bus() {
+async fn a_type_erased_bus_can_publish_in_a_transaction() {
     let (bus, seen) = keeping(MemoryStore::new());
     let erased: RelayBus = bus.any();
     erased
@@ -517,7 +517,7 @@ async fn libraries_publish_through_the_erased_bus() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_handler_publishes_in_its_transaction_commits_with_its_completion() {
+async fn events_published_by_a_transactional_handler_commit_with_the_completion_of_the_delivery() {
     let (seen, bus_of_handler) = (
         Seen::<String>::default(),
         Arc::new(OnceLock::<RelayBus>::new()),
@@ -598,13 +598,13 @@ fn silent() -> Handler {
     Handler::new("notes", |_: Envelope<Note>, _| async {})
 }
 
-/// A dispatcher that does nothing by itself for an hour.
+/// Dispatcher options that prevent background polling for an hour.
 fn quiet() -> DispatcherOptions {
     DispatcherOptions::default().poll_interval("1h").lease("3h")
 }
 
 #[tokio::test(start_paused = true)]
-async fn follow_up_polls_are_timed_from_the_latest_publish() {
+async fn each_publish_restarts_the_schedule_of_extra_polls() {
     let store = Probe::new(MemoryStore::new());
     store.set_capabilities(|capabilities| capabilities.reports_commits = false);
     let bus = builder(store.clone())

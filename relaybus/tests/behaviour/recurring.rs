@@ -40,7 +40,7 @@ fn a_zone_that_the_system_lacks_comes_from_the_bundled_time_zone_database() {
         Cron::new("@daily", "US/Eastern").unwrap();
         return;
     }
-    // jiff ignores a folder without any zone.
+    // The `jiff` crate ignores an empty time zone directory, so this directory needs one zone.
     std::fs::create_dir_all(ZONES).unwrap();
     std::fs::write(format!("{ZONES}/Other"), "TZif").unwrap();
     let output = Command::new(std::env::current_exe().unwrap())

@@ -1,5 +1,4 @@
-//! Which deliveries run when: per-key order, concurrency, strict and replayed runs, crashes,
-//! stores that fail.
+//! When deliveries run: per-key order, concurrency limits, and recovery from crashes and store failures.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -198,7 +197,7 @@ async fn started_before_the_first_is_durable(order: Order) -> Vec<u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_event_of_a_key_waits_for_the_stored_completion_except_in_replay_order() {
+async fn only_strict_ordering_stores_each_completion_before_starting_the_next_event() {
     assert_eq!(
         started_before_the_first_is_durable(Order::Strict).await,
         [1]
@@ -210,7 +209,7 @@ async fn the_next_event_of_a_key_waits_for_the_stored_completion_except_in_repla
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_costs_an_attempt_and_the_lease_passes_to_another_worker() {
+async fn a_takeover_after_a_crash_counts_as_a_failed_attempt() {
     let (store, clock) = (MemoryStore::new(), VirtualClock::starting_at(start_time()));
     let seen = Seen::<(u32, bool)>::default();
     let keep = seen.clone();
@@ -336,7 +335,7 @@ async fn store_calls_with_lost_responses_are_retried_without_rerunning_handlers(
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_dispatch_cycle_runs_while_the_outcome_of_a_settlement_is_unknown() {
+async fn dispatching_pauses_until_the_store_confirms_that_a_failed_attempt_was_recorded() {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
         .retry(soon(5))
@@ -346,8 +345,8 @@ async fn no_dispatch_cycle_runs_while_the_outcome_of_a_settlement_is_unknown() {
                 match (event.payload.number, context.attempt()) {
                     (1, 1) => Err("once"),
                     (1, _) => Ok(()),
-                    // Events 2 and 3 finish while the outcome of the first event's settlement is
-                    // unknown. Event 3 fails once.
+                    // Events 2 and 3 finish before the store confirms that it recorded the failure of event
+                    // 1. Event 3 fails once.
                     (number, attempt) => {
                         pass(ms(20)).await;
                         if number == 3 && attempt == 1 {
@@ -546,7 +545,7 @@ async fn turns_while_publishing(
 }
 
 #[tokio::test(start_paused = true)]
-async fn completions_and_claims_share_dispatch_cycles_while_events_are_frequent() {
+async fn completions_are_batched_with_claims_while_events_are_frequent() {
     let turns = turns_while_publishing(ms(1), 40, 4).await;
     let alone = turns
         .iter()

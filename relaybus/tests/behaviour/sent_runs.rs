@@ -47,7 +47,7 @@ fn numbers(broker: &Broker) -> Vec<u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_of_a_key_are_sent_in_runs_of_ninety_if_the_transport_supports_runs() {
+async fn a_transport_that_supports_batches_gets_up_to_ninety_events_of_a_key_per_request() {
     for (broker, requests) in [
         (Broker::new("kafka").taking_runs(), vec![90, 90, 20]),
         (Broker::new("kafka"), vec![1; 200]),
@@ -84,7 +84,7 @@ async fn a_failed_request_counts_an_attempt_only_for_the_first_unconfirmed_event
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_continues_immediately_when_its_completions_take_several_dispatch_cycles() {
+async fn sending_a_backlog_does_not_stall_when_completions_are_written_one_at_a_time() {
     let broker = Broker::new("kafka").taking_runs();
     let one_by_one = DispatcherOptions::default().completion_window(ms(0));
     let _bus = sending(memory().dispatcher(one_by_one), &broker, 300).await;
@@ -93,7 +93,7 @@ async fn a_key_continues_immediately_when_its_completions_take_several_dispatch_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_route_holds_at_most_one_uncompleted_run_per_send_slot() {
+async fn a_route_claims_at_most_one_run_per_slot_at_a_time() {
     let (store, broker) = (
         Probe::new(MemoryStore::new()),
         Broker::new("kafka").taking_runs(),
@@ -122,7 +122,7 @@ async fn a_route_holds_at_most_one_uncompleted_run_per_send_slot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_destination_that_hangs_leaves_slots_to_the_others() {
+async fn a_hung_destination_does_not_take_every_slot() {
     let broker = Broker::new("kafka");
     (0..8).for_each(|_| broker.hang());
     let bus = memory()
@@ -145,7 +145,7 @@ impl Observer for Confirmed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_rejected_event_of_a_run_is_dead_lettered_and_every_send_is_reported() {
+async fn only_the_rejected_event_of_a_sent_batch_is_dead_lettered() {
     let (broker, told) = (Broker::new("kafka").taking_runs(), Seen::default());
     broker.confirm(1);
     broker.refuse(refused(false));
@@ -187,7 +187,7 @@ async fn a_shutdown_completes_confirmed_events_and_releases_the_rest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_hangs_keeps_no_other_broker_waiting() {
+async fn a_hung_broker_does_not_delay_sends_to_other_brokers() {
     let (hanging, working) = (Broker::new("kafka"), Broker::new("rabbitmq"));
     hanging.hang();
     let bus = memory()

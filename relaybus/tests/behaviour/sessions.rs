@@ -1,4 +1,4 @@
-//! Several sessions for the handlers of one bus: limits and order hold for all of them together.
+//! A bus with several sessions enforces concurrency limits and per-key order across all of them.
 
 use relaybus::{DispatcherOptions, Envelope, Handler, MemoryStore};
 
@@ -40,7 +40,7 @@ async fn concurrency_limits_apply_across_all_sessions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_keep_their_order_from_session_to_session() {
+async fn events_of_a_key_stay_ordered_when_a_bus_has_several_sessions() {
     let seen: Seen<Placed> = Seen::default();
     let ended = seen.clone();
     let slow = Handler::new("slow", move |event: Envelope<Placed>, _| {

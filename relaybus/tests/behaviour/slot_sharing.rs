@@ -1,4 +1,5 @@
-//! How handlers share a dispatcher's slots, under virtual time. `generated_services` covers random mixes.
+//! How handlers share a dispatcher's slots, under virtual time. The `generated_services` module tests random
+//! workloads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -19,7 +20,7 @@ use crate::kit::{
 #[derive(Debug, Default)]
 struct Calls {
     takes: Duration,
-    /// Stands for the store's connections, for which a transactional handler waits.
+    /// Simulates the connection pool. A transactional handler waits for a permit.
     connections: Option<Arc<Semaphore>>,
     started: AtomicUsize,
     running: AtomicUsize,
@@ -63,7 +64,7 @@ impl Calls {
         self.started.load(SeqCst)
     }
 
-    /// The most calls at once since this was last asked.
+    /// Returns the peak number of concurrent calls, and resets the peak.
     fn peak(&self) -> usize {
         self.peak.swap(self.running.load(SeqCst), SeqCst)
     }
@@ -88,15 +89,15 @@ async fn publish<E: Event>(bus: &RelayBus<Probe>, count: u32, event: impl Fn(u32
     bus.publish_all_detached(events).await.unwrap();
 }
 
-/// Starts the bus with a backlog of notes, and lets it fill the slots.
+/// Starts the bus with a backlog of `Note` events, and waits for their handler to fill the slots.
 async fn start_with_notes(bus: &RelayBus<Probe>, count: u32) {
     publish(bus, count, |_| note("n")).await;
     bus.start().await.unwrap();
     pass(ms(50)).await;
 }
 
-/// Publishes five `Shipped` events per second. Returns how often no handler call started before the next
-/// publish.
+/// Publishes five `Shipped` events per second. Returns the number of intervals between publishes in which no
+/// handler call started.
 async fn late_shipments(bus: &RelayBus<Probe>, calls: &Calls, seconds: u32) -> usize {
     let mut late = 0;
     for number in 0..seconds * 5 {
@@ -109,7 +110,7 @@ async fn late_shipments(bus: &RelayBus<Probe>, calls: &Calls, seconds: u32) -> u
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_handler_leaves_a_slot_only_while_another_competes() {
+async fn a_slow_handler_gives_up_a_slot_only_while_another_handler_has_work() {
     for has_batch in [false, true] {
         let (mail, invoice, store) = (Calls::of(secs(2)), Calls::of(ms(1)), store());
         let slow = match has_batch {
@@ -157,7 +158,7 @@ async fn a_rare_event_gets_the_next_free_slot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_never_end_leave_a_slot_to_a_handler_of_the_same_events() {
+async fn a_hung_handler_does_not_delay_another_handler_of_the_same_events() {
     for takes in [ms(1), ms(300)] {
         let (mail, invoice) = (Calls::of(secs(100_000)), Calls::of(takes));
         let bus = bus(
@@ -199,7 +200,7 @@ async fn a_slow_handler_keeps_up_beside_many_quick_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_of_long_calls_leaves_the_slots_that_regular_bursts_need() {
+async fn a_handler_keeps_up_with_regular_bursts_while_a_slow_handler_has_a_backlog() {
     for (burst, takes) in [(30, 100), (15, 200), (6, 500)] {
         let (mail, invoice) = (Calls::of(secs(10)), Calls::of(ms(takes)));
         let handlers = [
@@ -211,7 +212,7 @@ async fn a_backlog_of_long_calls_leaves_the_slots_that_regular_bursts_need() {
         for second in 0..70 {
             publish(&bus, burst, |number| shipped(&format!("{second}-{number}"))).await;
             pass(ms(1_007)).await;
-            // Until then, `invoice` works off the events that arrived during the first calls of `mail`.
+            // Allow `invoice` 40 s to catch up, because `mail` holds every slot at first.
             if second >= 40 {
                 assert!(invoice.started() >= second * burst as usize, "{invoice:?}");
             }
@@ -221,7 +222,7 @@ async fn a_backlog_of_long_calls_leaves_the_slots_that_regular_bursts_need() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_backlog_of_long_calls_leaves_a_busy_handler_its_slots() {
+async fn a_busy_handler_keeps_its_slots_when_a_slow_handler_gets_a_backlog() {
     for takes in [100, 600] {
         let (mail, invoice) = (Calls::of(secs(30)), Calls::of(ms(takes)));
         let handlers = [
@@ -274,7 +275,7 @@ async fn a_handler_whose_backlog_starts_later_gets_an_equal_share_of_slots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_busy_key_keeps_running_behind_an_older_backlog_of_quick_calls() {
+async fn a_handler_with_one_busy_key_is_not_starved_by_the_backlog_of_another_handler() {
     let (mail, ledger) = (Calls::of(ms(20)), Calls::of(ms(1)));
     let bus = bus(
         &store(),
@@ -288,7 +289,7 @@ async fn one_busy_key_keeps_running_behind_an_older_backlog_of_quick_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_with_low_concurrency_or_few_keys_reserves_no_slots_that_it_cannot_use() {
+async fn a_handler_reserves_no_more_slots_than_it_can_use() {
     let [mail, limited, keyed] = [500, 1, 300].map(|millis| Calls::of(ms(millis)));
     let handlers = [
         mail.plain::<Note>("mail"),
@@ -308,7 +309,7 @@ async fn a_handler_with_low_concurrency_or_few_keys_reserves_no_slots_that_it_ca
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_slow_handlers_than_slots_take_turns() {
+async fn slow_handlers_take_turns_when_they_outnumber_the_slots() {
     let calls = [(); 25].map(|()| Calls::of(secs(2)));
     let handlers = (0..25).map(|number| calls[number].plain::<Note>(&format!("h{number}")));
     let bus = bus(&store(), handlers);
@@ -381,7 +382,7 @@ async fn every_handler_progresses_when_backlogs_outnumber_the_slots_or_connectio
     }
 }
 
-/// A broker with the destination `quick`, and slow ones.
+/// A broker on which every destination except `quick` is slow.
 #[derive(Debug)]
 struct UnevenBroker([Arc<Calls>; 2]);
 
@@ -445,7 +446,7 @@ async fn a_handlers_share_of_slots_never_exceeds_a_configured_concurrency_limit(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manual_drain_keeps_the_due_order() {
+async fn a_drain_runs_the_oldest_due_deliveries_first_across_all_handlers() {
     let (mail, seen) = (Calls::of(secs(2)), Seen::<usize>::default());
     let (before, record) = (mail.clone(), seen.clone());
     let invoice = Handler::new("invoice", move |_: Envelope<Shipped>, _| {
@@ -459,7 +460,7 @@ async fn a_manual_drain_keeps_the_due_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_handler_adds_no_dispatch_cycles_while_claims_find_nothing() {
+async fn a_second_idle_handler_adds_no_dispatch_cycles() {
     let mut cycles = Vec::new();
     for ids in [&["a"][..], &["a", "b"]] {
         let (calls, store) = (Calls::of(ms(1)), store());
@@ -474,8 +475,8 @@ async fn a_second_handler_adds_no_dispatch_cycles_while_claims_find_nothing() {
 
 type Kind = fn(&Arc<Calls>, &str) -> Handler;
 
-/// Counts the dispatch cycles while `busy` of five handlers process 4,000 deliveries, and in the idle minute
-/// afterwards.
+/// Returns two counts of dispatch cycles: while processing 4,000 deliveries, and in the idle minute
+/// afterwards. `busy` is how many of the five handlers get events.
 async fn cycles(kind: Kind, keys: u32, busy: u32) -> [usize; 2] {
     let (calls, store) = (Calls::of(ms(10)), store());
     let idle = (busy..5).map(|number| calls.plain::<Shipped>(&format!("idle{number}")));
@@ -494,7 +495,7 @@ async fn cycles(kind: Kind, keys: u32, busy: u32) -> [usize; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sharing_adds_few_cycles_to_a_drain_and_none_to_an_idle_bus() {
+async fn slot_sharing_adds_few_dispatch_cycles() {
     // Each array holds the baseline cycle counts for one and five busy handlers, from release 0.6.0, which
     // has no slot sharing.
     let cases: [(Kind, u32, [usize; 2]); 5] = [

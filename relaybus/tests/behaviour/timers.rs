@@ -131,7 +131,7 @@ async fn a_timer_fires_once_unless_it_is_moved_or_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timers_event_is_built_when_it_is_set_and_timestamped_when_it_fires() {
+async fn a_timer_publishes_its_stored_event_with_the_firing_time_as_the_timestamp() {
     let service = Service::new();
     let bus = service.worker().source("shop").build().unwrap();
     let set = bus
@@ -150,8 +150,7 @@ async fn a_timers_event_is_built_when_it_is_set_and_timestamped_when_it_fires() 
         .await
         .unwrap();
     pass(secs(3_700)).await;
-    // The bus that fires the timer knows the handler neither from registration nor from a durable
-    // subscription.
+    // Fire the timer from a bus that does not know the handler. The handler must still get the event.
     service
         .plain()
         .source("other")
@@ -181,7 +180,7 @@ async fn a_timers_event_is_built_when_it_is_set_and_timestamped_when_it_fires() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn setting_a_timer_past_its_max_wait_publishes_the_new_event() {
+async fn a_debounced_timer_publishes_the_latest_event_after_the_maximum_wait() {
     let service = Service::new();
     // No bus is started, so no background scan fires the timer.
     let bus = service.worker().build().unwrap();
@@ -200,7 +199,7 @@ async fn setting_a_timer_past_its_max_wait_publishes_the_new_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_locked_or_unreadable_timer_blocks_no_other_and_is_reported() {
+async fn a_locked_or_unreadable_timer_does_not_block_other_timers() {
     let (service, logged) = (Service::new(), Logged::capture());
     let bus = service.worker().build().unwrap();
     let mut damaging = service
@@ -267,7 +266,7 @@ async fn a_locked_or_unreadable_timer_blocks_no_other_and_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resubmitted_plan_does_not_cancel_a_newer_timer() {
+async fn retrying_an_admin_cancellation_does_not_cancel_a_newer_timer_of_the_same_name() {
     let service = Service::new();
     let bus = service.worker().build().unwrap();
     let (admin, actor) = (bus.admin(), Actor::new("maria"));
@@ -285,7 +284,7 @@ async fn a_resubmitted_plan_does_not_cancel_a_newer_timer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timers_are_paginated_and_reported_when_no_bus_fires_them() {
+async fn operators_can_list_timers_and_are_warned_about_overdue_ones() {
     let service = Service::new();
     let bus = service.worker().build().unwrap();
     for number in 0..130 {
@@ -320,7 +319,7 @@ async fn timers_are_paginated_and_reported_when_no_bus_fires_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timers_handlers_are_chosen_when_it_fires_and_an_unhandled_timer_is_logged() {
+async fn a_timer_reaches_a_handler_that_subscribed_after_the_timer_was_set() {
     let (service, logged) = (Service::new(), Logged::capture());
     let strict = service
         .plain()
@@ -360,7 +359,7 @@ async fn a_timers_handlers_are_chosen_when_it_fires_and_an_unhandled_timer_is_lo
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_at_option_delays_an_event_and_a_past_time_means_now() {
+async fn an_event_scheduled_for_a_given_time_is_due_once_that_time_has_passed() {
     let service = Service::new();
     let bus = started(service.worker()).await;
     let soon: Timestamp = service.clock.now().after(secs(5));
@@ -379,7 +378,7 @@ async fn the_at_option_delays_an_event_and_a_past_time_means_now() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_input_is_rejected_and_the_transaction_stays_usable() {
+async fn an_invalid_timer_is_rejected_without_aborting_the_transaction() {
     type Setting = for<'a> fn(Publish<'a, MemoryStore>) -> Publish<'a, MemoryStore>;
     let rejected: [(Setting, &str); 10] = [
         (|set| set.timer(""), "1 to 1024 bytes"),
@@ -430,7 +429,7 @@ async fn bad_input_is_rejected_and_the_transaction_stays_usable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn setting_a_timer_detached_inside_the_transaction_that_locks_it_fails_immediately() {
+async fn setting_a_timer_in_a_second_transaction_fails_if_the_caller_already_locks_that_timer() {
     let bus = Service::new().worker().build().unwrap();
     let inside = bus.transaction(async |tx| {
         bus.cancel_timer(tx, "t").await?;
@@ -443,7 +442,8 @@ async fn setting_a_timer_detached_inside_the_transaction_that_locks_it_fails_imm
     );
 }
 
-/// Fails the given number of appends with a key that starts with `busy`, as a lock timeout would, and counts all appends.
+/// A store that simulates lock timeouts for keys that start with `busy`. The two counters hold the remaining
+/// failures and the total number of `append` calls.
 struct BusyKeys(MemoryStore, Arc<AtomicUsize>, Arc<AtomicUsize>);
 
 impl EventStore for BusyKeys {
@@ -470,7 +470,7 @@ impl EventStore for BusyKeys {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timers_on_locked_keys_cost_one_transaction_each_per_scan_and_fire_later() {
+async fn a_timer_with_a_locked_key_is_retried_about_once_per_scan() {
     let (service, failures, appends) = (
         Service::new(),
         Arc::new(AtomicUsize::new(usize::MAX)),
@@ -506,7 +506,8 @@ async fn timers_on_locked_keys_cost_one_transaction_each_per_scan_and_fire_later
     assert_eq!(api.drain().await.unwrap(), 301);
 }
 
-/// Sets due timers on one key. Returns their names, which are also their texts, in due order.
+/// Sets `count` due timers on one key, and returns their names in firing order. Each event's text is its
+/// timer's name.
 async fn set_on(bus: &RelayBus<MemoryStore>, key: &str, count: usize) -> Vec<String> {
     let names = Vec::from_iter((0..count).map(|number| format!("{number:03}")));
     for name in &names {
@@ -520,7 +521,7 @@ async fn set_on(bus: &RelayBus<MemoryStore>, key: &str, count: usize) -> Vec<Str
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_timers_of_a_key_fire_in_due_order_whenever_it_becomes_free() {
+async fn timers_of_one_key_fire_oldest_first_despite_lock_timeouts() {
     for failures in 1..12 {
         let service = Service::new();
         let api = service.worker().build().unwrap();
@@ -544,7 +545,7 @@ async fn the_timers_of_a_key_fire_in_due_order_whenever_it_becomes_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_timer_of_a_busy_key_fires_although_a_later_timer_is_locked() {
+async fn a_locked_timer_does_not_block_an_earlier_timer_of_the_same_key() {
     let service = Service::new();
     let api = service.worker().build().unwrap();
     let names = set_on(&api, "busy", 3).await;
@@ -560,7 +561,7 @@ async fn the_first_timer_of_a_busy_key_fires_although_a_later_timer_is_locked() 
     assert_eq!(service.rows().await, 2);
 }
 
-/// The open transaction locks a timer, as another bus would while it waits for the timer's key.
+/// The open transaction simulates another bus that has locked a timer but has not fired it yet.
 #[tokio::test(start_paused = true)]
 async fn a_locked_timer_is_not_overtaken_by_later_timers_of_its_key() {
     for held in [0, 1, 99] {
@@ -578,8 +579,7 @@ async fn a_locked_timer_is_not_overtaken_by_later_timers_of_its_key() {
     }
 }
 
-/// A store wrapper with its own `Family`, as an application could have written it before timers
-/// existed.
+/// A store wrapper that has a custom transaction type and implements none of the timer methods.
 struct Rewrapped(MemoryStore);
 
 struct Own(MemoryTransaction);

@@ -1,5 +1,4 @@
-//! The tracer: publish spans stored with the event, send spans on the wire only, process spans
-//! around each poll.
+//! The tracing spans for publishing, sending and handling an event, and how their trace context propagates.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -119,7 +118,7 @@ fn traced(broker: &Broker) -> (RelayBus<MemoryStore>, Seen) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_publish_span_is_stored_and_the_send_span_goes_on_the_wire() {
+async fn a_sent_message_carries_the_trace_context_of_the_send_span() {
     let broker = Broker::new("kafka");
     let (bus, spans) = traced(&broker);
     broker.refuse(Error::lifecycle("away"));
@@ -184,7 +183,7 @@ async fn the_callers_headers_override_those_of_the_tracer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_is_polled_inside_its_process_span_a_new_one_each_attempt() {
+async fn each_attempt_runs_inside_a_new_span() {
     let spans = Spans::default();
     let (scopes, keep) = (Seen::<String>::default(), Seen::<String>::default());
     let inside = scopes.clone();
@@ -229,7 +228,7 @@ async fn a_handler_is_polled_inside_its_process_span_a_new_one_each_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_span_ends_with_its_error_or_as_cancelled() {
+async fn a_span_records_a_failure_or_a_cancellation() {
     let spans = Spans::default();
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
@@ -260,7 +259,7 @@ async fn a_span_ends_with_its_error_or_as_cancelled() {
     );
 }
 
-/// A tracer that panics wherever it is used.
+/// A tracer that panics when it opens a span for a send or a handler call.
 struct Broken(&'static str);
 
 impl Tracer for Broken {

@@ -69,7 +69,7 @@ async fn handler_writes_commit_once_together_with_the_completion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_attempt_leaves_nothing_behind() {
+async fn the_writes_of_a_failed_attempt_are_rolled_back() {
     fn worse_and_worse(attempt: u32) -> BoxFuture<'static, Result> {
         Box::pin(async move {
             match attempt {
@@ -118,7 +118,7 @@ async fn the_writes_of_a_dead_lettered_delivery_are_rolled_back() {
 
 /// After a serialization conflict, the handler runs again within the same attempt.
 #[tokio::test(start_paused = true)]
-async fn a_conflict_costs_no_attempt() {
+async fn a_serialization_conflict_does_not_count_as_an_attempt() {
     let (rows, runs) = (Seen::default(), Seen::<String>::default());
     let counted = runs.clone();
     let meets = move |attempt: u32| -> BoxFuture<'static, Result> {
@@ -205,7 +205,7 @@ async fn conflicts_log_one_short_warning_per_minute_that_names_the_remedy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_commits_once_within_its_lease_although_renewals_fail() {
+async fn handler_writes_commit_once_even_if_lease_renewals_fail() {
     let (rows, runs) = (Seen::default(), Seen::<String>::default());
     let gate = Arc::new(Semaphore::new(0));
     let (held, count) = (gate.clone(), runs.clone());

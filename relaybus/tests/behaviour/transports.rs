@@ -34,7 +34,7 @@ fn routed(broker: &Broker) -> RelayBus<MemoryStore> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn routes_to_one_destination_are_one_handler_that_is_listed_once_per_event_type() {
+async fn routes_to_one_destination_share_one_handler_id() {
     let broker = Broker::new("kafka");
     let bus = routed(&broker);
     let listed: Vec<(String, String)> = bus
@@ -170,7 +170,7 @@ async fn a_send_times_out_after_thirty_seconds() {
 
 /// The bus has routes to an unresponsive broker, and one local handler.
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_hangs_takes_no_slot_of_a_handler() {
+async fn a_hung_broker_does_not_take_slots_from_local_handlers() {
     let (broker, seen) = (Broker::new("kafka"), Seen::default());
     let noted: Seen = seen.clone();
     let notes = Handler::new("notes", move |event: Envelope<Note>, _| {
@@ -386,7 +386,7 @@ async fn a_received_event_is_stored_once_for_local_handlers_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_received_event_that_can_never_be_stored_is_invalid() {
+async fn the_inbox_rejects_an_unstorable_event_as_invalid() {
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}))

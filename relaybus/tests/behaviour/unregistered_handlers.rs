@@ -30,7 +30,7 @@ async fn warnings(bus: RelayBus<relaybus::MemoryStore>) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn start_warns_of_an_unregistered_handler_whose_event_has_another_handler() {
+async fn startup_warns_about_an_unregistered_handler_even_if_the_event_has_another_handler() {
     let warned = warnings(memory().handlers(handlers![mail]).build().unwrap()).await;
     assert_eq!(warned.len(), 1, "{warned:?}");
     for part in [

@@ -1,4 +1,5 @@
-//! Errors steer the bus in the same way through any wrapper.
+//! The bus retries, postpones or dead-letters a delivery in the same way if the handler's error is wrapped in
+//! another error type.
 
 use relaybus::bus::IsSerializationFailure;
 use relaybus::store::DeliveryStatus::{self, Dead, Pending};
@@ -40,7 +41,7 @@ async fn outcome(
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_wrapper_gives_the_result_of_the_plain_error() {
+async fn wrapping_a_handler_error_does_not_change_how_the_delivery_is_retried() {
     let with_source = || Error::NonRetryable {
         message: "closed".to_owned(),
         source: Some("cause".into()),

@@ -1,5 +1,5 @@
-//! The startup check that catalogs and modules have their handlers and routes. It reports every
-//! uncovered event in one error, before any I/O.
+//! The startup check of catalogs and modules. It reports all missing handlers and routes in one error, before
+//! any I/O.
 
 use relaybus::memory::MemoryTransaction;
 use relaybus::{Handler, Route, catalog, consume, consumer, produce};
@@ -51,7 +51,7 @@ async fn each_event_of_a_registered_catalog_needs_a_handler_or_a_route() {
 }
 
 #[tokio::test]
-async fn a_consumed_event_needs_a_handler_and_a_route_does_not_count() {
+async fn a_consumed_event_needs_a_handler_even_if_it_has_a_route() {
     starts(handle::<UserRegistered>(with_wire(), "users").catalog(consume::<UserEvents>())).await;
     let bus = send::<UserRegistered>(with_wire(), "users")
         .catalog(consume::<UserEvents>())
@@ -67,7 +67,7 @@ async fn a_consumed_event_needs_a_handler_and_a_route_does_not_count() {
 }
 
 #[tokio::test]
-async fn a_produced_event_needs_a_route_and_a_handler_does_not_count() {
+async fn a_produced_event_needs_a_route_even_if_it_has_a_handler() {
     starts(send::<UserRegistered>(with_wire(), "users").catalog(produce::<UserEvents>())).await;
     let bus = handle::<UserRegistered>(with_wire(), "users")
         .catalog(produce::<UserEvents>())
@@ -150,7 +150,7 @@ relaybus::module! {
 }
 
 #[tokio::test]
-async fn a_module_registers_its_handlers_and_start_checks_its_catalogs() {
+async fn startup_checks_the_catalogs_of_a_registered_module() {
     let bus = send::<OrderShipped>(with_wire(), "shipments")
         .module::<shipping>()
         .build()

@@ -1,5 +1,5 @@
-//! Checks the snapshot comparison against serde, by decoding each version's values with the other
-//! version's type.
+//! Checks that `CatalogSnapshot::compare` correctly predicts whether two versions of an event type can decode
+//! each other's payloads.
 
 pub(crate) use relaybus::catalog::schema::CatalogSnapshot;
 use relaybus::catalog::schema::{Audience, Comparison, Severity};
@@ -44,7 +44,7 @@ macro_rules! cases {
                 }
 
                 #[test]
-                fn the_comparison_agrees_with_serde() {
+                fn the_predicted_schema_compatibility_matches_what_serde_can_decode() {
                     let comparison = super::CatalogSnapshot::of::<old::Events>()
                         .compare(&super::CatalogSnapshot::of::<new::Events>());
                     let all = |values: Vec<super::Value>, decodes: fn(super::Value) -> bool| values.into_iter().all(decodes);

@@ -1,5 +1,4 @@
-//! Handlers of catalogs: the trait, its `dyn` and transactional forms, and consumers
-//! of the whole enum.
+//! Handling a catalog, either through its generated trait or with one consumer of the whole enum.
 
 use relaybus::catalog::CatalogOptions;
 use relaybus::memory::MemoryTransaction;
@@ -126,7 +125,7 @@ async fn a_trait_implementation_registers_one_handler_per_event() {
 }
 
 #[tokio::test]
-async fn one_instance_can_be_registered_under_two_prefixes() {
+async fn one_handler_object_can_be_registered_under_two_id_prefixes() {
     let shipping = Arc::new(Shipping {
         seen: Seen::default(),
     });
@@ -236,7 +235,7 @@ impl FulfilmentTxHandlers<MemoryTransaction> for Ledger {
 }
 
 #[tokio::test]
-async fn transactional_handlers_can_cover_a_subset_of_a_catalog() {
+async fn transactional_handlers_can_consume_a_subset_of_a_catalog() {
     let seen = Seen::default();
     let bus = builder()
         .handlers(handlers![Ledger])
@@ -293,7 +292,7 @@ impl UserEventsTxHandlers<AnyTransaction> for AnyLedger {
 }
 
 #[test]
-fn the_default_prefix_is_the_name_of_the_type() {
+fn the_default_handler_id_prefix_is_the_rust_type_name() {
     let store = relaybus::store::AnyStore::new(Arc::new(MemoryStore::new()));
     let bus = RelayBus::builder(store)
         .handlers(handlers![AnyLedger])
@@ -336,7 +335,7 @@ async fn project(event: &Envelope<OrderEvents>, seen: State<Seen>) {
 }
 
 #[tokio::test]
-async fn a_consumer_of_the_enum_keeps_the_order_of_a_key_across_types() {
+async fn a_handler_of_a_whole_catalog_keeps_per_key_order_across_event_types() {
     let seen = Seen::default();
     let bus = builder()
         .handlers(handlers![project])
@@ -371,8 +370,8 @@ async fn a_consumer_of_the_enum_keeps_the_order_of_a_key_across_types() {
     assert_eq!(seen.all(), expected);
 }
 
-/// Publishes a shipment for each order in the handler's transaction, through the bus from its
-/// context.
+/// A transactional handler that publishes a shipment for each order. It gets the bus from its
+/// `HandlerContext`.
 struct Answers;
 
 impl FulfilmentTxHandlers<AnyTransaction> for Answers {

@@ -4,7 +4,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_view_publishes_in_the_transaction_and_with_the_options_of_the_bus() {
+async fn a_catalog_view_supports_transactions_and_publish_options() {
     let seen = Seen::default();
     let keep = seen.clone();
     let bus = builder()
@@ -73,7 +73,7 @@ async fn a_view_publishes_in_the_transaction_and_with_the_options_of_the_bus() {
 }
 
 #[tokio::test]
-async fn a_view_of_some_events_publishes_all_of_them_in_one_batch() {
+async fn a_catalog_view_publishes_several_event_types_in_one_batch() {
     let seen = Seen::default();
     let (placed, shipped) = (seen.clone(), seen.clone());
     let bus = builder()

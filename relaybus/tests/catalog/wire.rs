@@ -1,4 +1,5 @@
-//! Wire names: of catalogs and of routes, and how they may clash.
+//! Wire names, which replace event type names on the broker: how catalogs and routes set them, and which
+//! conflicts are rejected.
 
 use relaybus::{Handler, Route, produce};
 
@@ -13,7 +14,7 @@ fn pair(event: &str, name: &str) -> (String, String) {
 }
 
 #[test]
-fn a_routes_wire_names_extend_and_override_those_of_the_catalog() {
+fn wire_names_set_on_a_route_override_those_of_the_catalog() {
     let wire = Arc::new(Wire::mapping_names());
     builder()
         .transport(wire.clone())
@@ -37,7 +38,7 @@ fn a_routes_wire_names_extend_and_override_those_of_the_catalog() {
 }
 
 #[test]
-fn names_of_events_that_no_route_sends_are_not_declared() {
+fn a_transport_gets_no_wire_names_for_unrouted_events() {
     let wire = Arc::new(Wire::default());
     let placed = Route::catalog(produce::<OrderEvents>().only::<(OrderPlaced,)>(), "wire");
     builder()
@@ -134,7 +135,8 @@ fn two_routes_may_give_an_event_the_same_wire_name() {
     assert_eq!(wire.names(), [pair("order.placed.v1", "A")]);
 }
 
-/// The names that a transport gets from a bus that receives `OrderShipped`, and the warnings about wire names.
+/// Builds a bus that receives `OrderShipped`. Returns the transport's wire names and the logged warnings
+/// about them.
 fn received(
     builder: RelayBusBuilder<MemoryStore>,
     wire: Wire,

@@ -117,14 +117,14 @@ fn invalid_binary_mode_messages_are_rejected() {
     assert!(refusal(&CloudEvents::Binary, &record().with_body("{")).contains("not JSON"));
 }
 
-/// The example of the specification's format, as an SDK sends it.
+/// A structured-mode CloudEvent, as another SDK would send it.
 const DOCUMENT: &str = r#"{ "specversion" : "1.0", "id": "ce-5", "type": "order.placed.v1",
     "source": "//go/orders", "time": "2026-05-01T12:00:00.123+02:00", "subject": "order-5",
     "datacontenttype": "application/json", "traceparent": "00-ab-cd-01", "sampled": true,
     "data": { "total" : 12.50 } }"#;
 
 #[test]
-fn structured_mode_reads_both_modes() {
+fn the_structured_mode_codec_also_decodes_binary_mode_messages() {
     let document = Message::kafka("orders")
         .with_header(
             "Content-Type",
@@ -221,7 +221,7 @@ fn data_may_be_absent_or_in_base64() {
 }
 
 #[test]
-fn the_schema_and_extensions_of_every_type_become_headers() {
+fn the_dataschema_and_extension_attributes_become_event_headers() {
     let event = document_with(r#","dataschema":"urn:s","rehearsal":true,"count":-7"#).unwrap();
     assert_eq!(
         event.headers,

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/codec/golden");
 
 #[test]
-fn every_seed_is_decoded_and_passes_the_checks() {
+fn every_fuzzer_seed_passes_the_assertions_of_the_fuzz_target() {
     let seeds: Vec<PathBuf> = fs::read_dir(SEEDS)
         .unwrap()
         .map(|entry| entry.unwrap().path())

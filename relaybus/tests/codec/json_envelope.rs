@@ -9,7 +9,7 @@ use relaybus::transport::WireType;
 
 use crate::{PAYLOAD, TIME, bare_event, full_event, refusal};
 
-/// Type, id and payload in the body.
+/// A mapping that puts the event type, id and payload in the message body.
 fn basic() -> JsonEnvelopeBuilder {
     JsonEnvelope::typed_by(body("type"))
         .id(body("id"))
@@ -56,7 +56,7 @@ fn a_bare_payload_with_metadata_in_headers_round_trips() {
         }
         assert_eq!(codec.decode(&message).unwrap(), expected);
     }
-    // A record from another producer has no id, so its position is used.
+    // A record from another producer has no id, so the codec derives one from the Kafka offset.
     let foreign = record("1").with_header("event-type", "a.v1");
     assert_eq!(
         codec.decode(&foreign).unwrap().id.as_str(),

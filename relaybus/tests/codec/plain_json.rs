@@ -19,7 +19,7 @@ fn record(body: &'static str) -> Message<'static> {
 }
 
 #[test]
-fn defaults_come_from_the_record() {
+fn event_metadata_defaults_to_values_from_the_kafka_record() {
     let codec = PlainJson::typed_by(from_header("event-type"));
     let record = record("[1, 2.0]")
         .with_header("event-type", "order.placed.v1")
@@ -53,10 +53,10 @@ fn extractor_functions_supply_the_id_key_source_and_time() {
     assert_eq!(event.id.as_str(), "kafka:orders:3:17");
 }
 
-/// Falling back to the default id, the record's position, would defeat deduplication of an event that is sent
-/// twice.
+/// The codec must not fall back to the Kafka offset as the id. A resent event has a new offset, so it would
+/// not be deduplicated.
 #[test]
-fn a_present_field_is_never_replaced_by_the_default() {
+fn numeric_and_boolean_ids_are_read_verbatim() {
     let codec = PlainJson::typed_by(fixed("order.placed.v1"))
         .id(from_field("id"))
         .key(from_field("id"));

@@ -142,7 +142,7 @@ fn the_registered_source_location_is_the_line_of_the_attribute() {
 }
 
 #[test]
-fn the_function_stays_callable() {
+fn a_consumer_function_can_still_be_called_directly() {
     let future = plain(OrderPlaced {
         order_id: "o-1".into(),
     });

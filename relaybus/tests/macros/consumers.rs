@@ -22,7 +22,7 @@ struct ParcelLost {
     id: u64,
 }
 
-/// A second database, which is not the in-memory store's.
+/// A database type that is incompatible with the in-memory store.
 enum Other {}
 impl Family for Other {
     type Handle<'c> = &'c mut OtherTransaction;

@@ -117,7 +117,7 @@ impl KeyValue for Key {
 struct Unit;
 
 #[test]
-fn the_type_is_the_text_of_the_attribute() {
+fn the_event_type_comes_from_the_event_attribute() {
     assert_eq!(Plain::TYPE, "plain.v1");
     assert_eq!(ByFunction::TYPE, "by.function.v1");
     assert_eq!(Generic::<u8, 3>::TYPE, "generic.v1");

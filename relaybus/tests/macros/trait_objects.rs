@@ -42,7 +42,7 @@ async fn a_handler_gets_the_provided_trait_object() {
 }
 
 #[test]
-fn providing_the_concrete_type_is_rejected_with_the_fix() {
+fn providing_a_concrete_type_instead_of_a_trait_object_fails_with_a_hint() {
     let builder = RelayBus::builder(MemoryStore::new())
         .provide(Counter::default())
         .handlers(handlers![welcome]);

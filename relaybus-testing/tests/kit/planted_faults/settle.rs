@@ -1,4 +1,4 @@
-//! Planted faults in settling deliveries and closing sessions.
+//! Planted faults in recording the outcome of a delivery and in closing a session.
 
 use relaybus::store::{Completed, Lease, RunPart, Settled, Settlement, TurnRequest, Verdict};
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};

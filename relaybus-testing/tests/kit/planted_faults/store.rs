@@ -50,7 +50,7 @@ pub(crate) struct Mutant {
 pub(crate) struct Notes {
     /// The ids of the stored events.
     pub(crate) seen: HashSet<String>,
-    /// The keys of events whose key was hidden from the store.
+    /// The ordering keys that a fault removed from events before storing them.
     pub(crate) keys: HashMap<String, OrderingKey>,
     /// The last lease of each delivery.
     pub(crate) leases: HashMap<DeliveryId, Lease>,
@@ -76,7 +76,7 @@ pub(crate) struct Living {
     pub(crate) held: Vec<Run>,
 }
 
-/// The number of a session.
+/// A session handle, which holds the session's key in `Sessions::living`.
 pub(crate) struct MutantSession(pub(crate) usize);
 
 /// A transaction of a [`Mutant`].

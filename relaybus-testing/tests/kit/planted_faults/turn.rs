@@ -253,8 +253,8 @@ impl Mutant {
         Ok(())
     }
 
-    /// Keeps only the claims among the table's first `limit` deliveries, so that blocked deliveries
-    /// use up the limit.
+    /// Simulates a store that applies `limit` before it filters out blocked deliveries. Releases every run
+    /// that starts after the first `limit` rows.
     async fn keep_the_first(
         &self,
         turn: &mut Turn,

@@ -19,7 +19,7 @@ use relaybus_testing::{
 
 use mutant::{Fault, Mutants};
 
-/// Transports that write CloudEvents, as those to real brokers do.
+/// Creates in-memory transports that encode events as CloudEvents, like the real transports.
 #[derive(Default)]
 struct Memory {
     broker: InMemoryBroker,

@@ -1,4 +1,4 @@
-//! Unsubscribing, handing over and backfilling.
+//! Admin actions that unsubscribe a handler, reassign its deliveries or backfill its events.
 
 use relaybus::admin::{
     Action, ActionRecord, Actor, DeadLetters, DeliveryId, NeedKind, PauseTarget,
@@ -35,7 +35,7 @@ fn whole(handler: &str) -> PauseTarget {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_handler_is_a_problem_until_it_is_unsubscribed() {
+async fn a_removed_handler_is_reported_as_a_problem_until_it_is_unsubscribed() {
     let service = Service::new();
     let api = service.api();
     service.subscribe("h", &[PLACED, SHIPPED]).await;
@@ -109,7 +109,7 @@ async fn a_subscription_can_be_removed_only_if_no_worker_handles_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_unsubscribes_the_old_id_even_without_deliveries() {
+async fn reassigning_deliveries_to_a_new_handler_unsubscribes_the_old_handler() {
     for events in [0, 3] {
         let service = Service::new();
         service.subscribe("old", &[PLACED]).await;
@@ -129,7 +129,7 @@ async fn a_hand_over_unsubscribes_the_old_id_even_without_deliveries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handlers_backfill_option_runs_once_however_many_workers_start() {
+async fn a_configured_backfill_runs_only_once_when_several_workers_start() {
     let service = Service::new();
     let api = service.api();
     api.publish_detached(placed("too old", 0)).await.unwrap();
@@ -168,7 +168,7 @@ async fn a_handlers_backfill_option_runs_once_however_many_workers_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backfill_keeps_an_operators_pause_and_rejects_what_it_cannot_do() {
+async fn a_backfill_does_not_resume_a_handler_that_an_operator_paused() {
     let service = Service::new();
     service
         .api()
@@ -195,7 +195,7 @@ async fn a_backfill_keeps_an_operators_pause_and_rejects_what_it_cannot_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backfill_waits_for_workers_and_keeps_its_handler_paused_until_it_finishes() {
+async fn a_handler_stays_paused_while_its_backfill_is_unfinished() {
     let service = Service::new();
     let (api, admin) = (service.api(), service.api().admin());
     api.publish_detached(placed("o", 1)).await.unwrap();
@@ -221,7 +221,8 @@ async fn a_backfill_waits_for_workers_and_keeps_its_handler_paused_until_it_fini
             .contains("already has an unfinished backfill"),
         "{error}"
     );
-    // The backfill is found behind more than a page of later actions.
+    // Push the unfinished backfill off the first page of the audit log. It must still block the actions
+    // below.
     let other = admin.plan(Action::Pause(whole("other"))).await.unwrap();
     for number in 0..=relaybus::store::MAX_PAGE {
         let mut plan = other.clone();
@@ -302,7 +303,7 @@ async fn a_backfill_keeps_the_rate_limits_of_its_handler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erased_events_are_skipped_by_a_backfill_and_named_in_plans() {
+async fn a_backfill_skips_events_whose_payloads_were_erased() {
     let service = Service::new();
     let failing = Handler::raw("old", [PLACED], |_, _| async {
         Err::<(), _>(Error::non_retryable("no"))
@@ -357,7 +358,7 @@ async fn erased_events_are_skipped_by_a_backfill_and_named_in_plans() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_delivery_is_suggested_for_a_type_that_the_handler_does_not_take() {
+async fn operators_are_not_advised_to_deliver_an_event_to_a_handler_of_other_types() {
     let service = Service::new();
     let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
@@ -378,7 +379,7 @@ async fn no_delivery_is_suggested_for_a_type_that_the_handler_does_not_take() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn plans_say_what_happens_to_a_parked_key() {
+async fn the_preview_of_an_admin_action_explains_the_effect_on_a_parked_key() {
     let service = Service::new();
     let failing = Handler::raw("h", [PLACED], |_, _| async {
         Err::<(), _>(Error::non_retryable("no"))

@@ -44,7 +44,7 @@ impl Service {
         self.builder().source("api").build().unwrap()
     }
 
-    /// Subscribes a handler that then has no worker.
+    /// Leaves a durable subscription in the store, with no running worker for it.
     async fn subscribe(&self, id: &str, types: &[&str]) {
         let worker = started(self.durable().handler(recording(id, types).0)).await;
         worker.stop().await.unwrap();

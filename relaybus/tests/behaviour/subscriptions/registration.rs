@@ -1,4 +1,4 @@
-//! What `start` registers and waits for, and how publishers and receivers follow.
+//! How `bus.start()` registers durable subscriptions, and how other buses learn about them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -41,7 +41,7 @@ fn received(event_type: &'static str) -> Envelope {
 }
 
 #[tokio::test(start_paused = true)]
-async fn start_names_a_transaction_that_stays_open_and_resumes_after_it() {
+async fn subscribing_fails_at_startup_while_an_older_publishing_transaction_stays_open() {
     let service = Service::new();
     let api = service.api();
     let mut open = api.begin().await.unwrap();
@@ -81,7 +81,7 @@ async fn start_names_a_transaction_that_stays_open_and_resumes_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn start_does_not_wait_for_a_transaction_that_already_sees_the_new_subscription() {
+async fn startup_does_not_wait_for_transactions_that_began_after_the_subscription_was_stored() {
     let service = Service::new();
     let api = service.api();
     let mut earlier = api.begin().await.unwrap();
@@ -132,7 +132,7 @@ async fn a_stale_subscription_cache_does_not_make_an_event_look_unhandled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscribed_route_gets_published_events_but_not_received_ones() {
+async fn a_route_with_a_durable_subscription_does_not_forward_received_events() {
     let (service, broker) = (Service::new(), Broker::new("kafka"));
     let route = Route::to("kafka", "orders").event::<Placed>();
     let (handler, handled) = recording("h", &[PLACED]);
@@ -198,7 +198,7 @@ async fn a_worker_resubscribes_after_the_store_loses_its_subscriptions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn former_names_are_subscribed_and_a_default_id_is_warned_about() {
+async fn a_handler_also_subscribes_to_the_former_names_of_its_event_type() {
     let (service, log) = (Service::new(), Logged::capture());
     let without = refusal(service.builder().handlers(handlers![count_crates]));
     assert!(without.contains("durable_subscriptions(true)"), "{without}");
@@ -221,7 +221,7 @@ async fn former_names_are_subscribed_and_a_default_id_is_warned_about() {
 }
 
 #[test]
-fn a_raw_handler_needs_valid_types() {
+fn a_handler_of_raw_payloads_must_list_valid_event_types() {
     let raw = |types: &[&str]| Handler::raw("h", types, |_, _| async {});
     let builder = || RelayBus::builder(MemoryStore::new());
     assert!(refusal(builder().handler(raw(&[]))).contains("no event types"));
@@ -238,8 +238,8 @@ fn a_raw_handler_needs_valid_types() {
     );
 }
 
-/// A store that adds a subscription between the two reads with which a bus first loads its subscription
-/// cache.
+/// A store that simulates a race. A bus loads its subscription cache with two reads, and this store adds a
+/// subscription between them.
 struct Interrupted {
     inner: MemoryStore,
     has_read: AtomicBool,
@@ -344,7 +344,7 @@ async fn a_subscription_added_during_a_cache_reload_is_not_missed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrapper_that_hides_subscriptions_publishes_but_cannot_subscribe() {
+async fn a_store_wrapper_without_subscription_support_can_publish_but_not_subscribe() {
     let service = Service::new();
     service.subscribe("elsewhere", &[PLACED]).await;
     let builder = || {
@@ -367,7 +367,7 @@ async fn a_wrapper_that_hides_subscriptions_publishes_but_cannot_subscribe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_once_subscribes_to_events_published_since_the_bus_was_built() {
+async fn a_manually_dispatched_bus_receives_events_published_since_it_was_built() {
     let service = Service::new();
     let api = service.api();
     api.publish_detached(placed("older", 0)).await.unwrap();
@@ -390,7 +390,7 @@ async fn run_once_subscribes_to_events_published_since_the_bus_was_built() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manual_run_does_not_wait_for_its_callers_transaction() {
+async fn a_drain_does_not_wait_for_a_transaction_that_the_caller_has_open() {
     let service: Service = Service::new();
     let bus = service
         .durable()

@@ -50,7 +50,7 @@ fn received(event_type: &'static str) -> Envelope {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_subscriber_of_a_former_name_gets_published_and_received_events() {
+async fn a_subscription_still_receives_events_after_their_type_is_renamed() {
     let service = Service::new();
     service.subscribe("late", &[PLACED]).await;
     let order_id = "o".to_owned();
@@ -89,7 +89,7 @@ async fn the_inbox_stores_an_unhandled_event_only_if_another_version_of_its_type
 }
 
 #[tokio::test(start_paused = true)]
-async fn renaming_a_routed_event_type_warns_once_about_the_old_route_id_and_unchanged_payloads() {
+async fn renaming_a_routed_event_type_logs_one_warning_about_the_obsolete_route() {
     let (service, log, broker) = (Service::new(), Logged::capture(), Broker::new("kafka"));
     let relay = || service.durable().transport(broker.shared());
     let old = started(relay().route(Route::catalog(produce::<Before>(), "kafka"))).await;
@@ -145,8 +145,8 @@ async fn the_backfill_of_a_new_route_skips_received_events() {
     assert_eq!(api.admin().needs().await.unwrap(), []);
 }
 
-/// Publishes an undecodable event and its successor beside an old worker and a new one. Returns the numbers that were
-/// handled after the old worker has stopped at `stops_after`, and whether there are dead letters.
+/// Simulates a rolling deployment with events -1 and 1. The old worker cannot decode event -1, and stops
+/// after `stops_after` seconds. Returns the handled events and whether there are dead letters.
 async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, bool) {
     let (service, seen) = (Service::new(), Seen::<i64>::default());
     let worker = |version: Option<&str>| -> RelayBusBuilder<MemoryStore> {
@@ -160,7 +160,8 @@ async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, b
     });
     let old = started(worker(versions[0]).handler(old)).await;
     pass(secs(1)).await;
-    // The second worker leaves the event to the old one for as long as that runs.
+    // The new worker postpones every event until the old worker stops, so that the old worker must try to
+    // decode event -1.
     let old_has_stopped = Arc::new(AtomicBool::new(false));
     let (keep, has_stopped) = (seen.clone(), old_has_stopped.clone());
     let new = Handler::new("h", move |event: Envelope<Widened>, _| {
@@ -193,7 +194,7 @@ async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, b
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undecodable_payload_waits_only_during_a_deployment_of_another_version() {
+async fn an_undecodable_event_is_postponed_only_during_a_rolling_deployment() {
     let (one, two) = (Some("1"), Some("2"));
     assert_eq!(roll_out([one, two], 540).await, (vec![-1, 1], false));
     for (versions, stops_after) in [

@@ -1,4 +1,4 @@
-//! What a bus does about other versions of its service when durable subscriptions are not enabled.
+//! Different versions of a service that share a store without durable subscriptions.
 
 use relaybus::admin::NeedKind;
 use relaybus::event::{EventId, EventType, RawPayload};

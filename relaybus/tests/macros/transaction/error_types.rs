@@ -1,4 +1,4 @@
-//! The error types in which a retried transaction finds a serialization failure.
+//! A transaction is retried after a serialization failure even if another error type wraps the failure.
 
 use relaybus::bus::IsSerializationFailure;
 use relaybus::memory::MemoryTransaction;
@@ -16,7 +16,7 @@ struct Sourced(#[from] Error);
 #[error(transparent)]
 struct Transparent(#[from] Error);
 
-/// An error whose `IsSerializationFailure` implementation returns the opposite of its source's.
+/// An error that counts as a serialization failure only if the wrapped error does not.
 #[derive(Debug, thiserror::Error)]
 #[error("the order failed")]
 struct Contrary(#[from] Error);
@@ -35,7 +35,8 @@ fn require_send<F: Send>(future: F) -> F {
     future
 }
 
-/// Counts the runs when the body always conflicts, when it fails otherwise, and when the first commit conflicts.
+/// Returns how often a transaction's body runs in three cases: the body always conflicts, the body returns
+/// another error, and the first commit conflicts.
 macro_rules! runs_with {
     ($error:ty, $wrap:expr) => {{
         #[transaction(isolation = "serializable", attempts = 3)]
@@ -62,7 +63,7 @@ macro_rules! runs_with {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_serialization_failure_is_retried_in_every_wrapper() {
+async fn a_wrapped_error_is_retried_only_if_it_is_a_serialization_failure() {
     assert_eq!(runs_with!(anyhow::Error, Into::into), (3, 1, 2));
     assert_eq!(
         runs_with!(anyhow::Error, |error| anyhow::anyhow!(error)
@@ -75,7 +76,7 @@ async fn only_a_serialization_failure_is_retried_in_every_wrapper() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_custom_is_serialization_failure_overrides_the_errors_source_chain() {
+async fn an_error_type_can_override_what_counts_as_a_serialization_failure() {
     assert_eq!(runs_with!(Contrary, Contrary), (1, 3, 1));
 }
 

@@ -168,7 +168,7 @@ async fn transaction_methods_can_borrow_self_and_be_spawned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn typed_and_erased_buses_both_open_a_type_erased_transaction() {
+async fn a_type_erased_transaction_can_be_opened_from_a_typed_or_type_erased_bus() {
     let bus = bus_of(MemoryStore::new());
     let mut service = Service {
         bus: bus.clone(),
@@ -411,7 +411,7 @@ fn relaybus_inner(tx: &mut levels::LevelTransaction) -> &mut MemoryTransaction {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_isolation_check_uses_the_passed_handle_and_not_the_enclosing_transaction() {
+async fn the_isolation_check_applies_to_the_transaction_passed_as_the_argument() {
     let bus = bus_of(Levels::default());
     let result: Result = bus
         .transaction_at(IsolationLevel::Serializable, 1, async |_| {
@@ -450,7 +450,7 @@ impl Observer for Told {
 }
 
 #[tokio::test(start_paused = true)]
-async fn publishes_at_an_isolation_level_are_reported_only_after_the_final_commit() {
+async fn a_retried_transaction_reports_its_publishes_to_observers_only_after_the_commit() {
     let told = Arc::new(Told::default());
     let count = || std::mem::take(&mut *told.0.lock().unwrap()).len();
     let notes = Handler::new("notes", |_: Envelope<Note>, _| async {});
