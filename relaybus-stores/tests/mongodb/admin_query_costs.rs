@@ -156,7 +156,7 @@ async fn counts(store: &MongoStore, each: u64) {
         )
         .await;
     }
-    // The server reads a whole batch of error groups ahead, however few the query requests.
+    // The budgets allow for read-ahead: the server fetches a whole batch of error groups, even for a small limit.
     for (counted, limit, most) in [(20, 1_000, 62_100), (1, 1_000, 5_100), (20, 5, 1_320)] {
         let groups = reads(
             store,
@@ -179,7 +179,7 @@ async fn counts(store: &MongoStore, each: u64) {
 }
 
 #[tokio::test]
-async fn a_delivery_that_never_failed_is_in_no_admin_index_and_pauses_cost_no_command() {
+async fn admin_features_add_no_commands_or_index_entries_for_healthy_deliveries() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     append(
@@ -219,7 +219,7 @@ async fn a_delivery_that_never_failed_is_in_no_admin_index_and_pauses_cost_no_co
 }
 
 #[tokio::test]
-async fn the_lease_of_another_machine_is_derived_from_its_last_renewal() {
+async fn the_lease_expiry_shown_for_a_remote_worker_is_based_on_the_last_renewal() {
     let place = Place::new();
     let store = place.store().await;
     let mut worker = Worker::open(&store, &["h"], at(1)).await;

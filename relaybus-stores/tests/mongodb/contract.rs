@@ -39,10 +39,11 @@ impl Factory {
                 commits += 1;
                 (commits % 2 == 1).then_some(Fault::Unconfirmed)
             }
-            // Worker reports are not fenced: the next report overwrites one that arrived late.
+            // Do not duplicate a worker's status report. It has no fencing token, so a late copy would apply until the
+            // next report.
             _ if command.get_str(name).ok() == Some("relaybus_reports") => None,
-            // A rate limit write that arrives late would restore a limit that an operator has lifted, until the limit
-            // expires.
+            // Do not duplicate a rate limit write. A late copy would temporarily restore a limit that an operator has
+            // lifted.
             _ if command.get_str(name).ok() == Some("relaybus_rate_limits") => None,
             "update" | "delete" if !is_in_transaction(command) => Some(Fault::Twice),
             _ => None,

@@ -61,7 +61,7 @@ async fn a_publish_costs_one_insert_with_one_document_per_handler() {
 }
 
 #[tokio::test]
-async fn concurrent_publishes_share_an_insert_and_get_their_own_results() {
+async fn concurrent_publishes_share_one_insert_but_get_separate_results() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     append(&*store, [event("known")], at(0)).await;
@@ -102,7 +102,7 @@ async fn a_dispatch_cycle_of_200_deliveries_costs_three_to_six_commands() {
 }
 
 #[tokio::test]
-async fn an_idle_poll_is_one_command_a_takeover_six_and_a_purge_three() {
+async fn idle_polls_takeovers_and_purges_cost_a_fixed_number_of_commands() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let mut worker = Worker::open(&store, &["h", "i"], at(1)).await;
@@ -164,7 +164,7 @@ async fn the_reads_of_a_claim_do_not_grow_with_the_backlog() {
 }
 
 #[tokio::test]
-async fn the_backlog_of_a_blocked_key_costs_each_worker_one_scan_window() {
+async fn a_worker_reads_only_a_bounded_part_of_the_backlog_of_a_blocked_key() {
     let place = Place::new();
     let store = place.store().await;
     append(&*store, [event("head").key("blocked").due(at(900))], at(0)).await;
@@ -187,7 +187,7 @@ async fn the_backlog_of_a_blocked_key_costs_each_worker_one_scan_window() {
 }
 
 #[tokio::test]
-async fn a_key_scan_finds_free_keys_among_thousands_of_blocked_keys_and_then_stops() {
+async fn unblocked_keys_are_found_among_thousands_of_blocked_keys_within_ten_dispatch_cycles() {
     let place = Place::new();
     let store = place.store().await;
     append(
@@ -214,7 +214,7 @@ async fn a_key_scan_finds_free_keys_among_thousands_of_blocked_keys_and_then_sto
 }
 
 #[tokio::test]
-async fn a_new_key_behind_the_cursor_of_a_long_key_scan_is_claimed_before_the_scan_ends() {
+async fn a_new_key_is_claimed_without_waiting_for_a_long_scan_of_blocked_keys() {
     let place = Place::new();
     let store = place.store().await;
     let blocked = with_own_keys(3_100).map(|one| one.due(at(900)));
@@ -230,7 +230,7 @@ async fn a_new_key_behind_the_cursor_of_a_long_key_scan_is_claimed_before_the_sc
 }
 
 #[tokio::test]
-async fn ascending_keys_that_keep_arriving_do_not_hide_a_late_commit() {
+async fn an_event_that_commits_late_is_claimed_even_while_new_keys_keep_arriving() {
     let place = Place::new();
     let store = place.store().await;
     let mut numbers = 0..;
@@ -241,7 +241,7 @@ async fn ascending_keys_that_keep_arriving_do_not_hide_a_late_commit() {
     append(&*store, ascending(2_600), at(0)).await;
     let mut worker = Worker::open(&store, &["h"], at(1)).await;
     let mut claimed = worker.turn(&[], 200, 1, at(10)).await.unwrap();
-    // The key scan has already passed this event's key, and the scan by due time has passed its due time.
+    // Simulate a late commit. The worker scans by key and by due time, and both scans are already past this event.
     append(&*store, [event("late").key("a")], at(-1)).await;
     for second in 11..90 {
         append(&*store, ascending(claimed.runs.len()), at(second)).await;
@@ -255,7 +255,7 @@ async fn ascending_keys_that_keep_arriving_do_not_hide_a_late_commit() {
 }
 
 #[tokio::test]
-async fn reads_per_event_stay_flat_at_ten_times_the_backlog_of_keys() {
+async fn reads_per_event_do_not_grow_with_the_number_of_pending_keys() {
     for events in [600, 6_000] {
         let place = Place::new();
         let store = place.store().await;
@@ -274,7 +274,7 @@ async fn reads_per_event_stay_flat_at_ten_times_the_backlog_of_keys() {
 }
 
 #[tokio::test]
-async fn a_key_scan_skips_a_blocked_backlog_that_lies_beyond_the_scan_window() {
+async fn a_sweep_skips_the_backlog_of_a_blocked_key_even_behind_many_other_blocked_keys() {
     let place = Place::new();
     let store = place.store().await;
     let blocked = with_own_keys(300).map(|one| one.due(at(900)));

@@ -51,13 +51,14 @@ async fn no_string_is_interpreted_as_an_operator_or_a_field_path() {
     assert_eq!(sorted_ids(&worker.drain(at(2)).await), texts);
 }
 
+/// The store rejects them before it sends any command.
 #[tokio::test]
-async fn the_largest_event_runs_and_a_larger_one_is_rejected_before_any_command() {
+async fn only_events_above_the_size_limit_are_rejected() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let sized = |id: &str, bytes: usize| {
         let mut draft = event(&id.repeat(1_024)).key(&id.repeat(65_536));
-        // The other four bytes are the payload's two quotes and the `{}` of the headers.
+        // Leave four bytes of the size limit for the payload's two quotes and the empty headers, `{}`.
         draft.envelope.payload =
             relaybus::event::RawPayload::stored(format!("\"{}\"", "x".repeat(bytes - 4)));
         draft

@@ -31,7 +31,7 @@ const BOTH: &[&str] = &["h", "i"];
 const ALL: &str = "k1 h 0, k2 h 0, u h 0, u i 0";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_fault_at_any_command_changes_the_result() {
+async fn an_operation_has_the_same_result_whichever_command_fails() {
     let server = Mongodb::replica_set(1).unwrap();
     let faults = [
         Fault::Point(doc! { "closeConnection": true }),

@@ -147,7 +147,7 @@ pub fn completions(turn: &Turn) -> Vec<Completed> {
     all
 }
 
-/// Wraps `change` in a new admin action of one step.
+/// Builds an admin action that applies only `change`.
 pub fn step(change: Change) -> Step {
     Step {
         plan: format!("{:032x}", fastrand::u128(..)),

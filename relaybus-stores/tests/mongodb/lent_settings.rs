@@ -24,7 +24,8 @@ type Settings = BTreeMap<String, String>;
 /// The placeholder for a setting that is missing on one side of a comparison.
 const UNSET: &str = "unset";
 
-/// The change stream and each command that waits for a majority occupy a connection, and the driver's default is only 10.
+/// The driver's default of 10 connections is too few: the change stream holds one, and so does each write until it is
+/// replicated.
 const POOL: Intended = &[("max_pool_size", "Some(100)")];
 /// A transaction reads one state of the database, on every shard.
 const SNAPSHOT: Intended = &[("readConcern.level", "\"snapshot\"")];
@@ -40,7 +41,8 @@ const MAJORITY: Intended = &[
 const BUS_TIMEOUT: Intended = &[("maxTimeMS", "25000")];
 /// The server enforces a handler's timeout on the commit.
 const HANDLER_TIMEOUT: Intended = &[("maxTimeMS", "20000")];
-/// Handlers reuse their sessions, so that a takeover knows which ones to kill, and sessions are causally consistent.
+/// A reused driver session adds this setting for causal consistency. Handlers reuse driver sessions so that a takeover
+/// can find and abort their transactions.
 const REUSED: Intended = &[("readConcern.afterClusterTime", "a timestamp")];
 
 const PARAMETERS: &str = "appName=shop&retryReads=false&retryWrites=false&connectTimeoutMS=21000\
@@ -90,7 +92,7 @@ impl Monitor {
     async fn write(&self, session: &mut ClientSession) -> mongodb::error::Result<()> {
         let options: String = fields(session, "ClientSession").remove("options").unwrap();
         let mut settings = Settings::from([("session options".to_owned(), options)]);
-        // A command does not show the read preference `primary`.
+        // Get the read preference from the session, because the driver omits `primary` from commands.
         let preference = fields(session, "TransactionOptions").remove("selection_criteria");
         settings.extend(preference.map(|value| ("readPreference".to_owned(), value)));
         *self.session.lock().unwrap() = (session.id().clone(), settings);
@@ -126,7 +128,7 @@ fn flatten(prefix: &str, command: &Document, settings: &mut Settings) {
     }
 }
 
-/// The fields of the first struct with this name in the `Debug` output, because the driver has no getters for most options.
+/// Parses the fields of the struct `name` from `Debug` output, because the driver has no getters for most options.
 fn fields(value: &impl Debug, name: &str) -> Settings {
     let text: String = format!("{value:?}");
     let mut fields = Settings::new();
@@ -211,7 +213,7 @@ async fn transaction_settings_differ_from_the_drivers_defaults_only_as_documente
 }
 
 #[tokio::test]
-async fn transaction_options_apply_except_for_a_handlers_write_concern() {
+async fn custom_transaction_options_apply_but_handlers_keep_the_majority_write_concern() {
     let mut concern: WriteConcern = WriteConcern::nodes(1);
     concern.journal = Some(true);
     let options = TransactionOptions::builder()

@@ -43,7 +43,7 @@ async fn bus(place: &Place, seen: &Seen) -> RelayBus<MongoStore> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn free_keys_are_found_among_thousands_that_are_blocked() {
+async fn unblocked_keys_are_found_among_thousands_of_blocked_keys() {
     let (place, seen) = (Place::new(), Seen::default());
     let bus = bus(&place, &seen).await;
     let (free, blocked): (Vec<_>, Vec<_>) = (0..2_500).partition(|key| key % 50 == 0);
@@ -69,9 +69,10 @@ async fn free_keys_are_found_among_thousands_that_are_blocked() {
     assert_eq!(*seen.lock().unwrap(), expected.collect());
 }
 
-/// A read outside a transaction continues in a newer snapshot whenever the server makes it yield.
+/// The server pauses (yields) each read after every document. Outside a transaction, the read then resumes in a newer
+/// snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_that_yield_at_every_document_keep_the_order_of_keys() {
+async fn each_key_stays_ordered_when_the_server_switches_snapshots_during_a_read() {
     const KEYS: usize = 24;
     const EACH: usize = 40;
     let server =

@@ -135,7 +135,7 @@ async fn a_takeover_aborts_each_transaction_that_the_store_opens() {
 }
 
 #[tokio::test]
-async fn a_burst_of_publishes_registers_its_driver_sessions_in_at_most_two_updates() {
+async fn recording_the_driver_sessions_of_many_concurrent_publishes_costs_at_most_two_updates() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let _worker = Sweeper::open_plain(&store).await;
@@ -157,8 +157,9 @@ async fn a_burst_of_publishes_registers_its_driver_sessions_in_at_most_two_updat
     assert!((1..=2).contains(&updates), "{updates}");
 }
 
+/// The publishes run on reused driver sessions.
 #[tokio::test]
-async fn detached_publishes_on_reused_driver_sessions_wait_for_a_locked_key_or_timer_and_warn() {
+async fn publish_detached_warns_while_waiting_for_a_locked_key_or_timer() {
     let (place, warnings) = (Place::new(), Warnings::collect());
     let (store, other) = (open(&place).await.0, bus(open(&place).await.0));
     let _worker = Sweeper::open_plain(&Arc::new(store.clone())).await;
@@ -185,7 +186,7 @@ async fn detached_publishes_on_reused_driver_sessions_wait_for_a_locked_key_or_t
 }
 
 #[tokio::test]
-async fn handlers_on_reused_sessions_wait_for_a_key_and_are_never_restarted() {
+async fn a_publish_conflict_never_restarts_a_handler_transaction_on_a_reused_driver_session() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let options = TransactionOptions::of_handler();
@@ -197,7 +198,8 @@ async fn handlers_on_reused_sessions_wait_for_a_key_and_are_never_restarted() {
     for _ in 0..3 {
         join_all(fresh(8).map(&handle)).await;
     }
-    // A restart would lose this write, which need not change the session's operation time.
+    // After a conflict, the store must not restart the transaction, which would lose the first write. The driver
+    // session's operation time does not always reveal that write.
     let mut tx = store.begin(&options).await.unwrap();
     append_in(&*store, &mut tx, fresh(1), at(0)).await;
     proxy.harm_next("insert", Fault::Held(WRITE_CONFLICT));

@@ -36,7 +36,7 @@ async fn claims_from_queues_do_not_read_the_backlog() {
 }
 
 #[tokio::test]
-async fn claims_of_keys_do_not_read_the_backlog() {
+async fn claiming_keyed_deliveries_does_not_read_the_backlog() {
     let (place, blocker) = (Place::new(), Blocker::ParkedDeadLetter);
     let store = Arc::new(store_without_optional_indexes(&place).await);
     block_keys(&store, blocker, 20).await;

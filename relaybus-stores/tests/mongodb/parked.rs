@@ -8,7 +8,7 @@ use crate::parked_keys::{
 };
 
 #[tokio::test]
-async fn parked_keys_cost_other_keys_no_more_reads_than_retrying_keys() {
+async fn parked_keys_cause_no_more_reads_than_keys_that_wait_for_a_retry() {
     let mut costs = Vec::new();
     for blocker in [Blocker::Retry, Blocker::ParkedDeadLetter] {
         let place = Place::new();

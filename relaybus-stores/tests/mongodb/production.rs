@@ -38,7 +38,7 @@ async fn slow_report(
 }
 
 #[tokio::test]
-async fn the_store_handles_a_low_transaction_lifetime_and_pipeline_length_limit() {
+async fn the_store_works_with_low_server_limits_on_transaction_lifetime_and_pipeline_length() {
     let limits = [
         "--setParameter=transactionLifetimeLimitSeconds=1",
         "--setParameter=internalPipelineLengthLimit=50",
@@ -143,7 +143,7 @@ async fn a_publish_does_not_inherit_the_read_preference_of_its_transaction() {
 }
 
 #[tokio::test]
-async fn on_a_sharded_cluster_a_commit_wakes_its_own_process_at_once() {
+async fn on_a_sharded_cluster_a_commit_wakes_the_publishing_process_at_once() {
     let cluster = Sharded::start().unwrap();
     let place = Place::at(&cluster.url());
     let (store, wakes) = (place.store().await, Arc::new(AtomicUsize::new(0)));
@@ -170,7 +170,7 @@ async fn on_a_sharded_cluster_a_commit_wakes_its_own_process_at_once() {
 }
 
 #[tokio::test]
-async fn a_pool_of_one_connection_polls_instead_of_stalling() {
+async fn a_store_with_only_one_connection_falls_back_to_polling() {
     let place = Place::new();
     let client = Client::with_uri_str(format!(
         "{}&maxPoolSize=1&appName={}",

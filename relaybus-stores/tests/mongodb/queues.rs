@@ -6,7 +6,7 @@ use crate::kit::{Place, profiled, url};
 use crate::tenants::{BACKLOG, claim_small, fill, worker};
 
 #[tokio::test]
-async fn claims_and_searches_do_not_read_the_backlog_of_another_tenant() {
+async fn claiming_for_one_tenant_does_not_read_the_backlog_of_another_tenant() {
     let place = Place::new();
     let store = place
         .options()

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 
 use crate::kit::*;
 
-/// A session of the handler `plain`, with a heartbeat. Its clock starts at `start`, because the server compares the due
-/// time of a reservation with its own clock.
+/// A session that sends heartbeats and claims for the handler `plain`. `start` must be the real time, because the
+/// server checks reservations against the server clock.
 struct Beating {
     store: Arc<MongoStore>,
     session: MongoSession,
@@ -68,8 +68,8 @@ impl Beating {
     }
 }
 
-/// Returns a worker that has claimed the events `a`, `b` and `c`, their leases, and a second worker that took over the
-/// first at second 4.
+/// Lets one worker claim the events `a`, `b` and `c`, and another take over at second 4. Returns the first worker, its
+/// three leases, and the second worker.
 async fn taken_over(place: &Place, start: Timestamp) -> (Beating, [Lease; 3], Beating) {
     let store: Arc<MongoStore> = place.store().await;
     append(
@@ -89,9 +89,9 @@ async fn taken_over(place: &Place, start: Timestamp) -> (Beating, [Lease; 3], Be
     (paused, run, peer)
 }
 
+/// If the worker crashes later, the crash counts as one attempt.
 #[tokio::test]
-async fn a_worker_that_resumes_after_a_takeover_can_renew_its_run_and_a_later_crash_counts_one_attempt()
- {
+async fn a_worker_that_resumes_after_a_takeover_can_extend_the_lease_on_its_run() {
     let place = Place::new();
     let (mut paused, [a, ..], mut peer) = taken_over(&place, SystemClock::default().now()).await;
     assert_eq!(
@@ -105,7 +105,7 @@ async fn a_worker_that_resumes_after_a_takeover_can_renew_its_run_and_a_later_cr
 }
 
 #[tokio::test]
-async fn a_result_reported_after_a_takeover_replaces_the_attempt_that_the_takeover_counted() {
+async fn a_takeover_adds_no_attempt_if_the_old_worker_still_reports_a_result() {
     for attempts in [0, 1] {
         let place = Place::new();
         let (mut paused, [a, b, c], mut peer) =

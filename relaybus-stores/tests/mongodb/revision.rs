@@ -21,8 +21,9 @@ async fn set(store: &MongoStore, fields: Document) {
     update.await.unwrap();
 }
 
+/// The collections are also usable without one.
 #[tokio::test]
-async fn collections_without_a_schema_revision_are_usable_and_get_one_from_setup() {
+async fn setup_adds_a_missing_schema_revision() {
     let place = Place::new();
     let store = place.store().await;
     collection(&store, "relaybus_meta").drop().await.unwrap();
@@ -49,8 +50,9 @@ async fn setup_succeeds_without_privileges_on_the_schema_revision_document() {
     store.setup().await.unwrap();
 }
 
+/// `setup` leaves the newer schema unchanged.
 #[tokio::test]
-async fn a_newer_revision_is_left_untouched_until_it_is_finalized() {
+async fn a_newer_schema_revision_is_accepted_until_the_upgrade_is_finalized() {
     let place = Place::new();
     let store = place.store().await;
     set(&store, doc! { "revision": 9_i64 }).await;

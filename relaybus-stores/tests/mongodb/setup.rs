@@ -129,8 +129,9 @@ async fn no_session_opens_without_the_lane_ownership_index() {
     store.open_session(&request).await.unwrap();
 }
 
+/// Closing the store leaves the client open.
 #[tokio::test]
-async fn the_store_overrides_the_defaults_of_a_supplied_client_and_leaves_it_open() {
+async fn the_store_overrides_the_read_and_write_defaults_of_a_supplied_client() {
     let place = Place::new();
     let mut options = mongodb::options::ClientOptions::parse(url()).await.unwrap();
     options.selection_criteria = Some(ReadPreference::Secondary { options: None }.into());
@@ -142,7 +143,7 @@ async fn the_store_overrides_the_defaults_of_a_supplied_client_and_leaves_it_ope
 }
 
 #[tokio::test]
-async fn a_start_does_not_wait_for_the_indexes_of_purges_and_admin_queries() {
+async fn startup_does_not_wait_for_purge_and_admin_indexes_to_be_built() {
     let server = Mongodb::replica_set(1).unwrap();
     let place = Place::at(&server.url());
     append(&*place.store().await, fresh(2), at(0)).await;

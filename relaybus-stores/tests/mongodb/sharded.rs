@@ -11,8 +11,8 @@ use relaybus_servers::mongodb::Sharded;
 
 use crate::kit::{Place, Worker, append, at, event, ids};
 
-/// With `RELAYBUS_TEST_SHARDED`, the contract runs on this cluster, which has a slow shard and ends with the process.
-/// With the value `moving`, its chunks also keep moving.
+/// Returns a cluster with one slow shard for the contract tests, if `RELAYBUS_TEST_SHARDED` is set. If the value is
+/// `moving`, chunks keep migrating between shards. The cluster stops when the process exits.
 pub fn for_the_contract() -> Option<&'static Sharded> {
     static CLUSTER: LazyLock<Option<Sharded>> = LazyLock::new(|| {
         relaybus_servers::variable("RELAYBUS_TEST_SHARDED")?;
@@ -24,7 +24,7 @@ pub fn for_the_contract() -> Option<&'static Sharded> {
 }
 
 #[tokio::test]
-async fn start_rejects_a_shard_key_that_the_store_changes() {
+async fn setup_rejects_a_shard_key_on_a_field_that_the_store_updates() {
     let cluster = Sharded::start().unwrap();
     for (collection, field, starts) in [
         ("outbox", "_id", true),
@@ -57,10 +57,10 @@ async fn start_rejects_a_shard_key_that_the_store_changes() {
     }
 }
 
-/// Transactions keep adding to a key while a claim reads it, so some commit between the answers of the two shards. The second
-/// handler's deliveries are documents of their own, often on another shard than their events.
+/// Events of one key are published during a claim, so some commit after one shard has responded and before the other
+/// has. The second handler's deliveries are separate documents, often on a different shard from the event.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_has_no_gap_although_one_shard_answers_late() {
+async fn a_claim_skips_no_event_of_a_key_when_one_shard_responds_late() {
     let cluster = Sharded::start().unwrap();
     let place = Place::at(&cluster.url());
     let store = place.store().await;
@@ -88,7 +88,7 @@ async fn a_run_has_no_gap_although_one_shard_answers_late() {
         let publishing = async {
             for first in (4..).step_by(4).take_while(|_| !is_claimed.get()) {
                 publish(first).await;
-                // sleep: keeps the key's events within one run.
+                // sleep: limits the number of events, so that they all fit into one run.
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
@@ -129,7 +129,7 @@ async fn a_batch_reaches_a_shard_in_few_commands() {
 /// Shards update a batch's per-key sequence counters in parallel. Two batches can therefore each lock the counters on
 /// one shard, and both get a write conflict.
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_that_compete_for_the_same_keys_are_all_stored_in_one_order() {
+async fn concurrent_batches_are_stored_in_the_same_order_for_every_key() {
     let cluster = Sharded::start().unwrap();
     let place = Place::at(&cluster.url());
     let (first, second, third) = (

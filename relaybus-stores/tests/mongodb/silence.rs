@@ -73,7 +73,7 @@ impl Sweeper {
         self.store.turn(&mut self.session, &request).await
     }
 
-    /// Sweeps once per second. Returns the seconds at which it took a session over or claimed for a handler.
+    /// Sweeps once per second. Returns each takeover and claim, with the second at which it happened.
     pub async fn sweep_all(
         &mut self,
         seconds: std::ops::RangeInclusive<i64>,
@@ -99,7 +99,8 @@ fn said(seen: &[(i64, &str)]) -> Vec<(i64, String)> {
 }
 
 #[tokio::test]
-async fn missed_heartbeats_end_a_session_but_its_non_transactional_deliveries_wait_for_its_lease() {
+async fn after_missed_heartbeats_only_transactional_deliveries_are_released_before_the_lease_expires()
+ {
     let place = Place::new();
     let store = place.store().await;
     append(
@@ -198,9 +199,9 @@ async fn a_session_with_heartbeats_disabled_is_taken_over_only_after_its_lease()
     }
 }
 
+/// After the first takeover, only its lease counts, until the worker has polled on time for a while.
 #[tokio::test]
-async fn a_worker_taken_over_for_missed_heartbeats_relies_on_its_lease_until_it_polls_on_time_again()
- {
+async fn a_live_worker_is_not_taken_over_repeatedly_for_missed_heartbeats() {
     let (place, warnings) = (Place::new(), crate::log::Warnings::collect());
     let (store, other) = (place.store().await, place.store().await);
     let mut blocking = Sweeper::open(&store, Some(1)).await;
@@ -220,7 +221,7 @@ async fn a_worker_taken_over_for_missed_heartbeats_relies_on_its_lease_until_it_
 }
 
 #[tokio::test]
-async fn a_worker_delays_early_takeovers_after_its_own_sweep_failed_or_was_late() {
+async fn a_failed_or_late_sweep_delays_takeovers_for_missed_heartbeats() {
     for fails in [true, false] {
         let place = Place::new();
         let (store, proxy) = place.proxied().await;
@@ -270,7 +271,7 @@ async fn tallying(database: &str, url: &str) -> RelayBus<MongoStore> {
         .connect(url)
         .await
         .unwrap();
-    // Neither the lease nor the server's limit on transactions ends within the test.
+    // The lease and the server's transaction timeout outlast the test, so recovery cannot rely on either.
     let bus =
         RelayBus::builder(store.clone()).dispatcher(DispatcherOptions::default().lease("10m"));
     let bus = bus
@@ -423,12 +424,12 @@ async fn neither_an_election_nor_a_slow_shutdown_causes_a_takeover() {
     };
     let before = sessions().await;
     let watched = async {
-        // sleep: twice the silence limit, first in a shutdown and then after an election.
+        // sleep: twice the heartbeat timeout, to show that the slow shutdown causes no takeover.
         tokio::time::sleep(Duration::from_secs(6)).await;
         let primary: usize = set.primary().unwrap();
         set.process(primary).kill();
         set.primary().unwrap();
-        // sleep: twice the silence limit, after the election.
+        // sleep: twice the heartbeat timeout, to show that the election causes no takeover.
         tokio::time::sleep(Duration::from_secs(6)).await;
         let after = sessions().await;
         release.send_replace(true);

@@ -96,7 +96,7 @@ fn hand_over() -> Step {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_a_give_up_races_with_an_attempt_exactly_one_takes_effect() {
+async fn a_delivery_is_never_both_dead_lettered_by_an_operator_and_completed_by_a_worker() {
     let mut scene = Scene::new().await;
     while scene.next([event("a").key("k")]).await {
         let mut worker = Worker::open(&scene.store, &["h"], at(1)).await;
@@ -111,7 +111,7 @@ async fn when_a_give_up_races_with_an_attempt_exactly_one_takes_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_a_hand_over_races_with_a_new_worker_exactly_one_gets_the_delivery() {
+async fn a_delivery_is_never_both_reassigned_to_a_new_handler_and_claimed_for_the_old_handler() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);
     for handlers in [&["h"][..], &["first", "h"]] {
@@ -132,7 +132,7 @@ async fn when_a_hand_over_races_with_a_new_worker_exactly_one_gets_the_delivery(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ending_a_session_during_a_failure_or_a_takeover_counts_one_attempt() {
+async fn only_one_attempt_is_counted_when_ending_a_session_races_with_a_failure_or_takeover() {
     let mut scene = Scene::new().await;
     for is_takeover in [false, true] {
         scene.nth = Some(0);
@@ -183,7 +183,7 @@ async fn a_purge_deletes_nothing_that_an_admin_action_has_made_pending() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hand_over_racing_with_a_duplicate_publish_keeps_the_order_and_duplicates_nothing() {
+async fn a_delivery_reassigned_during_a_duplicate_publish_runs_once_and_before_later_events() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);
     while scene.next([event("a").key("k")]).await {
@@ -200,8 +200,9 @@ async fn a_hand_over_racing_with_a_duplicate_publish_keeps_the_order_and_duplica
     }
 }
 
+/// A different action that runs at the same time gets a separate action number.
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_copies_of_an_admin_step_apply_once_and_another_action_gets_its_own_number() {
+async fn an_admin_change_that_is_sent_twice_concurrently_applies_once() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);
     let admin = store.operate().unwrap();
@@ -215,8 +216,9 @@ async fn concurrent_copies_of_an_admin_step_apply_once_and_another_action_gets_i
     }
 }
 
+/// The event ends up with as many handlers as before, so their number does not reveal the change.
 #[tokio::test]
-async fn a_delayed_purge_spares_an_event_whose_handlers_changed_but_kept_their_count() {
+async fn a_delayed_purge_keeps_an_event_that_got_a_new_delivery_meanwhile() {
     const TOOK_TOO_LONG: i32 = 50;
     let scene = Scene::new().await;
     scene.next([event("a").to(&["i"])]).await;

@@ -75,7 +75,7 @@ async fn an_admin_action_wakes_every_worker() {
 }
 
 #[tokio::test]
-async fn two_buses_share_a_stream_filter_and_a_direct_watch_removes_it() {
+async fn a_shared_change_stream_is_unfiltered_only_while_the_application_watches_the_store() {
     let place = Place::new();
     let (publisher, shared) = (place.store().await, store(&place).await);
     let stores = vec![shared.clone(), shared.clone(), store(&place).await];
@@ -96,7 +96,7 @@ async fn two_buses_share_a_stream_filter_and_a_direct_watch_removes_it() {
 }
 
 #[tokio::test]
-async fn a_worker_is_woken_for_the_buckets_that_a_peer_yields_or_loses_in_a_takeover() {
+async fn a_worker_is_woken_for_events_in_lanes_acquired_from_another_worker() {
     for yields in [true, false] {
         let place = Place::new();
         let other = place.store().await;
@@ -124,8 +124,9 @@ async fn a_worker_is_woken_for_the_buckets_that_a_peer_yields_or_loses_in_a_take
 mod fleet {
     use super::*;
 
+    /// No cursor or connection is leaked either.
     #[tokio::test]
-    async fn starting_and_stopping_workers_loses_no_wake_up_and_leaks_no_cursor_or_connection() {
+    async fn no_wake_up_is_lost_while_workers_start_and_stop() {
         let place = Place::new();
         let publisher = place.store().await;
         let mut fleet = Fleet::start(vec![store(&place).await], 2).await;
@@ -177,7 +178,7 @@ mod fleet {
             next(&mut woken).await;
             while woken.try_recv().is_ok() {}
             hold_majority("off").await;
-            // The next write advances the majority's snapshot.
+            // Write something unrelated, so that the earlier write becomes visible to majority reads.
             collection(&publisher, "other")
                 .insert_one(doc! {})
                 .await

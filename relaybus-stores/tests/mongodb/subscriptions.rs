@@ -65,7 +65,7 @@ async fn a_stalled_publish_creates_a_delivery_for_a_handler_that_subscribed_mean
                 subscriptions.add_subscriptions(&[new]).await.unwrap();
                 subscriptions.advance_version().await.unwrap();
             };
-            // This blocks the publisher's runtime, so the insert reaches the server only afterwards.
+            // Block the publisher's runtime, so that its insert reaches the server after the subscription is stored.
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let thread = std::thread::spawn(move || {
                 runtime.enable_all().build().unwrap().block_on(register)
@@ -96,7 +96,7 @@ async fn a_stalled_publish_creates_a_delivery_for_a_handler_that_subscribed_mean
     }
 }
 
-/// Connections are lost in this way when the driver abandons a frozen primary.
+/// In production, reads lose their connections when the driver abandons a frozen primary.
 #[tokio::test]
 async fn a_publish_survives_a_lost_connection_during_each_of_its_reads() {
     let place = Place::new();

@@ -34,7 +34,7 @@ fn is_conflict<T>(result: &relaybus::Result<T>) -> bool {
 }
 
 #[tokio::test]
-async fn only_a_store_with_timers_creates_and_needs_their_collection() {
+async fn the_timer_collection_is_created_and_required_only_if_timers_are_enabled() {
     let place = Place::new();
     let (plain, proxy) = place.proxied().await;
     proxy.harm(|name, command| {
@@ -61,7 +61,7 @@ async fn only_a_store_with_timers_creates_and_needs_their_collection() {
 }
 
 #[tokio::test]
-async fn the_applications_session_needs_an_open_transaction_and_the_stores_client() {
+async fn setting_a_timer_requires_an_open_transaction_on_the_same_client_as_the_store() {
     let place = Place::new();
     let ((store, _), other) = (open(&place).await, place.store().await);
     let mut foreign = begin(&*other).await;
@@ -98,7 +98,7 @@ async fn a_transaction_cannot_commit_after_a_put_timer_future_was_dropped() {
 }
 
 #[tokio::test]
-async fn setting_a_timer_applies_its_delay_to_the_servers_clock() {
+async fn a_timer_delay_is_measured_by_the_server_clock() {
     let place = Place::new();
     let (store, _) = open(&place).await;
     let due = async || {
@@ -117,9 +117,10 @@ async fn setting_a_timer_applies_its_delay_to_the_servers_clock() {
     assert!((earliest..=due().await.after(Duration::from_secs(1))).contains(&due_at));
 }
 
-/// In the transaction's snapshot, cancelling the timer changes neither its due time nor its body.
+/// The timer already looks cancelled in the transaction's snapshot, so MongoDB could treat the write as a no-op. The
+/// test also checks a conflict during the commit.
 #[tokio::test]
-async fn a_timer_write_that_changes_nothing_and_a_commit_both_report_conflicts() {
+async fn cancelling_a_timer_that_was_set_concurrently_returns_a_conflict() {
     let place = Place::new();
     let (store, proxy) = open(&place).await;
     let cancel = TimerWrite::new("t", None, at(0));
@@ -176,8 +177,9 @@ async fn an_event_with_an_old_uuid_v7_is_treated_like_any_other() {
     timer_rules::an_event_with_an_old_uuid_v7_is_treated_like_any_other(&place.store().await).await;
 }
 
+/// The poll finds no due timer. Neither operation wakes a worker.
 #[tokio::test]
-async fn setting_a_timer_and_an_idle_timer_poll_cost_one_command_each_and_wake_no_worker() {
+async fn setting_or_polling_timers_costs_one_command() {
     let place = Place::new();
     let options = place.options().timers(true).change_streams(false);
     let (client, proxy) = proxied_client(&place.url).await;

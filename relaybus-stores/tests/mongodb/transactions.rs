@@ -51,7 +51,7 @@ async fn bus(store: &MongoStore, budget: Duration) -> RelayBus<MongoStore> {
 }
 
 #[tokio::test]
-async fn the_callers_session_publishes_in_a_started_transaction_only() {
+async fn publishing_on_a_driver_session_requires_an_open_transaction() {
     let place = Place::new();
     let store = place.store().await;
     let bus = bus(&store, PATIENCE).await;
@@ -112,7 +112,7 @@ async fn the_driver_retries_a_transaction_whose_publish_error_is_converted_to_a_
 }
 
 #[tokio::test]
-async fn publishers_of_a_hot_key_wait_and_waste_no_command() {
+async fn contention_for_a_key_within_one_process_costs_no_extra_commands() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let (here, there) = (
@@ -252,8 +252,9 @@ async fn after_a_commit_timeout_the_store_determines_the_outcome() {
     assert_eq!(count(&store, "relaybus_outbox").await, 1);
 }
 
+/// The handler's writes still apply exactly once.
 #[tokio::test]
-async fn handlers_that_conflict_or_lose_their_connection_write_once_and_lose_no_attempt() {
+async fn a_write_conflict_or_lost_connection_does_not_count_as_a_failed_attempt() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let updates = Arc::new(AtomicU32::new(0));
@@ -308,7 +309,7 @@ async fn a_detached_publish_does_not_wait_for_the_transaction_around_it() {
 }
 
 #[tokio::test]
-async fn an_aborted_or_interrupted_transaction_completes_and_commits_nothing() {
+async fn an_aborted_or_interrupted_transaction_cannot_commit() {
     let place = Place::new();
     let store = place.store().await;
     append(&*store, [event("e")], at(0)).await;
@@ -386,7 +387,7 @@ async fn the_transactional_macro_retries_until_every_request_on_a_busy_key_has_c
     assert_eq!(bus.statistics().await.unwrap().pending, 50);
 }
 
-/// Adds a book. In the first run, another writer changes the document after the snapshot.
+/// Increments a counter. On the first call, a write outside the transaction causes a conflict.
 #[relaybus::transaction(isolation = "repeatable read")]
 async fn add_book(
     tx: &mut ClientSession,
@@ -404,7 +405,7 @@ async fn add_book(
 }
 
 #[tokio::test]
-async fn a_write_conflict_inside_anyhow_retries_the_transaction() {
+async fn a_write_conflict_wrapped_in_an_anyhow_error_retries_the_transaction() {
     let place = Place::new();
     let store = place.store().await;
     let bus = bus(&store, Duration::from_secs(60)).await;
@@ -424,7 +425,7 @@ async fn a_write_conflict_inside_anyhow_retries_the_transaction() {
 }
 
 #[tokio::test]
-async fn the_store_classifies_driver_errors_inside_anyhow() {
+async fn the_store_classifies_a_driver_error_wrapped_in_an_anyhow_error() {
     use relaybus::store::StoreFault;
     let place: Place = Place::new();
     let store: Arc<MongoStore> = place.store().await;

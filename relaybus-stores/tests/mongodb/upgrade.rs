@@ -88,7 +88,7 @@ async fn started(store: &MongoStore) -> (RelayBus<MongoStore>, Arc<Mutex<Vec<Str
 }
 
 #[tokio::test]
-async fn a_migrated_key_resumes_in_order_and_no_completed_delivery_runs_again() {
+async fn after_a_migration_only_the_unfinished_deliveries_of_a_key_run_in_order() {
     let (place, now) = (Place::new(), DateTime::now());
     let keyed = |id, sequence: i32| event(id, doc! { "key": "$a.b", "sequence": sequence });
     let next_year = DateTime::from_millis(now.timestamp_millis() + 365 * 86_400_000);
@@ -177,8 +177,9 @@ async fn envelopes_dead_letters_and_the_history_are_migrated() {
     assert_eq!(*runs.lock().unwrap(), ["e 1"]);
 }
 
+/// An invalid document interrupts the migration.
 #[tokio::test]
-async fn a_migration_that_stopped_at_an_invalid_document_is_finished_by_concurrent_setups() {
+async fn concurrent_setups_finish_an_interrupted_migration() {
     let (place, ids) = (Place::new(), || {
         (0..900).map(|number| format!("e{number:03}"))
     });
@@ -228,7 +229,7 @@ async fn a_migration_that_stopped_at_an_invalid_document_is_finished_by_concurre
 }
 
 #[tokio::test]
-async fn data_that_was_restored_without_its_indexes_is_reported() {
+async fn setup_warns_about_old_data_that_was_restored_without_indexes() {
     let (place, warnings) = (Place::new(), Warnings::collect());
     let (events, deliveries) = (
         vec![event("e", doc! {})],

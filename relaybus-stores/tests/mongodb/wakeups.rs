@@ -48,8 +48,9 @@ async fn a_late_commit_is_claimed_without_a_sweep() {
     assert_eq!(worker.send(&request).await.unwrap().runs.len(), 2);
 }
 
+/// The stream uses a long poll of ten seconds.
 #[tokio::test]
-async fn all_watch_calls_share_one_change_stream_with_a_ten_second_long_poll() {
+async fn all_watchers_of_a_store_share_one_change_stream() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let (tell, mut waits) = unbounded_channel();
@@ -64,8 +65,9 @@ async fn all_watch_calls_share_one_change_stream_with_a_ten_second_long_poll() {
     assert_eq!(proxy.names(), ["aggregate", "getMore"]);
 }
 
+/// Local commits wake the worker directly. Reopening the stream wakes it too, in case it missed a commit.
 #[tokio::test]
-async fn local_commits_wake_without_a_stream_and_a_reopened_stream_wakes_for_missed_commits() {
+async fn a_change_stream_failure_loses_no_wake_up() {
     let place = Place::new();
     let ((store, proxy), other) = (place.proxied().await, place.store().await);
     proxy.harm(|name, _| (name == "aggregate").then_some(Fault::Held(HISTORY_LOST)));
@@ -97,8 +99,9 @@ async fn a_store_that_only_polls_opens_no_stream() {
     assert_eq!(proxy.names(), ["insert"]);
 }
 
+/// The action leaves no extra document in the outbox.
 #[tokio::test]
-async fn an_admin_action_of_another_process_applies_without_a_sweep_and_leaves_no_document() {
+async fn an_admin_action_from_another_process_takes_effect_without_a_sweep() {
     let place = Place::new();
     let (store, operator) = (place.store().await, place.store().await);
     append(&*store, [event("a"), event("b").key("k")], at(0)).await;

@@ -44,7 +44,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_busy_worker_releases_lanes_for_an_older_release_only_if_that_worker_is_idle() {
+    async fn a_worker_on_an_older_release_gets_lanes_from_a_busy_worker_only_when_idle() {
         let place: Place = Place::new();
         let store: Arc<MongoStore> = place.store().await;
         let sessions = collection(&store, "relaybus_sessions");
@@ -76,7 +76,7 @@ mod fleet {
                 .await
                 .unwrap()
                 .unwrap();
-            // The list begins with the session's name.
+            // Subtract the first entry of `own`, which is the session's name.
             assert_eq!(session.get_array("own").unwrap().len() - 1, left);
         }
     }

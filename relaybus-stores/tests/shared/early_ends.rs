@@ -14,7 +14,7 @@ pub(crate) const WAYS: &[&str] = &[
 macro_rules! end {
     ($connection:expr, $way:expr) => {
         if $way == crate::early_ends::CANCELLED {
-            // The database may answer within the first poll.
+            // Cancel a nested `begin` midway. Try again if it finished before it could be cancelled.
             while futures_util::FutureExt::now_or_never(sqlx::Connection::begin(&mut *$connection))
                 .is_some()
             {}

@@ -14,8 +14,8 @@ async fn open<S: EventStore>(store: &S, owner: &str) -> S::Session {
     store.open_session(&request).await.unwrap()
 }
 
-/// `forget_revisions` makes the open sessions look like those of release 0.2.0, and `minimum_reader` reads
-/// the stored number.
+/// Checks that only sessions of older releases prevent finalizing. `forget_revisions` makes the open sessions look like
+/// those of release 0.2.0. `minimum_reader` returns the oldest schema revision that may read the store.
 pub(crate) async fn only_older_sessions_prevent_it<S: EventStore>(
     store: &S,
     finalize: impl AsyncFn() -> Result<()>,

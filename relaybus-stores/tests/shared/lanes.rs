@@ -1,5 +1,5 @@
-//! Work reaches the workers that have free slots. `RELAYBUS_FLEET=full` runs more workers at the default poll interval, and
-//! also checks the waits.
+//! Deliveries go to workers that have free slots. With `RELAYBUS_FLEET=full`, the tests use more workers and the
+//! default poll interval, and also check how long events wait.
 
 #[path = "retries.rs"]
 pub(crate) mod retries;
@@ -272,7 +272,7 @@ pub(crate) async fn a_canary_gets_the_events_of_a_new_type(
         counted.add_permits(1);
         async {}
     });
-    // With a version, a worker writes its report before `start` returns.
+    // Setting a version makes the worker store its status report before `start` returns.
     let canary = builder().version("2").handler(tasks).build().unwrap();
     old.start().await.unwrap();
     canary.start().await.unwrap();
@@ -289,7 +289,7 @@ pub(crate) async fn a_canary_gets_the_events_of_a_new_type(
     canary.stop().await.unwrap();
 }
 
-/// Drives three sessions by hand, so it needs no time to pass.
+/// Runs the dispatch cycles of three sessions directly, so the test does not wait in real time.
 pub(crate) async fn a_busy_worker_keeps_its_lanes_until_another_has_a_free_slot(
     factory: &impl StoreFactory,
 ) {
@@ -331,7 +331,7 @@ async fn sweep<S: EventStore>(workers: &mut [Worker<S>], full_for: [Option<Durat
     }
 }
 
-/// The events that each worker can claim without looking at the lanes again.
+/// Returns the events that each worker can claim from the lanes that it already owns.
 async fn claimable<S: EventStore>(workers: &mut [Worker<S>]) -> Vec<BTreeSet<String>> {
     let slots: [HandlerSlots; 1] = [HandlerSlots::new(handler("h"), 100)];
     let request = TurnRequest::new(at(1)).claiming(ClaimRequest::new(&slots, 100, 1));

@@ -1,4 +1,4 @@
-//! Scenarios for parked keys that each store completes with its own counters and its own way to damage an event.
+//! Shared tests of parked keys. Each store supplies the code that measures costs and corrupts an event.
 
 use std::sync::Arc;
 use std::time::Instant;

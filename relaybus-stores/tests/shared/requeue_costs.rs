@@ -27,7 +27,7 @@ pub(crate) async fn a_page_costs_at_most<S: EventStore>(
         .collect();
     worker.settle_many(&burials, at(1)).await;
     worker.close(at(1)).await;
-    // The page also names two pending deliveries, an unknown event and its first id again.
+    // Besides the dead letters, the request lists two pending deliveries, an unknown event and a duplicate id.
     append(&**store, (PAGE..PAGE + 2).map(draft), at(2)).await;
     let mut expected: Vec<Requeued> = vec![Requeued::Requeued; PAGE];
     expected.extend([

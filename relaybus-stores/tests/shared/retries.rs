@@ -41,7 +41,7 @@ const ATTEMPTS: usize = 10;
 struct Record {
     /// The workers that made each event's calls.
     calls: Mutex<HashMap<String, Vec<usize>>>,
-    /// Retries and postponements, each of which costs a claim and a settlement.
+    /// The number of retries and postponements. Each costs a claim and a write of the result.
     rescheduled: AtomicUsize,
 }
 
@@ -74,7 +74,7 @@ async fn run(factory: &impl StoreFactory, fails: [bool; 2]) -> (Arc<Record>, u64
             initial_delay: Duration::from_millis(400),
             ..RetryPolicy::default()
         };
-        // With a version, a worker writes its report before `start` returns.
+        // Setting a version makes the worker store its status report before `start` returns.
         let builder = RelayBus::builder(store).version("1").dispatcher(options());
         let builder = builder.retry(retry).observer(record.clone()).handler(jobs);
         buses.push(builder.build().unwrap());
@@ -136,7 +136,7 @@ pub(crate) async fn retries_stay_on_their_worker_when_every_worker_fails(
     assert!(rescheduled <= EVENTS * ATTEMPTS * 3 / 2, "{rescheduled}");
 }
 
-/// No poll happens within the test's timeout.
+/// The poll interval exceeds the test's timeout, so a retry that waits for a poll fails the test.
 pub(crate) async fn a_busy_worker_does_not_wait_for_a_poll_to_retry(factory: &impl StoreFactory) {
     let calls: Arc<AtomicUsize> = Arc::default();
     let counted: Arc<AtomicUsize> = calls.clone();

@@ -24,7 +24,7 @@ pub async fn fill(store: &impl EventStore) {
     }
 }
 
-/// Searches for the queues and handles ten deliveries of the small tenant, until it has none left.
+/// Handles all deliveries of the small tenant, ten per dispatch cycle. Each cycle also looks up which queues exist.
 pub async fn claim_small<S: EventStore>(worker: &mut Worker<S>) {
     let slots = [HandlerSlots::new(handler("h"), 10)];
     let searches = [QueueSearch::new(handler("h"), Some(QueueId::stored("")))];

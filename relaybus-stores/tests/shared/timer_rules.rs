@@ -46,7 +46,7 @@ pub(crate) async fn all(store: &impl EventStore) -> Vec<StoredTimer> {
         .unwrap()
 }
 
-/// A fired timer's event has the UUIDv7 of the day on which the timer was set.
+/// A timer's event gets its UUIDv7 when the timer is set, so the id can be old when the timer fires.
 pub(crate) async fn an_event_with_an_old_uuid_v7_is_treated_like_any_other<S: EventStore>(
     store: &Arc<S>,
 ) {

@@ -9,7 +9,7 @@ use relaybus::{DispatcherOptions, Handler, RelayBus, Result};
 use relaybus_servers::wait::Wait;
 use relaybus_testing::store_suite::kit::{Draft, at, batch, event};
 
-/// Whether the tests use the sizes of the release gate.
+/// Whether the tests run at full size, as they do before a release.
 pub fn is_full() -> bool {
     std::env::var("RELAYBUS_FLEET").is_ok_and(|size| size == "full")
 }
@@ -21,13 +21,13 @@ pub fn due_now(drafts: impl IntoIterator<Item = Draft>) -> AppendBatch {
     batch
 }
 
-/// An event with an id of its own for the first handler.
+/// Creates an event with a unique id, addressed to the first handler.
 pub fn next_event() -> Draft {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     event(&format!("e{}", COUNT.fetch_add(1, SeqCst))).to(&["h0"])
 }
 
-/// A store that counts its dispatch cycles, and turns one into a sweep on request.
+/// A store wrapper that counts dispatch cycles and lets the test trigger a sweep.
 pub struct Steered<S> {
     inner: S,
     sweeps: AtomicBool,
@@ -35,7 +35,7 @@ pub struct Steered<S> {
     is_blind: AtomicBool,
     is_resting: AtomicBool,
     pub claims: AtomicUsize,
-    /// The largest number of handlers that one claim has covered.
+    /// The largest number of handlers in one claim request.
     widest: AtomicUsize,
     completed: AtomicUsize,
 }
@@ -61,7 +61,7 @@ impl<S: EventStore> EventStore for Steered<S> {
             self.widest.fetch_max(claim.handlers.len(), SeqCst);
         }
         let mut turn = self.inner.turn(session, &request).await?;
-        // A delayed sweep would disturb a later count.
+        // Drop the store's request for a later sweep, which would distort the counts.
         turn.look_again.take_if(|wait| !wait.is_zero());
         self.completed.fetch_add(turn.completed.len(), SeqCst);
         self.is_resting.store(!turn.more, SeqCst);
@@ -156,7 +156,8 @@ impl<S: EventStore> Fleet<S> {
         }
     }
 
-    /// Checks that events of one key make one worker claim, for one handler. `way` names `publish` in a failure.
+    /// Checks that publishing to one key wakes only one worker, which claims for only one handler. `way` is a label for
+    /// assertion messages.
     pub async fn wakes_only_the_owner(&self, way: &str, publish: impl AsyncFn(AppendBatch)) {
         let next = || publish(due_now([next_event().key("k")]));
         // Warm up, so that claims caused by the last sweep finish before the measurement.

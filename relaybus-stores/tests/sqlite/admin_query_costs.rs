@@ -19,7 +19,7 @@ use crate::kit::{Fixture, ID_OF_X, act, all_dead, at, delivery_of, execute, fres
 const PAGE: usize = 20;
 /// The budget, in virtual machine steps, for reading or changing one page of rows.
 const A_PAGE: u64 = 10_000;
-/// The budget for one bounded count.
+/// The budget for a count query that stops at a row limit.
 const A_COUNT: u64 = 12 * COUNTED;
 /// The budget for visiting every error group.
 const ALL_KINDS: u64 = 80 * 1_000;
@@ -246,7 +246,7 @@ impl Crowd {
 }
 
 #[tokio::test]
-async fn admin_queries_and_actions_cost_one_page_at_any_store_size() {
+async fn the_cost_of_admin_queries_and_actions_does_not_grow_with_the_store() {
     let size = std::env::var("RELAYBUS_CROWD").map_or(50_000, |size| size.parse().unwrap());
     for size in [1_000, size] {
         let crowd = Crowd::of(size).await;
@@ -260,7 +260,7 @@ async fn admin_queries_and_actions_cost_one_page_at_any_store_size() {
 }
 
 #[tokio::test]
-async fn error_groups_beyond_the_limit_of_one_query_take_more_pages() {
+async fn listing_dead_letters_takes_extra_pages_when_there_are_thousands_of_error_groups() {
     let crowd = Crowd::of(48_000).await;
     let text = "UPDATE relaybus_dead SET error_id = seq, died_at = seq";
     execute(crowd.fixture.store.path(), text.to_owned()).await;
@@ -315,10 +315,10 @@ async fn erasing_and_purging_find_every_kind_of_delivery() {
 }
 
 #[tokio::test]
-async fn a_purge_skips_recent_events_and_finds_old_ones_behind_them() {
+async fn a_purge_finds_old_events_stored_after_events_with_newer_timestamps() {
     let crowd: Crowd = Crowd::of(20_200).await;
     assert_eq!(purge(&crowd, Timestamp::EPOCH).await, (0, 2));
-    // The clock was far ahead for the first events.
+    // Give the first events a future timestamp, as if the clock had been ahead when they were published.
     let text: String = format!(
         "UPDATE relaybus_events SET created_at = {} WHERE seq < 17000; DELETE FROM relaybus_dead WHERE seq IN (17000, 19000)",
         at(1).as_micros()

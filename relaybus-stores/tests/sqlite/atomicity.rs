@@ -24,7 +24,7 @@ const ENDLESS: &str =
 #[derive(Event, serde::Serialize, serde::Deserialize)]
 #[event("placed.v1")]
 struct Placed {
-    /// The index of the way in which the handler ends its transaction.
+    /// An index into `WAYS`, which selects how the handler ends its transaction.
     way: Option<usize>,
 }
 
@@ -69,7 +69,7 @@ async fn cancel_nested(connection: &mut SqliteConnection, point: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_nested_transaction_that_is_cancelled_anywhere_leaves_as_many_events_as_rows() {
+async fn cancelling_a_nested_transaction_never_separates_an_event_from_its_data() {
     let fixture: Fixture = fixture().await;
     let bus: RelayBus<SqliteStore> = RelayBus::builder(fixture.store.clone()).build().unwrap();
     let mut random: fastrand::Rng = fastrand::Rng::with_seed(31);
@@ -156,8 +156,9 @@ async fn bulk(events: &[Placed], tx: &mut SqliteConnection) -> Fallible {
     Ok(())
 }
 
+/// The writes for the other events apply exactly once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_event_whose_handler_ends_a_batchs_transaction_fails_alone_and_the_others_apply_once() {
+async fn ending_a_batch_transaction_in_a_handler_fails_only_the_offending_event() {
     let fixture: Fixture = fixture().await;
     let builder = RelayBus::builder(fixture.store.clone()).handlers(handlers![shared, bulk]);
     let bus: RelayBus<SqliteStore> = builder.build().unwrap();

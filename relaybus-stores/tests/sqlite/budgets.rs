@@ -10,8 +10,8 @@ fn wal(fixture: &Fixture) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Bytes of the log that `operations` adds. Only `stat` touches the log: opening it would
-/// drop SQLite's locks.
+/// Returns how many bytes `operations` adds to the write-ahead log. Uses `stat`, because opening and closing the file
+/// would drop SQLite's locks.
 async fn log_bytes(fixture: &Fixture, operations: impl Future<Output = ()>) -> u64 {
     let size = || std::fs::metadata(wal(fixture)).map_or(0, |metadata| metadata.len());
     let before = size();
@@ -25,7 +25,7 @@ async fn log_bytes(fixture: &Fixture, operations: impl Future<Output = ()>) -> u
 }
 
 #[tokio::test]
-async fn a_publish_costs_one_call_and_a_dispatch_cycle_one_or_two() {
+async fn publishes_and_dispatch_cycles_cost_at_most_two_database_calls() {
     let fixture = Fixture::new().await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
     for count in [1, 7, 100] {

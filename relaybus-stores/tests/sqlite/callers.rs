@@ -68,7 +68,7 @@ async fn detached(_: &Note, _: &mut SqliteConnection, bus: State<RelayBus<Sqlite
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_that_would_wait_for_its_own_transaction_is_rejected_at_once() {
+async fn a_call_that_would_deadlock_with_the_enclosing_transaction_is_rejected_at_once() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     // A call through another bus on the same file would deadlock too.
@@ -240,7 +240,7 @@ async fn an_unchanged_connection_is_reused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_left_open_on_a_reader_does_not_affect_later_reads() {
+async fn a_transaction_left_open_on_a_read_only_connection_does_not_affect_later_reads() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     for _ in 0..6 {
@@ -283,7 +283,7 @@ async fn every_call_after_a_stop_returns_a_lifecycle_error() {
         let error = error.unwrap_or_else(|| panic!("`{call}` works on a closed store"));
         assert_eq!(error.code(), "RELAYBUS_LIFECYCLE", "{call}: {error}");
         let text = error.to_string();
-        // The bus itself refuses to run anything.
+        // Either the store or the bus rejects the call, and their messages differ.
         let names_the_stop =
             text.contains("stopping a bus") || text.contains("the bus is stopping or has stopped");
         assert!(names_the_stop && !text.contains("see the cause"), "{text}");
@@ -300,7 +300,7 @@ async fn dead_letter(bus: &RelayBus<SqliteStore>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_detached_publish_joined_with_a_transaction_in_one_task_waits_for_the_lock() {
+async fn publish_detached_waits_for_a_concurrent_transaction_in_the_same_task() {
     let fixture = Fixture::new().await;
     let bus = bus_on(&fixture.store);
     let inside = bus.transaction(async |tx| -> Result<()> {
@@ -335,7 +335,7 @@ async fn a_connection_without_a_transaction_publishes_nothing() {
     );
     assert_eq!(stored(&fixture).await, 0);
 
-    // The store accepts a transaction however it was begun, and its check leaves no transaction open.
+    // The store also accepts a transaction begun with raw SQL. This `BEGIN` would fail if the store had left one open.
     connection.execute("BEGIN IMMEDIATE").await.unwrap();
     bus.publish(&mut connection, note("by hand")).await.unwrap();
     connection.execute("COMMIT").await.unwrap();
@@ -347,8 +347,9 @@ async fn a_connection_without_a_transaction_publishes_nothing() {
     assert_eq!(error.code(), "RELAYBUS_TRANSACTION_REQUIRED");
 }
 
+/// The transaction stays usable.
 #[tokio::test]
-async fn a_transaction_of_another_file_is_rejected_and_stays_usable() {
+async fn a_transaction_on_another_database_file_is_rejected() {
     let (ours, theirs) = (Fixture::new().await, Fixture::new().await);
     let (our_bus, their_bus) = (bus_on(&ours.store), bus_on(&theirs.store));
     let refused = |error: Error| {

@@ -184,7 +184,7 @@ async fn claims_of_a_cancelled_dispatch_cycle_are_released_by_the_next_cycle() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_read_before_another_wrote_gets_a_retryable_error() {
+async fn writing_from_an_outdated_snapshot_returns_a_retryable_error() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 1, |_| None, at(0))).await;
     let mut connection = raw(&fixture).await;
@@ -324,7 +324,7 @@ async fn a_full_disk_rolls_back_the_whole_transaction() {
 
 /// Fills a real file system if the test may mount one. Otherwise it limits the file's size, like the two tests above.
 #[tokio::test]
-async fn a_full_file_system_is_survived() {
+async fn the_store_survives_a_full_file_system() {
     let folder = tempfile::tempdir().unwrap();
     let mount = std::process::Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=2m", "tmpfs"])
@@ -366,7 +366,7 @@ async fn a_full_file_system_is_survived() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cancelled_settle_call_can_be_repeated() {
+async fn recording_a_failure_again_after_a_cancelled_call_counts_one_attempt() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 40, |_| None, at(0))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;

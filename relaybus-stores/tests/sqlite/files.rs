@@ -117,8 +117,9 @@ async fn refused_with(text: &'static str) -> String {
     message
 }
 
+/// The error describes the table.
 #[tokio::test]
-async fn application_tables_with_the_stores_names_are_rejected_and_described() {
+async fn an_application_table_with_the_same_name_as_a_store_table_is_rejected() {
     let others = [
         "CREATE TABLE relaybus_events (id INTEGER PRIMARY KEY, kind TEXT)",
         "CREATE TABLE RelayBus_Events (id INTEGER PRIMARY KEY, kind TEXT)",
@@ -278,7 +279,7 @@ async fn the_file_of_another_application_stays_as_it_is() {
 }
 
 #[tokio::test]
-async fn an_existing_database_gets_the_stores_tables_and_keeps_its_application_id() {
+async fn setup_keeps_the_application_id_of_an_existing_database() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("app.db");
     make_foreign(&path, 0).await;
@@ -302,8 +303,9 @@ async fn an_existing_database_gets_the_stores_tables_and_keeps_its_application_i
     connection.close().await.unwrap();
 }
 
+/// Also checks that a new file gets relaybus's `PRAGMA application_id`.
 #[tokio::test]
-async fn a_new_file_gets_the_relaybus_application_id_and_can_hold_two_prefixes() {
+async fn stores_with_different_table_prefixes_can_share_a_file() {
     let fixture = Fixture::new().await;
     let mut reader = fixture.store.reader().await.unwrap();
     let id: i64 = sqlx::query_scalar("PRAGMA application_id")
@@ -381,7 +383,7 @@ async fn a_truncated_or_damaged_file_is_reported_as_damaged() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_not_set_up_says_so_before_it_handles_anything() {
+async fn opening_a_session_before_setup_fails_with_instructions() {
     let folder = tempfile::tempdir().unwrap();
     let store = crate::kit::open(&folder.path().join("bus.db")).await;
     let request = SessionRequest::new("worker", vec![handler("h")], LEASE, at(0));
@@ -498,8 +500,9 @@ async fn every_writing_connection_uses_the_configured_durability() {
     }
 }
 
+/// The store reports the growth first.
 #[tokio::test]
-async fn a_wal_that_grew_during_a_long_read_is_reported_and_then_truncated_by_a_sweep() {
+async fn a_sweep_truncates_a_wal_that_grew_during_a_long_read() {
     let folder = tempfile::tempdir().unwrap();
     let limit = 200_000;
     let store = SqliteStore::builder(folder.path().join("bus.db"))
@@ -561,7 +564,7 @@ async fn a_file_with_utf_16_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_reader_reads_and_does_not_write() {
+async fn a_read_only_connection_allows_reads_but_not_writes() {
     let fixture = Fixture::new().await;
     let mut reader = fixture.store.reader().await.unwrap();
     let count: i64 = sqlx::query_scalar("SELECT count(*) FROM relaybus_events")

@@ -100,7 +100,7 @@ pub(crate) fn raise_open_file_limit() {
     #[cfg(unix)]
     {
         use rustix::process::{Resource, getrlimit, setrlimit};
-        // `OPEN_MAX` of macOS, which may reject more although its hard limit is infinite.
+        // This is `OPEN_MAX` on macOS, which may reject a higher value even if the hard limit is unlimited.
         const WANTED: u64 = 10_240;
         let mut limit = getrlimit(Resource::Nofile);
         let allowed = limit.maximum.unwrap_or(WANTED).min(WANTED);
@@ -189,7 +189,7 @@ pub(crate) fn claimed(runs: &[Run]) -> Vec<&Claimed> {
     runs.iter().flat_map(|run| &run.deliveries).collect()
 }
 
-/// Wraps `change` in a new admin action of one step.
+/// Builds an admin action that applies only `change`.
 pub(crate) fn step(change: Change) -> Step {
     static PLANS: AtomicU64 = AtomicU64::new(0);
     Step {
@@ -235,5 +235,5 @@ pub(crate) async fn execute(path: &Path, text: String) {
     connection.close().await.unwrap();
 }
 
-/// SQL for the stored form of [`fresh_id`] of a column `x`.
+/// An SQL expression that computes [`fresh_id`] for the number in column `x`, in the stored format.
 pub(crate) const ID_OF_X: &str = "unhex(printf('01890000000070008000%012x', x))";

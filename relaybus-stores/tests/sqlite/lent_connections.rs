@@ -23,7 +23,7 @@ const NO_SETTINGS: [&str; 8] = [
     "shrink_memory",
     "table_list",
     "wal_checkpoint",
-    // It lists the virtual tables that the connection has used so far.
+    // This pragma lists the virtual tables that the connection has used so far.
     "module_list",
 ];
 
@@ -102,8 +102,9 @@ async fn only_the_listed_settings_differ_from_those_of_sqlx() {
     }
 }
 
+/// `start` warns if the option is unset.
 #[tokio::test]
-async fn foreign_keys_follow_the_option_and_start_warns_if_it_is_unset() {
+async fn foreign_keys_are_enforced_only_if_the_option_is_enabled() {
     for (option, sets_up) in [
         (Some(true), true),
         (Some(false), true),
@@ -175,8 +176,9 @@ async fn a_view_can_use_full_text_search() {
     assert_eq!(count(&mut transaction, "paid").await, 1);
 }
 
+/// The connection still rejects writes.
 #[tokio::test]
-async fn a_reader_makes_a_backup_and_rejects_writes() {
+async fn a_read_only_connection_can_make_a_backup() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, |_| None, at(0))).await;
     let backup = fixture.folder.path().join("backup.db");
@@ -197,7 +199,7 @@ async fn a_reader_makes_a_backup_and_rejects_writes() {
 }
 
 #[tokio::test]
-async fn the_next_transaction_finds_no_savepoint_and_no_setting_of_the_last() {
+async fn savepoints_and_settings_do_not_leak_into_the_next_transaction() {
     let fixture = Fixture::new().await;
     let mut first = begin(&fixture.store).await;
     first
@@ -246,7 +248,7 @@ fn a_store_can_outlive_the_runtime_of_its_last_transaction() {
 }
 
 #[tokio::test]
-async fn closing_waits_for_an_open_transaction_and_then_ends() {
+async fn closing_the_store_waits_for_an_open_transaction() {
     let fixture = Fixture::new().await;
     let transaction = begin(&fixture.store).await;
     let [_, pool] = fixture.store.operators_pools();

@@ -26,7 +26,7 @@ async fn give_up(store: &SqliteStore, number: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn give_up_skips_a_later_delivery_of_a_claimed_run() {
+async fn an_operator_cannot_dead_letter_a_delivery_that_waits_in_a_claimed_run() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, one_key, at(0))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -38,7 +38,7 @@ async fn give_up_skips_a_later_delivery_of_a_claimed_run() {
 }
 
 #[tokio::test]
-async fn run_now_skips_a_later_delivery_of_a_run_that_was_just_claimed() {
+async fn an_operator_cannot_reschedule_a_delivery_that_waits_in_a_newly_claimed_run() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, one_key, at(1))).await;
     let read = delivery_of(&fixture.store, 2).await;
@@ -51,7 +51,7 @@ async fn run_now_skips_a_later_delivery_of_a_run_that_was_just_claimed() {
 }
 
 #[tokio::test]
-async fn a_late_run_now_on_a_claimed_delivery_does_not_block_its_key() {
+async fn rescheduling_a_claimed_delivery_with_an_outdated_timestamp_does_not_block_the_key() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, one_key, at(61))).await;
     let read = delivery_of(&fixture.store, 2).await;
@@ -72,7 +72,7 @@ async fn a_late_run_now_on_a_claimed_delivery_does_not_block_its_key() {
 }
 
 #[tokio::test]
-async fn an_ended_session_is_taken_over_though_its_dispatcher_lives() {
+async fn a_session_ended_by_an_operator_is_taken_over_even_if_the_worker_is_alive() {
     let fixture = Fixture::new().await;
     let store = &fixture.store;
     fixture.append(fresh(1, 1, one_key, at(0))).await;
@@ -95,7 +95,7 @@ async fn an_ended_session_is_taken_over_though_its_dispatcher_lives() {
 }
 
 #[tokio::test]
-async fn an_admin_step_whose_audit_record_fails_changes_nothing() {
+async fn an_admin_action_changes_nothing_if_writing_the_audit_log_fails() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 2, one_key, at(0))).await;
     let fail = "CREATE TRIGGER fail BEFORE UPDATE ON relaybus_actions BEGIN SELECT RAISE(ABORT, 'no'); END";
@@ -127,8 +127,9 @@ async fn admin_queries_and_workers_do_not_block_each_other() {
     assert_eq!(worker.sweep(10, at(0)).await.unwrap().runs.len(), 3);
 }
 
+/// This also holds for a key with special characters.
 #[tokio::test]
-async fn polling_a_paused_key_takes_no_write_lock_even_if_it_has_special_characters() {
+async fn polling_a_paused_key_takes_no_write_lock() {
     let fixture = Fixture::new().await;
     let key = "a\n\"\\\u{1b}\u{202e}🔑";
     fixture
@@ -152,7 +153,7 @@ async fn polling_a_paused_key_takes_no_write_lock_even_if_it_has_special_charact
 }
 
 #[tokio::test]
-async fn locate_finds_deliveries_rescheduled_after_the_clock_jumped_back() {
+async fn an_admin_lookup_finds_a_delivery_that_was_rescheduled_after_the_clock_jumped_back() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 1, |_| None, at(3_600))).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -186,7 +187,7 @@ fn purge() -> Change {
 }
 
 #[tokio::test]
-async fn whatever_operators_do_meanwhile_every_delivery_completes_once() {
+async fn every_delivery_completes_once_despite_concurrent_admin_actions() {
     const ROUNDS: u64 = 40;
     let fixture = Fixture::new().await;
     let operators = [fixture.peer().await, fixture.peer().await];

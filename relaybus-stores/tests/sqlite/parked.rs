@@ -12,9 +12,9 @@ use crate::parked_keys::{
     Blocker, an_unreadable_event_parks_its_key, block_keys, drain_other_keys,
 };
 
-/// `plans.rs` checks that each of these statements reads only due rows.
+/// This test only counts statements. `plans.rs` checks that they read only due rows.
 #[tokio::test]
-async fn parked_keys_cost_other_keys_as_many_statements_as_retrying_keys() {
+async fn parked_keys_cause_as_many_statements_as_keys_that_wait_for_a_retry() {
     let mut costs = Vec::new();
     for blocker in [Blocker::Retry, Blocker::ParkedDeadLetter] {
         let fixture = Fixture::new().await;
@@ -42,7 +42,7 @@ async fn an_unreadable_event_is_parked() {
 }
 
 #[tokio::test]
-async fn run_now_unparks_a_key_whose_dead_letter_an_older_release_deleted() {
+async fn an_operator_can_unpark_a_key_after_an_older_release_deleted_the_dead_letter() {
     let fixture = Fixture::new().await;
     let store = Arc::new(fixture.store.clone());
     append(&*store, ["k1", "k2"].map(|id| event(id).key("k")), at(0)).await;

@@ -187,7 +187,7 @@ async fn an_expired_session_continues_if_it_was_not_taken_over() {
 }
 
 #[tokio::test]
-async fn a_takeover_that_dies_midway_is_finished_by_the_next() {
+async fn an_interrupted_takeover_is_finished_by_the_next_takeover() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 3, |_| None, at(0))).await;
     let mut dead = Worker::new(&fixture.store, at(0)).await;
@@ -244,7 +244,7 @@ async fn a_delivery_added_to_an_earlier_event_runs_after_the_current_run_of_its_
 
 /// A transaction that writes without publishing wakes no worker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_transaction_wakes_workers_once_if_it_published() {
+async fn an_application_transaction_that_publishes_wakes_workers_once() {
     let fixture = Fixture::new().await;
     let count = Arc::new(AtomicUsize::new(0));
     let counts = Arc::clone(&count);
@@ -314,7 +314,7 @@ async fn an_application_transaction_wakes_workers_once_if_it_published() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_wakes_the_watchers_of_other_stores_and_its_own() {
+async fn a_commit_wakes_the_watchers_of_every_store_on_the_file() {
     let fixture = Fixture::new().await;
     let peer = fixture.peer().await;
     assert!(peer.capabilities().reports_commits);
@@ -394,7 +394,7 @@ async fn crashed(fixture: &Fixture) -> (usize, std::path::PathBuf) {
 }
 
 #[tokio::test]
-async fn a_dead_process_is_taken_over_before_its_lease_ends_if_its_liveness_lock_file_exists() {
+async fn a_liveness_lock_file_allows_takeover_of_a_dead_worker_before_the_lease_expires() {
     for (sign_is_there, taken) in [(true, 3), (false, 0)] {
         let fixture = Fixture::new().await;
         fixture.append(fresh(1, 3, |_| None, at(0))).await;
@@ -452,14 +452,16 @@ async fn a_live_session_is_not_taken_over_by_a_worker_with_another_clock() {
     drop(ended);
 }
 
-/// Outside Linux, a process lags if the wall clock jumped after its start, or if it runs release 0.4.0 on a Mac that slept.
+/// Outside Linux, a worker's clock can lag: after a jump of the wall clock, or with release 0.4.0 after a Mac has
+/// slept.
 #[tokio::test]
-async fn without_a_shared_clock_a_lagging_worker_is_taken_over_only_when_it_stops_renewing() {
+async fn a_worker_with_a_separate_lagging_clock_is_not_taken_over_while_renewing_its_lease() {
     let fixture = Fixture::new().await;
     let owner = format!("orders-{:032x}", 1);
     let request = SessionRequest::new(owner, vec![handler("h")], LEASE, at(0));
     let mut lagging = fixture.peer().await.open_session(&request).await.unwrap();
-    // That store is gone. A liveness lock that no store holds looks like one of another process.
+    // The store that opened the session was dropped. Hold its liveness lock to simulate a live worker in another
+    // process.
     let name = format!("bus.db.relaybus-session-{:032x}", 1);
     let lock = std::fs::File::open(fixture.folder.path().join(name)).unwrap();
     lock.lock().unwrap();
@@ -483,7 +485,7 @@ async fn without_a_shared_clock_a_lagging_worker_is_taken_over_only_when_it_stop
 
 /// However many handlers are waiting for the write lock, another writer waits for only one or two of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_handlers_let_others_write_in_between() {
+async fn slow_handlers_do_not_starve_other_writers() {
     let fixture = Fixture::new().await;
     let ended = Arc::new(AtomicUsize::new(0));
     let handlers = (0..8).map(|_| {

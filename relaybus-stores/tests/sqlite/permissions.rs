@@ -58,7 +58,7 @@ async fn guarded() -> (tempfile::TempDir, PathBuf, PathBuf) {
 }
 
 #[tokio::test]
-async fn a_file_or_folder_without_permission_is_named() {
+async fn a_permission_error_names_the_file_or_folder() {
     let (_folder, path, program) = guarded().await;
     let inner = path.parent().unwrap().to_owned();
     assert_eq!(

@@ -1,4 +1,4 @@
-//! The plans of every statement: what a claim or a settlement costs must not grow with the backlog.
+//! Checks every statement's query plan: the cost of claiming or finishing a delivery must not grow with the backlog.
 
 use relaybus::store::EventStore;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};

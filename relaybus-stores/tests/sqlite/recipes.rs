@@ -1,5 +1,5 @@
-//! Tests the recipe in `docs/testing.md` for testing a PostgreSQL service without a server, in which one name
-//! selects the store.
+//! Checks the recipe in `docs/testing.md` for testing a PostgreSQL service without a server: an import alias swaps in
+//! the SQLite store.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use relaybus::{AnyTransaction, Event, RelayBus, Result, consumer, handlers, store::EventStore};
@@ -30,7 +30,7 @@ async fn add(event: &OrderPlaced, db: &mut Connection) -> Result<(), sqlx::Error
     Ok(())
 }
 
-/// A handler that does the same through `AnyTransaction`, without naming the store's type.
+/// A handler that writes through `AnyTransaction`, without naming the store's type.
 #[consumer(OrderPlaced, id = "sales.check", transactional)]
 async fn check(event: &OrderPlaced, tx: &mut AnyTransaction) -> Result<(), relaybus::BoxError> {
     let db = tx.connection::<Connection>()?;

@@ -22,7 +22,8 @@ async fn connect(path: &Path) -> SqliteConnection {
     options.connect().await.unwrap()
 }
 
-/// Returns a function that does what the shell's `.restore` does. sqlx does not offer SQLite's backup API.
+/// Takes a backup, and returns a function that restores it like `.restore` in the `sqlite3` shell. sqlx does not offer
+/// SQLite's backup API.
 async fn back_up(fixture: &Fixture) -> impl AsyncFnOnce() + use<> {
     let path = fixture.store.path().to_owned();
     let backup = format!("'{}'", path.with_file_name("backup.db").display());
@@ -40,7 +41,7 @@ async fn back_up(fixture: &Fixture) -> impl AsyncFnOnce() + use<> {
 }
 
 #[tokio::test]
-async fn checking_the_store_changes_nothing_and_start_switches_to_wal_mode() {
+async fn starting_the_bus_enables_wal_mode_but_admin_checks_do_not() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("migrated.db");
     execute(&path, SqliteStore::builder(&path).schema_sql().unwrap()).await;
@@ -60,7 +61,7 @@ async fn checking_the_store_changes_nothing_and_start_switches_to_wal_mode() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_lock_is_reported_only_if_its_holder_does_not_commit() {
+async fn a_held_write_lock_is_reported_as_a_problem_only_while_nothing_commits() {
     let fixture = Fixture::new().await;
     let problems = async || {
         fixture.store.verify().await.unwrap();
@@ -88,7 +89,8 @@ async fn a_write_lock_is_reported_only_if_its_holder_does_not_commit() {
     }
 }
 
-/// The pool never publishes, and the workers have their own stores, as if they ran in other processes.
+/// The application's connection pool publishes no events. Each worker has a separate store, as if it ran in another
+/// process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endless_backlog_never_makes_a_request_on_the_applications_pool_fail() {
     async fn requests_beside(workers: usize, call: Duration) {
@@ -161,8 +163,9 @@ async fn handler_calls_that_finish_during_a_migration_are_not_repeated() {
     }
 }
 
+/// The other workers could not renew their leases during that wait.
 #[tokio::test]
-async fn a_new_worker_that_waited_for_the_lock_gives_the_others_time_to_renew() {
+async fn a_new_worker_delays_takeovers_after_a_long_wait_for_the_write_lock() {
     let (fixture, lease) = (Fixture::new().await, Duration::from_millis(1_500));
     let request = |number: u8| {
         SessionRequest::new(
@@ -193,7 +196,7 @@ async fn a_new_worker_that_waited_for_the_lock_gives_the_others_time_to_renew() 
 }
 
 #[tokio::test]
-async fn constant_changes_of_the_schema_delay_a_takeover_by_one_lease() {
+async fn repeated_schema_changes_delay_a_takeover_by_only_one_lease_period() {
     let fixture = Fixture::new().await;
     let _frozen = Worker::new(&fixture.peer().await, at(0)).await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
@@ -207,8 +210,9 @@ async fn constant_changes_of_the_schema_delay_a_takeover_by_one_lease() {
     }
 }
 
+/// The new event reuses the sequence number of the old one.
 #[tokio::test]
-async fn a_handler_call_from_before_a_restore_does_not_release_a_new_event_at_the_same_position() {
+async fn a_completion_from_before_a_backup_restore_does_not_affect_a_new_delivery() {
     let fixture = Fixture::new().await;
     let mut worker = Worker::new(&fixture.store, at(0)).await;
     let restore = back_up(&fixture).await;
@@ -225,8 +229,7 @@ async fn a_handler_call_from_before_a_restore_does_not_release_a_new_event_at_th
 }
 
 #[tokio::test]
-async fn after_a_restore_a_live_workers_finished_deliveries_are_released_but_not_its_running_ones()
-{
+async fn restoring_a_backup_releases_only_the_claims_that_are_no_longer_being_handled() {
     let fixture = Fixture::new().await;
     let key = |number: u64| Some(format!("key-{}", number % 5));
     fixture.append(fresh(0, 5, key, at(0))).await;
@@ -244,7 +247,7 @@ async fn after_a_restore_a_live_workers_finished_deliveries_are_released_but_not
 }
 
 #[tokio::test]
-async fn a_restore_during_a_retry_does_not_block_its_key() {
+async fn restoring_a_backup_during_a_retry_does_not_block_the_key() {
     let fixture = Fixture::new().await;
     fixture
         .append(fresh(0, 1, |_| Some("key".to_owned()), at(0)))
@@ -269,8 +272,9 @@ async fn a_restore_during_a_retry_does_not_block_its_key() {
     assert_eq!(worker.sweep(1, at(3)).await.unwrap().runs.len(), 1);
 }
 
+/// Nor do two workers end up with the same session.
 #[tokio::test]
-async fn after_a_restore_no_worker_takes_over_or_shares_the_session_of_another() {
+async fn restoring_a_backup_causes_no_takeover_of_a_live_worker() {
     let fixture = Fixture::new().await;
     let mut first = Worker::new(&fixture.store, at(0)).await;
     let _second = Worker::new(&fixture.peer().await, at(0)).await;

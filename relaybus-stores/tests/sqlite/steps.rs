@@ -31,7 +31,7 @@ async fn counted(fixture: &Fixture) -> (SqliteConnection, Arc<AtomicU64>) {
     (connection, count)
 }
 
-/// Adds `count` deliveries from `first` on, with the rows that the store writes.
+/// Inserts `count` deliveries, numbered from `first`, in the store's row format.
 async fn fill(
     fixture: &Fixture,
     first: i64,
@@ -179,7 +179,7 @@ async fn the_cost_of_a_claim_does_not_grow_with_any_kind_of_backlog() {
 }
 
 #[tokio::test]
-async fn skipping_an_in_flight_delivery_costs_a_claim_four_steps() {
+async fn a_scan_skips_a_claimed_delivery_in_at_most_four_virtual_machine_steps() {
     let fixture = Fixture::new().await;
     fill(&fixture, 1, 1_000, "h", 10, None, "").await;
     let alone = steps(&fixture).await;

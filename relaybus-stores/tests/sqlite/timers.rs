@@ -41,7 +41,7 @@ async fn connect(store: &SqliteStore) -> SqliteConnection {
 }
 
 #[tokio::test]
-async fn only_a_store_with_timers_creates_and_needs_their_table() {
+async fn the_timer_table_is_created_and_required_only_if_timers_are_enabled() {
     let Fixture {
         folder,
         store: plain,
@@ -82,7 +82,7 @@ async fn only_a_store_with_timers_creates_and_needs_their_table() {
 }
 
 #[tokio::test]
-async fn the_applications_connection_needs_an_open_transaction() {
+async fn setting_a_timer_requires_an_open_transaction() {
     let Fixture {
         folder: _folder,
         store,
@@ -129,8 +129,9 @@ async fn an_event_with_an_old_uuid_v7_is_treated_like_any_other() {
     .await;
 }
 
+/// The poll finds no due timer, and does not take the write lock.
 #[tokio::test]
-async fn setting_a_timer_costs_one_statement_and_an_idle_poll_one_read_without_the_write_lock() {
+async fn setting_or_polling_timers_costs_one_statement() {
     let Fixture {
         folder: _folder,
         store,

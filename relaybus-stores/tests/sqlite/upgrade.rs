@@ -118,7 +118,7 @@ const MINIMUM_READER: &str =
 const REVISION: &str = "SELECT CAST(value AS INTEGER) FROM relaybus_meta WHERE name = 'revision'";
 
 #[tokio::test]
-async fn an_interrupted_backfill_keeps_its_batches_and_resumes() {
+async fn an_interrupted_data_migration_resumes_without_losing_progress() {
     const WITHOUT_ID: &str = "SELECT count(*) FROM relaybus_dead WHERE error_id = 0";
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");

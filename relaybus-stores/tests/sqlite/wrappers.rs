@@ -1,4 +1,4 @@
-//! The bus calls a store's wrapper, although the code for the store itself is compiled in advance.
+//! The bus must call a wrapper around a store, and not bypass it through the store's precompiled code.
 
 use std::sync::Mutex;
 
@@ -48,7 +48,7 @@ struct Tested {}
 async fn handle(_: Tested, _: &mut SqliteTransaction) {}
 
 #[tokio::test]
-async fn publishers_and_the_dispatcher_go_through_a_wrapper() {
+async fn publishing_and_dispatching_do_not_bypass_a_store_wrapper() {
     let fixture = Fixture::new().await;
     let store = Recording {
         inner: fixture.store.clone(),
