@@ -147,7 +147,7 @@ impl TestDatabase {
 }
 
 impl Drop for TestDatabase {
-    /// A bus that was not stopped may still hold a lock. The removal then times out, and the leftover does no harm.
+    /// Removes the database. Ignores a timeout, which can occur if a bus is still running and holds a lock.
     fn drop(&mut self) {
         match &self.kind {
             Kind::Memory(_) | Kind::Sqlite => {}
@@ -191,7 +191,7 @@ pub async fn open(address: &str, name: &str, options: StoreOptions) -> Result<An
     Ok(AnyStore::new(Arc::new(builder.build().await?)))
 }
 
-/// Random, because a server may still have the databases of a killed run.
+/// Returns a random name, to avoid the databases that a killed test run left behind.
 fn unique_name() -> String {
     format!("test_{:016x}", fastrand::u64(..))
 }

@@ -80,9 +80,9 @@ pub fn numbers(journal: &Path, label: &str) -> Vec<u32> {
     lines(journal).iter().filter_map(number).collect()
 }
 
-/// The entry point of a child process: `<address> <name> <journal> <role> <number>`. The number is the first event of
-/// the role `api`, and the step of the backfill at which the role `v2` kills itself. The process exits when its
-/// standard input closes.
+/// The entry point of a child process: `<address> <name> <journal> <role> <number>`. For the role `api`, `number` is
+/// the first event to publish. For `v2`, it is the backfill step at which the process kills itself. The process exits
+/// when its standard input closes.
 pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
     let [address, name, journal, role, number] = arguments else {
         return Err(

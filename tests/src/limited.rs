@@ -45,8 +45,8 @@ pub(crate) async fn work(
     Ok(())
 }
 
-/// The processes in the order in which they ran calls, each with its highest concurrency. If the calls of two processes
-/// overlap, one of them is listed again.
+/// Lists the processes in the order in which they ran the handler, each with its peak number of concurrent calls. A
+/// process appears more than once if its calls interleave with those of another process.
 #[must_use]
 pub fn owners(journal: &Path) -> Vec<(u32, i32)> {
     let change = |line: &String| -> Option<(u32, i32)> {

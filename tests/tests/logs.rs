@@ -52,7 +52,7 @@ fn envelope(id: &str, event_type: &str, payload: &str) -> Envelope<RawPayload> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn line_breaks_and_terminal_escapes_of_events_are_escaped() {
+async fn control_characters_from_events_are_escaped_in_logs() {
     let output = Output::default();
     let writer = output.clone();
     let _guard = tracing_subscriber::fmt()

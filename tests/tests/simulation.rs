@@ -75,7 +75,7 @@ fn the_delivery_guarantees_hold_under_random_faults() {
 }
 
 #[test]
-fn the_bus_guarantees_a_healthy_handler_a_short_wait_beside_slow_or_failing_ones() {
+fn the_bus_guarantees_that_slow_or_failing_handlers_do_not_starve_a_healthy_handler() {
     let all = 0..wish("RELAYBUS_SIM_SEEDS").unwrap_or(SEEDS) / 5;
     let seeds = wish("RELAYBUS_SIM_SEED").map_or(all, |seed| seed..seed + 1);
     if let Some(violation) = first(seeds, bystander::simulate) {

@@ -1,6 +1,6 @@
-//! The contract that every PostgreSQL client must meet, and the examples of the manual's page on clients.
+//! Shared code for testing the bus with each PostgreSQL client library, and the examples of `docs/stores/clients.md`.
 //!
-//! [`Client`] is what an application writes with a client, and `clients` implements it for each. The cases are in
+//! [`Client`] abstracts over the libraries, and the module `clients` implements it for each. The tests are in
 //! `tests/clients`.
 #![allow(
     clippy::disallowed_methods,
@@ -30,7 +30,7 @@ pub type Fallible<T = ()> = Result<T, BoxError>;
 /// Any client's connection or transaction.
 pub type AnyHandle<'a> = &'a mut dyn HandleOf<PostgreSql>;
 
-/// Code that publishes through a handle and describes what it observed.
+/// A closure that publishes through a connection or transaction, and describes the result.
 pub type Work<'w> =
     Box<dyn for<'a> FnOnce(AnyHandle<'a>) -> BoxFuture<'a, Fallible<String>> + Send + 'w>;
 
@@ -48,7 +48,7 @@ pub enum End {
 }
 
 impl End {
-    /// The result that makes a transaction closure end in this way.
+    /// Returns `Ok` to make a transaction closure commit, or an error to make it roll back.
     fn into_result(self) -> Fallible {
         match self {
             Self::Commit => Ok(()),
@@ -77,7 +77,7 @@ impl HookCalls {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Returns the number of calls since it was last taken.
+    /// Returns the number of hook calls, and resets it to zero.
     pub fn take(&self) -> usize {
         self.0.swap(0, Ordering::SeqCst)
     }
@@ -90,7 +90,7 @@ pub trait Client: Sized + Send + Sync + 'static {
     /// The transaction type that transactional handlers take as a parameter.
     type Handle: HandleOf<PostgreSql> + 'static;
 
-    /// What the client needs from a PgBouncer without support for prepared statements.
+    /// The extra PgBouncer settings that this client needs when PgBouncer does not support prepared statements.
     const POOLER_SETTINGS: &str = "";
     /// Whether the client rolls back a nested transaction that is abandoned.
     const UNDOES_ABANDONED: bool = true;

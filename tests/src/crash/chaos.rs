@@ -244,7 +244,7 @@ async fn drain<B: Base>(
         fleet.look(Duration::ZERO)?;
         fleet.replace(Role::Worker)?;
         let is_mended: bool = operator.finish();
-        // A backfill adds pending deliveries, and those can become dead letters, so the checks are in this order.
+        // Check the backfill, then pending deliveries, then dead letters. Work moves in that order, so none is missed.
         let is_backfilled: bool = combined::is_backfilled(&bus, features(seed)).await?;
         let timers: usize = bus.admin().timers(None, 100).await?.items.len();
         let (pending, processing, sessions) = unfinished(&bus, folder).await?;

@@ -1,9 +1,10 @@
-//! The handlers for the optional features that the seed enables. They have only two attempts, so crashes often use
-//! those up.
+//! The handlers that test the optional features. Each allows only two attempts, so that crashes often exhaust a
+//! delivery's attempts.
 //!
-//! - `limited` parks its keys if parking is drawn. With a backfill, only workers that start after [`deploy`] have it.
-//! - `shared` shares a transaction among events, and `bulk` takes a batch in one call. Each publishes one event for
-//!   each event that it handles.
+//! - `limited` parks its keys if the seed enables parking. If the seed enables a backfill, only workers that start
+//!   after [`deploy`] register this handler.
+//! - `shared` handles several events in one transaction, and `bulk` takes a batch in one call. Both publish one event
+//!   for each event that they handle.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! The events of the crash test. An event's name consists of its publisher, its transaction and its index there.
+//! The events of the crash test. Each event's name combines its publisher, its transaction and its index in that
+//! transaction.
 
 use relaybus::{AnyTransaction, Event, RelayBus, Result};
 use serde::{Deserialize, Serialize};

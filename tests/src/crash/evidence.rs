@@ -47,14 +47,15 @@ pub(super) struct Evidence {
     pub(super) stored: Vec<(String, String)>,
     /// The names of the events that the handlers with `batch` have published. They are not in `stored`.
     pub(super) tallied: Vec<String>,
-    /// The writes of the handler of `Chore` events. `litter` counts the events without handlers that were not purged.
-    /// `stored` includes none of these.
+    /// The writes of the handler of `Chore` events.
     pub(super) chore_effects: Vec<String>,
+    /// The number of events without handlers that the purge failed to delete.
     pub(super) litter: usize,
     /// The records of timer changes and firings. They are not in `tallied`.
     pub(super) timers: Vec<String>,
-    /// The ids of the events that were erased, and of those whose payloads are readable in the store.
+    /// The ids of the events whose payloads were erased.
     pub(super) erased: HashSet<String>,
+    /// The ids of the events whose payloads are readable in the store.
     pub(super) plaintext: Vec<String>,
     /// Dead letters by handler and event.
     pub(super) dead: HashMap<(String, String), Dead>,
@@ -83,7 +84,8 @@ impl Evidence {
             ..Self::default()
         };
         for line in lines(&folder.join("journal")) {
-            // Skip lines that do not parse. A kill can truncate a line just after a dot, so that it appears complete.
+            // Skip lines that do not parse. A line that a kill truncated can happen to end with a dot, the end-of-line
+            // marker.
             evidence.journal.extend(Line::parse(&line));
         }
         for publisher in 0..publishers {

@@ -16,8 +16,9 @@ pub(super) struct Deed {
 #[derive(Debug, Default)]
 pub(super) struct Harm {
     deeds: HashMap<u32, Vec<Deed>>,
-    /// The processes that reported a lost lease. `asked` has those that were asked to shut down.
+    /// The processes that reported a lost lease.
     lost: Vec<u32>,
+    /// The processes that were asked to shut down.
     asked: Vec<u32>,
     /// The journal lines of failed attempts, by process, handler and event.
     failed: HashMap<(u32, String, String), Vec<usize>>,
@@ -138,8 +139,8 @@ impl Harm {
         })
     }
 
-    /// Whether a process noticed that it lost a lease. It may notice after another one has
-    /// run its delivery.
+    /// Whether `process` reported a lost lease at any time. The report can come after another worker has rerun the
+    /// delivery.
     pub(super) fn lost(&self, process: u32) -> bool {
         self.lost.contains(&process)
     }

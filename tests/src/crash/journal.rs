@@ -200,8 +200,8 @@ impl Line {
         }
     }
 
-    /// Whether this line is relevant to a report about the handler's key: a start for that key, or a change in a
-    /// process.
+    /// Whether a failure report about this handler and key should include this line. Reports show the key's handler
+    /// calls and the processes' state changes.
     pub(super) fn concerns_key(&self, handler: &str, key: &str) -> bool {
         match &self.what {
             What::Start(start) => start.handler == handler && start.key.as_deref() == Some(key),
@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn complete_journal_lines_are_read_back_and_truncated_ones_are_skipped() {
+    fn reading_the_journal_skips_only_truncated_lines() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("journal");
         let journal = Journal::open(&path).unwrap();

@@ -108,7 +108,8 @@ fn number(variable: &str) -> Result<Option<u64>, BoxError> {
     Ok(Some(number))
 }
 
-/// The features of a test run. Most are enabled, because a test run has only one seed for each store.
+/// The optional features that `seed` enables. Each is likely to be enabled, because the test tries only one seed per
+/// store.
 fn features(seed: u64) -> Features {
     Features::draw(seed, 67)
 }

@@ -38,7 +38,7 @@ const BETWEEN_ACTIONS: Duration = Duration::from_millis(100);
 pub(super) struct Deeds {
     /// The operator's events whose publish was acknowledged.
     answered: Vec<String>,
-    /// The changed rows of each kind of action, from the audit log.
+    /// The number of rows that each kind of admin action changed, according to the audit log.
     pub(super) changed: BTreeMap<&'static str, u64>,
 }
 
@@ -77,7 +77,7 @@ impl Operator {
     }
 }
 
-/// Stores an event with a date 40 days ago. A bus would take the date from the server.
+/// Stores an event dated 40 days ago. Writes directly to the store, because a bus would use the server's current time.
 async fn store_long_ago<B: Base>(
     store: &B,
     event_type: &str,
@@ -134,7 +134,7 @@ async fn work<B: Base>(
         if number % 5 == 0 {
             drop(unpark(&bus, features).await);
         }
-        // A bus erases only once a minute and when it stops.
+        // Trigger payload erasure, which a bus otherwise runs only once a minute and at shutdown.
         if features.erasing && number % 20 == 10 {
             drop(bus.purge_expired().await);
         }

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plans_are_deterministic_and_include_rollbacks_duplicates_and_poison_messages() {
+    fn the_generated_workload_includes_rollbacks_duplicates_and_poison_messages() {
         let plans: Vec<Plan> = (0..1000).map(|number| Plan::of(7, 1, number)).collect();
         assert!((0..1000).all(|number| plans[number as usize] == Plan::of(7, 1, number)));
         let has =

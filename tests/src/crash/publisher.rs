@@ -104,7 +104,8 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
             // `timers::change` records its result in the store, so its error can be ignored here.
             drop(timers::change(&publisher.bus, me, number).await);
         }
-        // A rate limit or a backfill can keep the backlog large for long, so a request to end interrupts this wait too.
+        // Wait for the backlog to shrink. That can be slow during a rate limit or a backfill, so `SIGTERM` interrupts
+        // the wait.
         let pause = async {
             while number % 10 == 0
                 && publisher
@@ -135,8 +136,8 @@ impl<B: Base> Publisher<B> {
                 Ok(Answer::Committed) => self.answers.write(&format_args!("committed {number}")),
                 Ok(Answer::RolledBack) => self.answers.write(&format_args!("rolled-back {number}")),
                 Ok(Answer::Doubt) => {}
-                // A conflict means that nothing was stored. If that is wrong, the final check finds the retry's
-                // duplicate.
+                // Retry, because a conflicting transaction stores nothing. If it did store events, the final check
+                // reports duplicates.
                 Err(error) if B::CONFLICTS && is_conflict(&error) => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     continue;
@@ -172,7 +173,7 @@ impl<B: Base> Publisher<B> {
                         Err("the application changed its mind".into())
                     })
                     .await;
-                // Whatever the error was, the publisher was told that nothing was stored.
+                // Any error counts as a rollback here, because this transaction never reaches its commit.
                 assert!(
                     failed.is_err(),
                     "a transaction that returned an error was committed"

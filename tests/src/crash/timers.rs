@@ -1,8 +1,11 @@
-//! Timers: each publisher sets and cancels a few names of its own, and every process fires them.
+//! Timers in the crash test. Each publisher sets and cancels its own few timers, and any process may fire them.
 //!
-//! **Each committed set is replaced, cancelled or published, exactly once, and the result of a set or a cancel is true.** Each change
-//! publishes a record of its result in its own transaction, so the store alone shows which changes have committed. A record is a
-//! correlation id, which survives erasing: `<timer> <transaction number> set|cancel <was pending>`, or `<timer> <number> fired`.
+//! Checks that each committed timer is replaced, cancelled or fired exactly once, and that setting or cancelling a timer
+//! correctly reports whether it was pending.
+//!
+//! The transaction that changes a timer also publishes an event that records the result. The record is in the
+//! correlation id, which survives payload erasure: `<timer> <transaction number> set|cancel <was pending>`, or
+//! `<timer> <number> fired`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -403,8 +403,9 @@ impl<'a> Judge<'a> {
                 let id = (start.handler.as_str(), start.event.as_str());
                 let attempt = last.entry(id).or_default();
                 *attempt = (*attempt).max(start.attempt);
-                // A worker waits one lease for its other handlers. The last attempt then runs beside them, and its crash
-                // does not count. The journal may record the start of that wait slightly late.
+                // Before a poison message's last attempt, the worker waits up to one lease for other handlers to
+                // finish. If that wait times out, the attempt does not count. Accept 3/4 of a lease, because the
+                // journal may record the wait late.
                 let waited = isolations
                     .get(&line.process)
                     .map(|since| Duration::from_micros(line.micros.saturating_sub(*since)));
@@ -459,9 +460,8 @@ impl<'a> Judge<'a> {
         handler == LIMITED || batched(self.evidence.features).contains(&handler)
     }
 
-    /// Checks that injected faults explain the dead letters of healthy events. That takes a crash during the last
-    /// attempt, which runs alone in its worker. So each fault explains at most one dead letter per affected worker, and
-    /// a poison message explains none.
+    /// Checks that healthy events are dead-lettered only because of injected faults. A delivery's last attempt runs
+    /// alone, so each fault can cause at most one such dead letter per worker.
     fn healthy_dead_letters(&mut self) {
         let evidence: &Evidence = self.evidence;
         let mut count: usize = 0;
@@ -471,7 +471,7 @@ impl<'a> Judge<'a> {
             }
             let is_exhausted: bool = dead.code == "RELAYBUS_ATTEMPTS_EXHAUSTED";
             count += usize::from(is_exhausted);
-            // The database can also fail the last attempt.
+            // A dead letter caused by crashes has had one extra attempt. One caused by a database error need not have.
             if dead.attempts < ATTEMPTS + u32::from(is_exhausted)
                 || dead.code == "RELAYBUS_PAYLOAD_ERASED"
             {
@@ -490,8 +490,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Checks that each key's events first start in commit order. With `strict`, every start must be of the same event
-    /// as the previous start, or of the next.
+    /// Checks that the handler first receives each key's events in commit order. With `strict`, it must also never
+    /// return to an earlier event.
     fn order(&mut self, handler: &'static str, strict: bool) {
         let list = if handler == "audit" {
             &self.evidence.effects
@@ -500,7 +500,8 @@ impl<'a> Judge<'a> {
         };
         let mut places: HashMap<&str, (&str, usize)> = HashMap::new();
         let mut counts: HashMap<&str, usize> = HashMap::new();
-        // Crashes can dead-letter a delivery of `limited` before it starts, and a backfill skips erased events.
+        // Collect the events that reached the handler. The handler `limited` may miss some: crashes can dead-letter
+        // them first, and its backfill skips erased events.
         let started: HashSet<&str> = self
             .evidence
             .starts(handler)
@@ -652,9 +653,8 @@ impl<'a> Judge<'a> {
             || self.harm.asked(process)
             || self.harm.restarted(last_number, number)
             || self.harm.lost(process);
-        // For a transactional handler, a takeover counts no attempt for a delivery's first claim, because the delivery
-        // may only have been prefetched. This also applies if the handler failed, and its worker was killed or frozen
-        // before it recorded the failure.
+        // `ledger` is transactional, so a takeover does not count a delivery's first claim as an attempt: the handler
+        // may not have started. A failed call also goes uncounted if a fault kept the worker from storing the failure.
         let spared: bool = handler == "ledger" && last.claims == 0 && (!failed || deed.is_some());
         if (charged == 0 && !free && !spared) || i64::from(charged) > claims {
             self.fault_of(

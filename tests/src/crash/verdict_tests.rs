@@ -147,7 +147,7 @@ fn poison(evidence: &mut Evidence, name: &str, key: Option<&str>) {
     );
 }
 
-/// The place in the journal of the nth start of a handler for a key that many events share.
+/// The journal index of the handler's `nth` call for a key that many events share.
 fn start_at(evidence: &Evidence, handler: &str, nth: usize) -> usize {
     let hot = |start: &Start| start.key.as_deref() == Some("hot-1");
     let (number, _, _) = evidence
@@ -197,7 +197,7 @@ fn of_kind(evidence: &Evidence, wanted: fn(&Transaction) -> bool) -> (usize, Str
 }
 
 #[test]
-fn the_records_of_a_correct_crash_test_pass_every_check() {
+fn the_checker_finds_no_violation_in_a_correct_execution() {
     let (faults, figures) = judge(&well());
     assert!(faults.is_empty(), "{faults:#?}");
     assert!(
@@ -214,7 +214,7 @@ fn a_duplicate_after_an_injected_fault_is_accepted() {
     harm(&mut evidence, at);
     let (faults, figures) = judge(&evidence);
     assert!(faults.is_empty(), "{faults:#?}");
-    // The other three repeats belong to the poison message.
+    // Expect four repeats: the one inserted above, and three retries of the poison message.
     assert!(
         figures.to_string().contains("4 repeated after harm"),
         "{figures}"
@@ -306,7 +306,7 @@ fn events_handled_out_of_key_order_are_detected() {
 }
 
 #[test]
-fn claims_that_are_reused_or_not_counted_as_attempts_are_found() {
+fn a_retry_with_a_wrong_claim_count_or_attempt_count_is_detected() {
     let twice = |claims, attempt| {
         move |e: &mut Evidence| {
             let at = start_at(e, "note", 2);
@@ -402,7 +402,7 @@ fn missing_and_unexpected_dead_letters_are_detected() {
 }
 
 #[test]
-fn a_poison_message_may_repeat_its_last_attempt_only_if_the_wait_for_isolation_timed_out() {
+fn a_poison_message_is_allowed_an_extra_attempt_only_if_it_could_not_run_alone() {
     for (waited_micros, is_reported) in [(100_000, true), (2_000_000, false)] {
         let mut evidence = well();
         evidence.lease = std::time::Duration::from_secs(2);

@@ -56,7 +56,8 @@ impl Observer for Reporter {
     }
 }
 
-/// Receives the bus's warnings, because no observer hook reports the start of an isolation.
+/// Reads the bus's log to detect when the worker prepares to run a suspected poison message alone. No observer hook
+/// reports that.
 impl std::io::Write for Reporter {
     fn write(&mut self, warning: &[u8]) -> std::io::Result<usize> {
         if String::from_utf8_lossy(warning).contains("in isolation after the running handlers") {

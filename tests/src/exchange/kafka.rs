@@ -1,4 +1,5 @@
-//! Kafka for the exchange test. Kafka has no resource alarms, so that fault makes the broker unreachable instead.
+//! Kafka for the exchange test. Kafka has nothing like RabbitMQ's memory alarm, so `raise_alarm` makes the broker
+//! unreachable instead.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,13 +6,14 @@ use relaybus::trace::TRACEPARENT;
 use relaybus::{Event, EventBatch, RelayBus, Result};
 use serde::{Deserialize, Serialize};
 
-/// The names of the services, which are also their groups and the destinations that they receive from.
+/// Each service's name is also the name of its consumer group and of the destination that it receives from.
 pub(super) const PAYMENTS: &str = "payments";
 pub(super) const LEDGER: &str = "ledger";
 /// The broker's message size limit in bytes. The transports are not configured with it.
 pub(super) const SIZE_LIMIT: usize = 100_000;
-/// The span that an event is published in, and the one that its route sends it in.
+/// The id of the span in which an event is published.
 const PUBLISH_SPAN: &str = "00000000000000aa";
+/// The id of the span in which a route sends the event.
 pub(super) const SEND_SPAN: &str = "00000000000000bb";
 const EVENTS_A_TRACE: i64 = 50;
 

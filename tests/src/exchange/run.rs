@@ -147,8 +147,7 @@ impl<B: Broker> Run<B> {
         self.until_noted(PAYMENTS, self.published).await
     }
 
-    /// Waits until the service has recorded as many events as expected from the first `events`, excluding oversized
-    /// ones.
+    /// Waits until the service has recorded `events` events, minus those that are too large for the broker.
     async fn until_noted(&self, service: &str, events: i64) -> Result {
         const COUNT: &str = "SELECT count(*) FROM noted";
         let wanted = i64::try_from((0..events).filter(|number| !is_too_large(*number)).count())?;
@@ -180,7 +179,7 @@ impl<B: Broker> Run<B> {
     }
 
     async fn judge(&mut self) -> Result<String> {
-        // Any duplicates are ahead of these events in their queue or partition, so they arrive first.
+        // Publish more events to flush the broker: once these arrive, any earlier duplicates have arrived too.
         self.publish(200).await?;
         self.until_settled().await?;
         let outputs = self.members.iter().map(|(_, member)| member.output());

@@ -76,8 +76,8 @@ impl Site {
         command
     }
 
-    /// While this file is there, the next process of the service that stores a message dies before it
-    /// acknowledges.
+    /// The path of a marker file. If it exists, the service's next process to store a message crashes before
+    /// acknowledging that message.
     pub(super) fn trap(&self, service: &str) -> PathBuf {
         self.folder.join(format!("{service}.trap"))
     }

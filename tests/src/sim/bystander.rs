@@ -1,7 +1,7 @@
 //! Simulates a *bystander*: a healthy handler with steady traffic, on workers whose other handlers are in trouble.
 //!
-//! No process or store call fails here, so the waits have a bound: once the runs that held every slot have ended, each of the
-//! bystander's events starts within two polls.
+//! No process or store call fails here. Once other handlers stop occupying every slot, each of the bystander's events
+//! must start within two polls.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -6,8 +6,8 @@ use super::features::is_plaintext;
 use super::model::{Delivery, Model, Name, Status};
 use super::plan::{Batching, HandlerPlan};
 
-/// After this many claims of a delivery that counted no attempt, every crash counts as one, so that no poison message
-/// runs forever.
+/// The maximum number of a delivery's claims that may go uncounted as attempts. After that every crash counts, so a
+/// poison message cannot run forever.
 const MAX_SPARED_CLAIMS: i64 = 10;
 
 impl Model {
@@ -49,8 +49,8 @@ impl Model {
         held == 1
     }
 
-    /// Checks that a delivery has run alone in its worker before crashes dead-letter it, unless its handler promises at
-    /// most one start.
+    /// Checks that a delivery that crashes have dead-lettered was first tried alone in a worker. At-most-once handlers
+    /// are exempt.
     pub(super) fn check_exhausted(&mut self, name: &Name) {
         let plan: &HandlerPlan = &self.handlers[&name.0];
         let is_isolated: bool = plan.attempts > 1 || plan.batching != Batching::None;
@@ -85,7 +85,7 @@ impl Model {
         }
     }
 
-    /// A backfill step has left this delivery pending. Returns whether the delivery is new.
+    /// Records a delivery that is pending after a backfill step. Returns `false` if the model already has it.
     pub(super) fn backfilled(&mut self, name: &Name) -> bool {
         if self.deliveries.contains_key(name) {
             return false;

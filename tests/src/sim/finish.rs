@@ -195,7 +195,7 @@ fn check_deliveries(world: &World) {
             world.model(|model| model.broke("one terminal outcome", name, text));
         }
         let replayed = plan.order == relaybus::registry::Order::Replay && !plan.transactional;
-        // A delivery whose attempts were used up by crashes gets one more, unless its limit is a single attempt.
+        // The bus grants one extra attempt after crashes, unless the handler allows only a single attempt.
         let most = plan.attempts + u32::from(plan.attempts > 1) + delivery.uncharged;
         // A handler with `batch` can be called several times within one attempt.
         if !replayed && plan.batching == Batching::None && delivery.starts > most {

@@ -293,7 +293,7 @@ pub(super) async fn call(
         let start = |input: &Input| Run::start(process, plan, context, input, (call, act));
         let mut runs: Vec<Run> = inputs.iter().map(start).collect();
         for (input, run) in inputs.iter().zip(&runs) {
-            // The operator who requeues a poison message has fixed the handler first.
+            // A requeued poison message no longer crashes the worker, as if the operator had fixed the handler.
             let is_fixed = || {
                 process.world.model(|model| {
                     model

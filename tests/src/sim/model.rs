@@ -52,7 +52,7 @@ pub(crate) struct Delivery {
     pub(crate) status: Status,
     pub(crate) attempts: u32,
     pub(crate) starts: u32,
-    /// The number of starts that rightly did not count toward the attempt limit.
+    /// The number of handler calls that are exempt from the attempt limit.
     pub(crate) uncharged: u32,
     pub(crate) effects: u32,
     /// The process and the fencing token of each successful attempt.
@@ -173,8 +173,8 @@ impl Model {
             .insert(name.clone(), Delivery::new(key, order, self.step));
     }
 
-    /// Records the takeover of the sessions that had expired at `steady`, and counts an attempt for deliveries that may
-    /// have started.
+    /// Records the takeover of every other session whose lease has expired by the monotonic time `steady`. Counts an
+    /// attempt for deliveries that may have started.
     pub(crate) fn took_over(&mut self, own: usize, slot: usize, steady: Timestamp) {
         self.step += 1;
         let expired: Vec<usize> = (0..self.sessions.len())
@@ -307,7 +307,7 @@ impl Model {
         }
     }
 
-    /// A run begins with the first unfinished delivery of its key.
+    /// Checks that no earlier delivery still blocks the key of a claimed delivery.
     fn check_first_of_key(&mut self, name: &Name, session: usize) {
         let earlier = self
             .earlier(name)

@@ -12,7 +12,8 @@ use super::features::Features;
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) features: Features,
-    /// The processes that publish. With a backfill, one more process starts at `deploy_at` and brings the new handler.
+    /// The number of processes that publish. With a backfill, one more process starts at `deploy_at` with the new
+    /// handler.
     pub(crate) processes: usize,
     pub(crate) deploy_at: u64,
     /// The numbers of the first publisher's events that are poison messages.

@@ -51,7 +51,7 @@ impl Model {
     }
 
     fn check_order(&mut self, name: &Name, hold: &Hold, call: u64, process: &str) {
-        // These handlers start an event before the previous completion is durable.
+        // With batching or `Order::Replay`, a handler may start an event before the previous completion has committed.
         let runs_ahead: bool = self.handlers.get(&name.0).is_some_and(|plan| {
             plan.batching != Batching::None || (plan.order == Order::Replay && !plan.transactional)
         });

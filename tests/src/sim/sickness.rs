@@ -1,4 +1,4 @@
-//! Seeds in which one worker is broken and everything else works. No event may become a dead letter there.
+//! Simulations in which one worker is broken and everything else works. They must produce no dead letters.
 
 use fastrand::Rng;
 

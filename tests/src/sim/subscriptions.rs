@@ -36,7 +36,8 @@ impl SubscriptionStore for SimStore {
         Box::pin(self.call("advance version", self.inner.advance_version()))
     }
 
-    /// A dead process never drops its transactions, so the in-memory store would list them forever.
+    /// Asks the processes for their open transactions, because the in-memory store would list those of a crashed
+    /// process forever.
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
         let processes = self.process.world.processes().into_iter();
         let open: Vec<String> = processes

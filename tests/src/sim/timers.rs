@@ -1,4 +1,4 @@
-//! Timers: publishers set and cancel a few shared names, and every process fires them.
+//! Timers in the simulation. All publishers set and cancel the same few timers, and any process may fire them.
 //!
 //! **Each committed timer is replaced, cancelled or published, exactly once. Setting or cancelling a timer correctly
 //! reports whether one was pending.** Publishers report their changes to the model, and committed events show which
@@ -118,7 +118,8 @@ impl Model {
 
 /// The timer writes of one transaction. They have an in-memory transaction of their own, which commits with the main one.
 ///
-/// The futures of a crashed process are never dropped, so the crash must be able to reach these writes and release their locks.
+/// A simulated crash does not drop the process's futures, so it must roll these writes back explicitly to release their
+/// locks.
 #[derive(Default)]
 pub(super) struct TimerWrites(Mutex<Option<MemoryTransaction>>);
 

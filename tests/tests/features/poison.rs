@@ -150,8 +150,8 @@ pub(crate) async fn only_the_poison_message_of_a_batch_is_dead_lettered_after_th
         );
     };
     assert_eq!((dead, crashes), (vec!["0".to_owned()], 3));
-    // After the crash, 37 deliveries are retried one at a time. Claiming a full batch for each would claim over 700 in
-    // total. A worker does claim a full batch once per lease, so on a real database the count depends on its speed.
+    // Check that the worker does not claim a full batch for each of the 37 single retries after the crash, which would
+    // total over 700 claims. On a real database the count depends on timing, so check only in memory.
     if database.is_memory() {
         let claimed: usize = seen.claimed.load(SeqCst);
         assert!(claimed < 400, "{claimed} deliveries were claimed");

@@ -88,7 +88,7 @@ pub(crate) async fn a_recurring_event_that_was_due_during_an_outage_runs_once(
         .await
         .build()
         .unwrap();
-    // SQLite never purges its newest event.
+    // Publish one more event so that the recurring event can be purged: SQLite never purges its newest event.
     later.publish_detached(closed(0)).await.unwrap();
     later.purge_expired().await.unwrap();
     assert!(published::<Opened>(&bus).await.is_empty());

@@ -156,7 +156,7 @@ pub(crate) async fn a_backlog_delays_neither_high_priority_nor_a_new_tenant(
         sent.of("small") == 1
     })
     .await;
-    // A mail is sent every 100 ms at most, so each one leaves time for a sweep.
+    // Mails are at least 100 ms apart, so the worker has time to discover the new tenant after only a few.
     assert!(sent.of("big") <= 8, "{} mails came first", sent.of("big"));
     gate.close();
     bus.stop().await.unwrap();
@@ -182,7 +182,7 @@ pub(crate) async fn a_rate_limit_applies_to_every_worker_until_an_operator_resum
         assert_eq!(first.drain().await.unwrap(), 1);
         rejects.store(false, Ordering::SeqCst);
 
-        // Neither a new worker nor the first one sends anything that the limit covers.
+        // Check that both the first worker and a newly started one obey the rate limit.
         let second = worker(database, 4, &sent, |_| async { Ok(()) }).await;
         for priority in [Priority::High, Priority::Normal, Priority::Low] {
             publish(

@@ -110,7 +110,7 @@ async fn reserve(_order: Placed, world: State<World>) {
 async fn ship(_order: Placed, world: State<World>) -> Result<(), BoxError> {
     match (world.case, world.is_fixed) {
         (Case::SharedStatus, _) => world.set("status", 2),
-        // Only the dead letter shows this mistake.
+        // Write nothing on success, so that the simulation can detect this handler's bug only by its dead letter.
         (Case::RejectsEarly, _) if world.get("status") > 0 => {}
         _ if world.get("status") + world.get("reserved") > 0 => world.set("shipped", 1),
         (Case::RejectsEarly, false) => return Err(Error::non_retryable("not paid").into()),
@@ -183,7 +183,8 @@ async fn check(
             charges: Mutex::default(),
             values: Mutex::default(),
         });
-        // Retries become due before their release, and random faults reach the last attempt.
+        // Allow few attempts, so that random faults also hit the last one. The short delay makes a retry due before the
+        // simulation lets it run.
         let retry = RetryPolicy {
             attempts: Some(3),
             initial_delay: Duration::from_millis(1),
@@ -249,7 +250,7 @@ pub(crate) async fn the_simulation_reports_each_buggy_handler_and_accepts_its_fi
 }
 
 #[tokio::test]
-async fn a_seed_reproduces_the_report_in_a_new_process() {
+async fn a_seed_reproduces_the_report_of_a_failed_simulation_in_a_new_process() {
     const SEED: &str = "RELAYBUS_TEST_REPORTED_SEED";
     let store: AnyStore = TestDatabase::memory().open().await;
     if let Ok(seed) = std::env::var(SEED) {

@@ -118,7 +118,8 @@ pub(crate) async fn starting_a_bus_with_a_new_subscription_waits_for_a_publisher
     api.publish(open.store_transaction(), opened(0))
         .await
         .unwrap();
-    // On another task, as in another process: SQLite rejects a second write inside a transaction's own task.
+    // Start the worker on another task, because the SQLite store rejects a separate write from a task with an open
+    // transaction.
     let starting = tokio::spawn(async move { start(&worker).await.map(|()| worker) });
     let mut starting = pin!(starting);
     if api.store().capabilities().concurrent_writers {
@@ -127,7 +128,7 @@ pub(crate) async fn starting_a_bus_with_a_new_subscription_waits_for_a_publisher
         })
         .await;
     }
-    // On MongoDB, `start` always waits for the publishers' cached subscriptions to expire. This timeout is longer.
+    // Wait longer than `start` normally takes on MongoDB, where it lets the publishers' subscription caches expire.
     let early = tokio::time::timeout(Duration::from_secs(3), &mut starting).await;
     assert!(
         early.is_err(),
@@ -138,8 +139,7 @@ pub(crate) async fn starting_a_bus_with_a_new_subscription_waits_for_a_publisher
     api.stop().await.unwrap();
 }
 
-/// Not tested on MongoDB, where `bus.start` also waits for read-only transactions, so none can predate the
-/// subscription.
+/// This cannot happen on MongoDB, where `bus.start` waits for all older transactions, even read-only ones.
 #[cfg(feature = "postgres")]
 pub(crate) async fn a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription(
     database: &TestDatabase,

@@ -83,8 +83,8 @@ async fn a_server_restart_causes_no_takeover() {
         let down = server.harm(fault).await.unwrap();
         let starts = stage.starts().await.unwrap();
         println!("{fault:?}: down for {down:?}");
-        // To a worker, a long outage without a shutdown notice looks like a lost connection, so it cancels its
-        // handlers.
+        // No handler may run twice, except after a long outage from a server crash. Workers treat that as a lost
+        // connection and cancel their handlers.
         assert!(
             starts == [1; 10] || (fault == Fault::Immediate && down > Duration::from_millis(500)),
             "{fault:?}: {starts:?}"

@@ -1,6 +1,6 @@
 //! A worker for the `kill -9` test. Usage: `client-worker CLIENT URL [hang]`.
 //!
-//! With `hang`, it leaves a transaction of its own open, and its first handler never returns.
+//! With `hang`, the worker leaves an application transaction open, and its first handler call never returns.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -8,7 +8,7 @@ use relaybus_stores::postgres::clients::{ClientStore, ClientTransaction, PgClien
 
 use crate::{Client, End, Fallible, HookCalls, POOL_SIZE, Work};
 
-/// The type's path depends on the release of deadpool-postgres.
+/// The transaction type of deadpool-postgres, named indirectly because its path differs between releases.
 type DeadpoolTransaction = <Pool as PgClientPool>::Handle;
 
 crate::handlers::handlers_of!(Deadpool, ClientStore<Pool>, DeadpoolTransaction);

@@ -24,7 +24,8 @@ crate::handlers::handlers_of!(
 /// A pool of diesel-async.
 pub struct DieselAsync(pub Pool<AsyncPgConnection>);
 
-/// diesel-async prepares statements while it connects, which fails whenever the pooler changes the session in between.
+/// Connects through PgBouncer. diesel-async prepares statements while connecting, which fails if PgBouncer switches
+/// server connections partway.
 async fn connect_through_pooler(url: &str) -> diesel::ConnectionResult<AsyncPgConnection> {
     loop {
         match AsyncPgConnection::establish(url).await {
@@ -39,7 +40,7 @@ impl Client for DieselAsync {
     type Handle = AsyncPgConnection;
     const POOLER_SETTINGS: &str = "server_round_robin = 0";
     const ERRORS_HAVE_SOURCES: bool = false;
-    /// In a debug build, Diesel panics at a nested transaction that follows a cancelled one.
+    /// In a debug build, Diesel panics if a nested transaction begins after another one was cancelled.
     const NESTS_AFTER_CANCELLING: bool = false;
     const UNDOES_ABANDONED: bool = false;
 

@@ -17,9 +17,10 @@ pub struct SeaOrm(DatabaseConnection);
 impl Client for SeaOrm {
     type Store = ClientStore<DatabaseConnection>;
     type Handle = DatabaseTransaction;
-    /// A nested transaction of SeaORM does not reveal that it belongs to a transaction of the bus.
+    /// The bus cannot tell whether a nested SeaORM transaction is inside a transaction that the bus opened.
     const NESTS_AFTER_CANCELLING: bool = false;
-    /// SeaORM 1 names its statements even without a cache, so the server must forget them after each transaction.
+    /// SeaORM 1 creates named prepared statements even with its cache off, so PgBouncer must deallocate them after each
+    /// transaction.
     const POOLER_SETTINGS: &str =
         "server_reset_query = DEALLOCATE ALL\nserver_reset_query_always = 1";
 

@@ -1,4 +1,4 @@
-//! The test clients for sqlx 0.8 and for sqlx 0.9, which is the reference.
+//! The test clients for sqlx 0.8 and 0.9.
 
 macro_rules! sqlx_client {
     ($sqlx:ident, $store:ty, $transaction:ty, $open:expr, $sql:path $(, $method:item)?) => {

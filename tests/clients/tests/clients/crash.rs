@@ -1,4 +1,4 @@
-//! Kills a worker process while a handler's transaction and one of the application are open.
+//! Kills a worker process while both a handler's transaction and an application transaction are open.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

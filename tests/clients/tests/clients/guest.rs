@@ -21,7 +21,7 @@ const SESSIONS: &str = "SELECT string_agg(DISTINCT state, ' | ') FROM sessions";
 const ENTRIES: &str = "SELECT count(*) FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid AND datname = current_database()";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_stores_own_pool_causes_no_rollbacks_and_does_not_flood_pg_stat_statements() {
+async fn the_default_pool_does_not_pollute_postgres_statistics() {
     let server = start_server();
     let lab = Lab::<Sqlx09>::open_on(server.address().to_owned(), Route::Direct, Pool::Usual);
     successful_work(lab.await, Pool::Usual).await;
@@ -46,7 +46,7 @@ async fn publish_notifications_do_not_flood_pg_stat_statements() {
             .bus
             .transaction(async |tx| lab.bus.publish(tx, event).await);
         published.await.unwrap();
-        // Each publish sends a `NOTIFY` whose payload names the event's lane.
+        // Wait for the `NOTIFY` that each publish sends.
         let heard = tokio::time::timeout(Duration::from_secs(60), listener.recv());
         heard.await.unwrap().unwrap();
         entries.push(lab.ask(ENTRIES).await.parse().unwrap());
@@ -123,7 +123,8 @@ async fn successful_work<C: Client>(lab: Lab<C>, pool: Pool) {
         lab.bus.drain().await.unwrap();
         entries.push(lab.ask(ENTRIES).await.parse::<usize>().unwrap());
     }
-    // Allow a few new `pg_stat_statements` entries, because statements such as the lease renewal first run late.
+    // Allow a few new `pg_stat_statements` entries: the lease renewal, for example, may not have run before the first
+    // count.
     assert!(entries[1] < entries[0] + EVENTS / 4, "{entries:?}");
     let isolated = "SELECT count(*) FROM effects WHERE isolation <> 'read committed'";
     assert_eq!(lab.ask(isolated).await, "6");

@@ -1,4 +1,4 @@
-//! Runs the contract for every client, directly and through PgBouncer.
+//! Runs the same publishing and handler tests with every PostgreSQL client, directly and through PgBouncer.
 #![cfg(unix)]
 #![allow(
     clippy::disallowed_methods,
@@ -32,17 +32,17 @@ macro_rules! contract {
             use crate::{atomicity, crash, guest, handlers, publishing};
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn meets_the_contract() {
+            async fn publishing_and_handling_work_on_a_direct_connection() {
                 crate::all_cases(Lab::<Tested>::open(Route::Direct).await).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn meets_the_contract_through_pgbouncer() {
+            async fn publishing_and_handling_work_through_pgbouncer() {
                 crate::all_cases(Lab::<Tested>::open(Route::PgBouncer).await).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn meets_the_contract_through_pgbouncer_with_prepared_statements() {
+            async fn publishing_and_handling_work_through_pgbouncer_with_prepared_statements() {
                 guest::leaves_no_trace::<Tested>(Route::PreparingPgBouncer).await;
                 crate::all_cases(Lab::<Tested>::open(Route::PreparingPgBouncer).await).await;
             }

@@ -63,7 +63,7 @@ fn store() -> PostgresStore {
 }
 
 #[tokio::test]
-async fn the_error_for_a_handler_of_another_client_suggests_the_transactions_on_method() {
+async fn a_handler_with_the_wrong_transaction_type_is_rejected_with_a_suggested_fix() {
     let builder = RelayBus::builder(store()).handlers(handlers![takes_sea_orm]);
     let message: String = builder.build().unwrap_err().to_string();
     assert!(
@@ -92,7 +92,7 @@ async fn the_error_for_a_handler_of_another_client_suggests_the_transactions_on_
 }
 
 #[tokio::test]
-async fn a_sea_orm_connection_to_another_database_is_an_error() {
+async fn a_non_postgres_sea_orm_connection_is_rejected() {
     let store = store().transactions_on(DatabaseConnection::default());
     let error = store.begin(&Default::default()).await.unwrap_err();
     let cause: String = std::error::Error::source(&error).unwrap().to_string();
@@ -123,7 +123,7 @@ async fn begin_with_async_pools(url: &str) -> [String; 4] {
 }
 
 #[tokio::test]
-async fn a_pool_without_a_server_gives_a_retryable_error() {
+async fn an_unreachable_server_causes_a_retryable_error() {
     let proxy: Proxy = Proxy::start("127.0.0.1:0").unwrap();
     proxy.refuse();
     let url: String = format!(

@@ -13,7 +13,7 @@ use crate::lab::{Lab, Pool, Route, server_url, task};
 
 /// One test covers all clients concurrently, because each spends most of its time waiting for timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_resumes_after_its_begin_query_or_commit_gets_no_response() {
+async fn a_worker_recovers_when_a_connection_stops_responding_during_a_transaction() {
     tokio::join!(
         Box::pin(resumes::<Deadpool>()),
         Box::pin(resumes::<Diesel>()),
@@ -43,8 +43,7 @@ async fn resumes<C: Client>() {
         until_handled(&lab, marker).await;
         assert_eq!(lab.proxy.silenced(), count);
     }
-    // The last commit got no response. Another event of the same key runs only once the worker learns that it
-    // succeeded.
+    // The last commit got no response. Check that the worker recovers and handles the key's next event.
     let (key, task) = ("key".to_owned(), task(0, Act::Succeed));
     lab.bus
         .publish_detached(Patient { key, task })

@@ -47,7 +47,7 @@ pub(crate) async fn all_cases<C: Client>(lab: &Lab<C>) {
     bus.stop().await.unwrap();
 }
 
-/// Leaves the timer `a` pending.
+/// Checks that setting or cancelling a timer takes effect only on commit. Leaves the timer `a` pending.
 async fn commit_and_rollback<C: Client>(lab: &Lab<C>, bus: &RelayBus<C::Store>) {
     for (write, end, expected) in [
         (Write::Set("a"), End::Rollback, "false: "),

@@ -16,8 +16,8 @@ use super::super::{Settings, features, handlers};
 use super::{ADDRESS, Base, Tables, address};
 
 const DATABASE: &str = "crash";
-/// The server does not end the transaction of a client that died, until it is this old. With the default of a minute,
-/// the first kills would block the hot keys for the rest of the test run.
+/// Makes MongoDB abort a killed client's transaction after three seconds. With the default of a minute, such
+/// transactions would block the busiest keys for the rest of the test run.
 const LIFETIME: &str = "--setParameter=transactionLifetimeLimitSeconds=3";
 /// The server replaces this empty timestamp with its own, which increases with each write.
 const NEXT_NUMBER: Timestamp = Timestamp {
@@ -39,7 +39,7 @@ pub enum Server {
 pub struct Set {
     set: Mongodb,
     members: usize,
-    /// Cycles through the kinds of fault, so that even a short run has several.
+    /// A counter that selects the next kind of fault, so that even a short test run injects several kinds.
     turn: u64,
 }
 
@@ -67,10 +67,10 @@ impl Set {
         }
     }
 
-    /// The primary dies with writes that no other member has, and rolls them back on its return.
+    /// Kills the primary while it has unreplicated writes, which it rolls back when it rejoins.
     fn lose_writes_of(&mut self, old: usize) -> std::io::Result<()> {
         let others = (0..self.members).filter(|member| *member != old);
-        // Kill the secondaries, because frozen ones would later read those writes from their sockets.
+        // Kill the secondaries. If only frozen, they would later read the primary's writes from their sockets.
         others
             .clone()
             .for_each(|member| self.set.process(member).kill());
@@ -131,8 +131,8 @@ impl Base for MongoStore {
     type Connection = ClientSession;
     type Server = Server;
     const LONGEST_TAKEOVER: Option<Duration> = None;
-    // The lease is longer here, because a command times out after a third of it and up to three servers share the
-    // machine.
+    // The store's commands time out after a third of the lease. Use a longer lease, because up to three MongoDB servers
+    // slow this machine down.
     const LEASE: Duration = Duration::from_secs(4);
     const POLL: Duration = Duration::from_secs(1);
     const CONFLICTS: bool = true;
@@ -142,7 +142,7 @@ impl Base for MongoStore {
             return create_cluster(folder, settings.seed).await;
         }
         let set = Mongodb::replica_set_with(settings.servers, &[LIFETIME])?;
-        // Clients give up on a frozen member after seconds, not after twenty.
+        // Shorten the driver's timeouts, which by default take twenty seconds to detect a frozen server.
         let url = format!(
             "{}&heartbeatFrequencyMS=1000&connectTimeoutMS=4000",
             set.url()

@@ -20,7 +20,7 @@ const TABLES: &str = "CREATE TABLE business (number bigserial PRIMARY KEY, name 
 /// because publishers lock keys in any order.
 const SETTINGS: &str = "fsync = off\nfull_page_writes = off\nsynchronous_commit = on\nshared_buffers = 64MB\n\
     max_connections = 200\ndeadlock_timeout = 100ms\n";
-/// A small takeover margin is enough, because all processes share one clock.
+/// The safety margin before a takeover. It can be small, because all processes share one clock.
 const MARGIN: Duration = Duration::from_millis(200);
 /// The extra time allowed for a takeover: three seconds for a busy machine, and two leases in which the new worker
 /// claims nothing because it runs a suspected poison message alone.

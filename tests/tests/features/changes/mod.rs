@@ -25,8 +25,8 @@ async fn documented_order(row: &Row, database: fn() -> TestDatabase) {
     services.stop().await;
 }
 
-/// Upgrades the processes in `order` without any admin action. The one at index `undone` is rolled back one step later,
-/// and upgraded again at the end. The fixes that `bus.admin()` suggests must then recover every event.
+/// Upgrades the processes in `order`, without admin actions. The process at index `undone` is also rolled back and
+/// upgraded again. Checks that the fixes that `bus.admin()` suggests then recover every event.
 async fn other_order(row: &Row, order: [Part; 4], undone: usize) {
     let mut services = Services::start(row, TestDatabase::memory, false).await;
     let mut steps = order.map(|part| (part, Version::New)).to_vec();
@@ -54,7 +54,7 @@ macro_rules! rows {
             use super::*;
 
             #[tokio::test(start_paused = true)]
-            async fn memory_loses_no_event_in_any_deployment_order() {
+            async fn the_in_memory_store_loses_no_event_in_any_deployment_order() {
                 documented_order(&rows::$name(), TestDatabase::memory).await;
                 for (number, order) in orders().into_iter().enumerate() {
                     other_order(&rows::$name(), order, number % order.len()).await;
@@ -62,19 +62,19 @@ macro_rules! rows {
             }
 
             #[tokio::test]
-            async fn sqlite_loses_no_event_in_the_documented_order() {
+            async fn sqlite_loses_no_event_when_a_change_is_deployed_as_documented() {
                 documented_order(&rows::$name(), TestDatabase::sqlite).await;
             }
 
             #[cfg(feature = "postgres")]
             #[tokio::test]
-            async fn postgres_loses_no_event_in_the_documented_order() {
+            async fn postgres_loses_no_event_when_a_change_is_deployed_as_documented() {
                 documented_order(&rows::$name(), TestDatabase::postgres).await;
             }
 
             #[cfg(feature = "mongodb")]
             #[tokio::test]
-            async fn mongodb_loses_no_event_in_the_documented_order() {
+            async fn mongodb_loses_no_event_when_a_change_is_deployed_as_documented() {
                 documented_order(&rows::$name(), TestDatabase::mongodb).await;
             }
         })*
@@ -86,7 +86,7 @@ rows! {
     move_a_handler rename_a_handler split_a_handler remove_a_handler
 }
 
-/// A bus starts slowly on MongoDB, so the other changes in `docs/changing.md` are tested there only before a release.
+/// Buses start slowly on MongoDB, so the regular suite tests only this change there. The others run before a release.
 #[cfg(feature = "mongodb")]
 #[tokio::test]
 async fn changing_the_meaning_of_a_field_loses_no_event_on_mongodb() {

@@ -10,7 +10,7 @@ use relaybus_tests::database::{StoreOptions, TestDatabase};
 use relaybus_tests::deployment::{Closed, Opened, closed, opened, start};
 use tracing_subscriber::filter::LevelFilter;
 
-/// The versions of one service. Timers fire only in `fire`, because no other bus runs while one is pending.
+/// A service that is deployed in successive versions. Its timers fire only when the test calls `fire`.
 struct Service {
     database: TestDatabase,
     /// The id of the handler of each call.
@@ -162,7 +162,7 @@ impl Write for Log {
 }
 
 #[tokio::test]
-async fn memory_fires_timers_after_their_handlers_change() {
+async fn the_in_memory_store_fires_timers_after_their_handlers_change() {
     check(TestDatabase::memory).await;
 }
 

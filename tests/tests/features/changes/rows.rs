@@ -21,7 +21,7 @@ const MAIL: &str = "ledger.mail";
 const RENAMED: &str = "shop.ledger";
 
 pub(super) struct Row {
-    /// The event that the new publisher makes of an order. The old one publishes [`Placed`].
+    /// Builds the event that the upgraded publisher publishes for an order. The old version publishes [`Placed`].
     pub(super) event: fn(Order) -> EventBatch,
     /// Adds the old and the new handlers, which are the same in the worker and in the receiver.
     pub(super) handlers: [fn(Builder, &Journal) -> Builder; 2],
@@ -96,7 +96,7 @@ fn ledger(bus: Builder, journal: &Journal) -> Builder {
     bus.handler(handler(LEDGER, LEDGER, journal, read))
 }
 
-/// Readers are deployed before writers, and rolled back after them.
+/// The defaults for a test case. Consumers are upgraded before publishers, and rolled back after them.
 const UNCHANGED: Row = Row {
     event: |order| one(Placed::from(order)),
     handlers: [ledger, ledger],
@@ -177,7 +177,7 @@ pub(super) fn add_a_field() -> Row {
         }
     }
     Row {
-        // The manual allows any order for this change, so test the order that the other changes must avoid.
+        // This change is safe in any deployment order, so test the riskiest: the publisher first.
         steps: &[
             Roll(Publisher, New),
             Roll(Worker, New),
@@ -379,7 +379,7 @@ fn by_time(id: &str, journal: &Journal, duties: [&'static [&'static str]; 2]) ->
     })
 }
 
-/// Upgrading the publisher simulates reaching the cut-over time.
+/// Splits one handler into two for events from `CUT_OVER` on. Only the upgraded publisher publishes such events.
 pub(super) fn split_a_handler() -> Row {
     Row {
         handlers: [

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{Placed, Row};
 
-/// The old publisher's events occurred before this time, and the new publisher's at it.
+/// The timestamp of the upgraded publisher's events. The old publisher's events have earlier timestamps.
 pub(super) const CUT_OVER: Timestamp = Timestamp::from_micros(1_000_000);
 /// How often a condition is checked before the test fails.
 const MAX_TICKS: usize = 3_000;
@@ -46,7 +46,8 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// Until a drain, the deliveries of the key `pending` are postponed, and those of the keys `dead-..` fail.
+    /// Creates an order whose key decides how handlers treat it until `drain`: `healthy` succeeds, `pending` is
+    /// postponed, and `dead-..` fails.
     fn new(number: u64) -> Self {
         let key = match number % 3 {
             0 => "healthy".to_owned(),
@@ -160,7 +161,7 @@ impl<'r> Services<'r> {
         services
     }
 
-    /// Returns the process that was running before.
+    /// Starts this version of `part`, and returns the previous version's bus, if any.
     async fn start_part(&mut self, part: Part, version: Version) -> Option<RelayBus> {
         let (database, journal) = &self.sides[usize::from(part == Part::Receiver)];
         let mut bus = RelayBus::builder(database.open().await)
@@ -265,8 +266,8 @@ impl<'r> Services<'r> {
         }
     }
 
-    /// Lets every handler succeed, applies the fixes that `bus.admin()` suggests until every event has the tasks in
-    /// `duties` recorded, and checks the result.
+    /// Stops the deliberate handler failures, and applies the fixes that `bus.admin()` suggests. Waits until all
+    /// `duties` are recorded for every event, and checks the result.
     pub(super) async fn drain(&mut self, duties: &[&'static str]) {
         let journals = self.sides.each_ref().map(|(_, journal)| journal.clone());
         let set_draining = |is_draining| {
@@ -328,7 +329,7 @@ impl<'r> Services<'r> {
                 }
             }
         }
-        // A new consumer group reads the topic again.
+        // If the receiver ignored an event, recover it by rereading the topic with a new consumer group.
         if self.sides[1].1.has_ignored.swap(false, Ordering::SeqCst) {
             assert!(!self.is_documented, "the receiver dropped an event");
             self.group = "replay";
